@@ -20,9 +20,9 @@ class Routes:
     def abort_hanging_transaction(
         self, topic: str, partition: int, body: api_types.OrphanToAbort
     ) -> Call[api_types.AbortedOrphanData]:
-        """Abort a transaction in one partition, if no coordinator has it.
+        """Abort a transaction in one partition, if no coordinator knows the transaction.
 
-        Refused with 503 while any coordinator can't be asked: it may have committed the transaction.
+        Answers 503 while any coordinator is unreachable, because it may have committed the transaction.
         """
         return build(
             f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/hanging-transactions:abort",
@@ -34,7 +34,7 @@ class Routes:
     def abort_transaction(self, transactional_id: str) -> Call[api_types.TransactionData]:
         """Abort the ongoing transaction, as its timeout would.
 
-        The state `PrepareAbort` in the answer means that it is decided, and some markers are still due.
+        The state `PrepareAbort` means that the abort is decided, but some markers are not yet written.
         """
         return build(f"POST /v3/clusters/-/transactions/{segment(transactional_id)}/abort", is_repeatable=False)
 
@@ -73,7 +73,7 @@ class Routes:
     def add_voter(self, broker_id: int) -> Call[api_types.VoterChangeData]:
         """Make a running node a voter.
 
-        The cluster no longer keeps the number of its voters by itself. A repeat succeeds.
+        This switches off the automatic choice of voters. The request can be repeated.
         """
         return build(f"PUT /v3/clusters/-/quorum/voters/{segment(broker_id)}")
 
@@ -124,7 +124,7 @@ class Routes:
     def check_compatibility(
         self, subject: str, body: api_types.CheckSchemaRequest, *, verbose: bool | None = None
     ) -> Call[api_types.CompatibilityCheck]:
-        """Check a schema as its registration would."""
+        """Check whether a schema could be registered."""
         return build(f"POST /compatibility/subjects/{segment(subject)}/versions", {"verbose": verbose}, body=body)
 
     @route
@@ -154,21 +154,21 @@ class Routes:
     ) -> Call[None]:
         """Commit the records that an instance has processed.
 
-        `offset` is that of the last processed record, so the group continues at the next one. Without a body all
-        records are committed that the instance has returned.
+        `offset` names the last processed record, so the group continues at the next record. Without a body, the
+        request commits all records that the instance has returned.
         """
         return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/offsets", body=body)
 
     @route
     def commit_named_group_offsets(self, body: api_types.NamedOffsetCommit) -> Call[None]:
-        """Do `offsets:commit` for the group that the body names, whose name may be empty or very long."""
+        """Like `offsets:commit`, but the body names the group, so the name may be empty or very long."""
         return build("POST /v3/clusters/-/consumer-groups:commit", body=body)
 
     @route
     def confirm_places(self) -> Call[api_types.ConfirmationData]:
-        """Confirm that a cluster whose directories have moved is no copy, so that it uses its store again.
+        """Confirm that a cluster with moved directories is not a copy, so that it uses its store again.
 
-        This is `kraft cluster confirm`. A copy that is confirmed can delete the records of its original.
+        Same as `kraft cluster confirm`. If you confirm a copy, it can delete the original's records.
         """
         return build("POST /v3/clusters/-/remote-storage:confirm")
 
@@ -186,7 +186,7 @@ class Routes:
     ) -> Call[api_types.ConsumeResponse]:
         """Read records of several partitions.
 
-        Partition `-` is all of them. Without a start the answer only has the offsets where they end.
+        The partition `-` means all partitions. Without a start, you get only their end offsets.
         """
         return build(
             f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/records:consume",
@@ -206,10 +206,10 @@ class Routes:
         expected_offset: int,
         end_offset: int | None = None,
     ) -> Call[api_types.CopyReceipt]:
-        """Write record batches at the offsets that they have, to a topic with `mirror.source`.
+        """Write record batches at their own offsets, to a topic with `mirror.source`.
 
-        The batches have no producer, their offsets rise, and their records are well-formed. All in-sync replicas
-        acknowledge them.
+        The batches must have no producer id, rising offsets and well-formed records. The answer comes when all
+        in-sync replicas have them.
         """
         return build(
             f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/batches",
@@ -221,7 +221,7 @@ class Routes:
 
     @route
     def copy_group_offsets(self, body: api_types.GroupOffsetsCopy) -> Call[api_types.KeptOffsets]:
-        """Give a group the offsets of a mirror's source, except where it is ahead or has set its own."""
+        """Copy offsets from a mirror's source, except where the group is ahead or has set its own."""
         return build("POST /v3/clusters/-/group-offsets:copy", body=body)
 
     @route
@@ -233,7 +233,7 @@ class Routes:
     def create_checkpoint(self) -> Call[api_types.CheckpointData]:
         """Write a checkpoint to the cluster's store now.
 
-        It has every committed record of the stored topics, except in `stale_partitions`.
+        The checkpoint covers every committed record of the stored topics, except in `stale_partitions`.
         """
         return build("POST /v3/clusters/-/remote-storage/checkpoints")
 
@@ -259,7 +259,7 @@ class Routes:
     def create_topic(self, body: api_types.NewTopic) -> Call[api_types.TopicData]:
         """Create a topic.
 
-        With `validate_only` it is only checked, and the answer says what would be created.
+        With `validate_only`, the node only checks the request and says what it would create.
         """
         return build("POST /v3/clusters/-/topics", body=body, is_repeatable=False)
 
@@ -301,12 +301,12 @@ class Routes:
 
     @route
     def delete_broker_config(self, broker_id: int, config: str) -> Call[None]:
-        """Reset a setting of a broker to what holds for all brokers."""
+        """Reset a setting of a broker to the value that applies to all brokers."""
         return build(f"DELETE /v3/clusters/-/brokers/{segment(broker_id)}/configs/{segment(config)}")
 
     @route
     def delete_cluster_config(self, config: str) -> Call[None]:
-        """Reset a setting of all brokers to their configuration files."""
+        """Reset a setting of all brokers to the value in their configuration files."""
         return build(f"DELETE /v3/clusters/-/broker-configs/{segment(config)}")
 
     @route
@@ -330,12 +330,12 @@ class Routes:
 
     @route
     def delete_global_config(self) -> Call[api_types.CurrentLevel]:
-        """Set the level of such subjects back to BACKWARD."""
+        """Reset the default compatibility level to BACKWARD."""
         return build("DELETE /config", is_repeatable=False)
 
     @route
     def delete_global_mode(self) -> Call[api_types.CurrentMode]:
-        """Set the mode of such subjects back to READWRITE."""
+        """Reset the default mode of subjects to READWRITE."""
         return build("DELETE /mode", is_repeatable=False)
 
     @route
@@ -363,12 +363,12 @@ class Routes:
 
     @route
     def delete_subject_config(self, subject: str) -> Call[api_types.CurrentLevel]:
-        """Remove the subject's own level."""
+        """Reset a subject's compatibility level to the default."""
         return build(f"DELETE /config/{segment(subject)}", is_repeatable=False)
 
     @route
     def delete_subject_mode(self, subject: str) -> Call[api_types.CurrentMode]:
-        """Remove the subject's own mode."""
+        """Reset a subject's mode to the default."""
         return build(f"DELETE /mode/{segment(subject)}", is_repeatable=False)
 
     @route
@@ -409,7 +409,7 @@ class Routes:
 
     @route
     def export_schemas(self, *, page: str | None = None) -> Call[api_types.RegistryPage]:
-        """Get all that the registry holds, page by page."""
+        """Export the whole registry, in pages."""
         return build("GET /v3/clusters/-/schemas:export", {"page": page})
 
     @route
@@ -431,7 +431,7 @@ class Routes:
     ) -> Call[api_types.FetchedRecords]:
         """Read records of a partition, by offset or by time.
 
-        Continue at `next_offset`, which the header `Stream-Next-Offset` has too.
+        Continue at `next_offset`, which is also in the header `Stream-Next-Offset`.
         """
         return build(
             f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/records",
@@ -517,7 +517,7 @@ class Routes:
 
     @route
     def get_cluster_state(self) -> Call[bytes]:
-        """Get what a backup holds besides the records, with the verifiers of all passwords."""
+        """Get everything for a backup except the records, including all password verifiers."""
         return build("GET /v3/clusters/-/state", accept="application/vnd.kraft.archive")
 
     @route
@@ -555,7 +555,7 @@ class Routes:
     ) -> Call[api_types.InstanceCommits]:
         """List committed offsets of an instance's group.
 
-        Without a body the partitions are those that the instance reads.
+        Without a body, the answer covers the partitions that the instance reads.
         """
         return build(f"GET /consumers/{segment(group)}/instances/{segment(instance)}/offsets", body=body)
 
@@ -573,12 +573,12 @@ class Routes:
 
     @route
     def get_global_config(self) -> Call[api_types.CurrentLevel]:
-        """Show the level of compatibility of subjects that have none of their own."""
+        """Show the default compatibility level."""
         return build("GET /config")
 
     @route
     def get_global_mode(self) -> Call[api_types.CurrentMode]:
-        """Show the mode of subjects that have none of their own."""
+        """Show the default mode of subjects."""
         return build("GET /mode")
 
     @route
@@ -596,12 +596,12 @@ class Routes:
 
     @route
     def get_highest_schema_id(self) -> Call[api_types.HighestSchemaId]:
-        """Get the highest id that records may name."""
+        """Get the highest schema id that may be in use."""
         return build("GET /v3/clusters/-/schemas:highest-id")
 
     @route
     def get_keeping(self) -> Call[api_types.KeepingData]:
-        """Show how many voters the cluster keeps, and which replicas it moves by itself."""
+        """Show how many voters the cluster maintains, and which replicas it moves by itself."""
         return build("GET /v3/clusters/-/keeping")
 
     @route
@@ -643,7 +643,7 @@ class Routes:
 
     @route
     def get_quorum(self) -> Call[api_types.QuorumData]:
-        """Show the metadata quorum: its leader, term, and how far each node is."""
+        """Show the metadata quorum: its leader, its term, and each node's position."""
         return build("GET /v3/clusters/-/quorum")
 
     @route
@@ -653,12 +653,12 @@ class Routes:
 
     @route
     def get_reassignment(self, topic: str, partition: int) -> Call[api_types.ReassignmentData]:
-        """Show how far the move of a partition is."""
+        """Show the progress of a partition's move."""
         return build(f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/reassignment")
 
     @route
     def get_record_schema(self, topic: str, schema_id: int) -> Call[api_types.RecordSchema]:
-        """Get the schema that a record names, with all that it refers to."""
+        """Get the schema that a record names, and all schemas that it refers to."""
         return build(f"GET /v3/clusters/-/topics/{segment(topic)}/schemas/{segment(schema_id)}")
 
     @route
@@ -680,7 +680,7 @@ class Routes:
 
     @route
     def get_replication_throttle(self) -> Call[api_types.ReplicationThrottleData]:
-        """Show how fast a broker may copy replicas that it gets."""
+        """Show how fast a broker may copy the replicas that move to it."""
         return build("GET /v3/clusters/-/replication-throttle")
 
     @route
@@ -720,7 +720,7 @@ class Routes:
     def get_subject_config(
         self, subject: str, *, default_to_global: bool | None = None
     ) -> Call[api_types.CurrentLevel]:
-        """Show the level of a subject."""
+        """Show a subject's compatibility level."""
         return build(f"GET /config/{segment(subject)}", {"defaultToGlobal": default_to_global})
 
     @route
@@ -791,7 +791,7 @@ class Routes:
         key: str | None = None,
         value: str | None = None,
     ) -> Call[api_types.RegisteredSchema]:
-        """Get the last version whose metadata has some properties."""
+        """Get the last version whose metadata has the given properties."""
         return build(
             f"GET /subjects/{segment(subject)}/metadata",
             {"format": format, "deleted": deleted, "key": key, "value": value},
@@ -874,7 +874,7 @@ class Routes:
 
     @route
     def list_associations(self, namespace: str, resource: str) -> Call[list[str]]:
-        """List the subjects that are tied to a topic: none, so serializers go by the topic's name."""
+        """Return an empty list of associations, so that serializers use the topic's name."""
         return build(f"GET /associations/resources/{segment(namespace)}/{segment(resource)}")
 
     @route
@@ -909,7 +909,7 @@ class Routes:
 
     @route
     def list_clusters(self) -> Call[api_types.ClusterDataList]:
-        """List the clusters: the one that the node belongs to."""
+        """List the clusters. The list has only the node's own cluster."""
         return build("GET /v3/clusters")
 
     @route
@@ -934,7 +934,7 @@ class Routes:
         limit: int | None = None,
         after: str | None = None,
     ) -> Call[api_types.ConsumerGroupDataList]:
-        """List the consumer groups, with `limit` in pages."""
+        """List the consumer groups, in pages if you give a `limit`."""
         return build(
             "GET /v3/clusters/-/consumer-groups", {"state": state, "type": type, "limit": limit, "after": after}
         )
@@ -943,7 +943,7 @@ class Routes:
     def list_consumer_lags(self, group: str) -> Call[api_types.ConsumerLagDataList]:
         """List a group's lag on each partition.
 
-        The partitions are those with a committed offset and those that a member reads.
+        The list has every partition that has a committed offset or that a member reads.
         """
         return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/lags")
 
@@ -959,9 +959,9 @@ class Routes:
 
     @route
     def list_hanging_transactions(self) -> Call[api_types.HangingTransactionDataList]:
-        """List the transactions that do not end by themselves, with what helps.
+        """List the transactions that do not end by themselves, with advice for each.
 
-        Brokers check every 5 s, and report what has lasted for 30 s.
+        Brokers check every 5 s, and report a transaction that has been hanging for 30 s.
         """
         return build("GET /v3/clusters/-/hanging-transactions")
 
@@ -1037,14 +1037,14 @@ class Routes:
 
     @route
     def list_schema_contexts(self) -> Call[list[str]]:
-        """List the contexts: only the default one."""
+        """List the contexts. Only the default context exists."""
         return build("GET /contexts")
 
     @route
     def list_schema_subjects(
         self, schema_id: int, *, offset: int | None = None, limit: int | None = None, deleted: bool | None = None
     ) -> Call[list[str]]:
-        """List the subjects that have a schema."""
+        """List the subjects that contain this schema."""
         return build(
             f"GET /schemas/ids/{segment(schema_id)}/subjects", {"offset": offset, "limit": limit, "deleted": deleted}
         )
@@ -1058,7 +1058,7 @@ class Routes:
     def list_schema_versions(
         self, schema_id: int, *, offset: int | None = None, limit: int | None = None, deleted: bool | None = None
     ) -> Call[list[api_types.SubjectVersion]]:
-        """List the versions that have a schema."""
+        """List the versions that contain this schema."""
         return build(
             f"GET /schemas/ids/{segment(schema_id)}/versions", {"offset": offset, "limit": limit, "deleted": deleted}
         )
@@ -1092,7 +1092,7 @@ class Routes:
 
     @route
     def list_share_group_dead_letters(self, group: str, *, cursor: str | None = None) -> Call[api_types.DeadLetterList]:
-        """List the dead letters that wait, with their reasons."""
+        """List the waiting dead letters with the reasons for their failure."""
         return build(f"GET /v3/clusters/-/share-groups/{segment(group)}/dead-letters", {"cursor": cursor})
 
     @route
@@ -1104,7 +1104,7 @@ class Routes:
         limit: int | None = None,
         after: str | None = None,
     ) -> Call[api_types.ShareGroupList]:
-        """List the share groups, with `limit` in pages."""
+        """List the share groups, in pages if you give a `limit`."""
         return build("GET /v3/clusters/-/share-groups", {"state": state, "type": type, "limit": limit, "after": after})
 
     @route
@@ -1166,7 +1166,7 @@ class Routes:
 
     @route
     def list_topic_rates(self, *, limit: int | None = None) -> Call[api_types.TopicRatesList]:
-        """List the topics that are written or read now, the busiest first."""
+        """List the topics that are being written or read, the busiest first."""
         return build("GET /v3/clusters/-/topics/-/rates", {"limit": limit})
 
     @route
@@ -1194,7 +1194,7 @@ class Routes:
         limit: int | None = None,
         after: str | None = None,
     ) -> Call[api_types.TransactionDataList]:
-        """List transactional ids with their states, by page."""
+        """List transactional ids with their states, in pages."""
         return build(
             "GET /v3/clusters/-/transactions", {"state": state, "contains": contains, "limit": limit, "after": after}
         )
@@ -1213,12 +1213,12 @@ class Routes:
         format: str | None = None,
         deleted: bool | None = None,
     ) -> Call[api_types.RegisteredSchema]:
-        """Find the version of a subject that has a schema."""
+        """Find a schema among the versions of a subject."""
         return build(f"POST /subjects/{segment(subject)}", {"format": format, "deleted": deleted}, body=body)
 
     @route
     def mark_broker_drained(self, broker_id: int) -> Call[None]:
-        """Mark a broker as drained: the cluster gives it neither replicas nor a vote by itself.
+        """Mark a broker as drained, so that it gets no replicas and no vote automatically.
 
         Its replicas stay until they are reassigned. A reassignment to the broker removes the mark.
         """
@@ -1235,7 +1235,7 @@ class Routes:
         max_bytes: int | None = None,
         max_records: int | None = None,
     ) -> Call[api_types.PolledPartitions]:
-        """Get the next records of an instance.
+        """Poll a consumer instance for its next records.
 
         Waits for records up to `timeout`, and answers with an empty list if there are none. `Accept` selects the
         format of keys and values, by default that of the instance. The next request continues after the records
@@ -1262,7 +1262,7 @@ class Routes:
         key: str | None = None,
         partition_id: int | None = None,
     ) -> Call[api_types.ProduceResponse | api_types.OffsetsV2 | api_types.RecordBatchResponse]:
-        """Write a record, or many, to a topic."""
+        """Write one or more records to a topic."""
         return build(
             f"POST /v3/clusters/-/topics/{segment(topic)}/records",
             {
@@ -1290,7 +1290,7 @@ class Routes:
         redirect: bool | None = None,
         key: str | None = None,
     ) -> Call[api_types.ProduceResponse | api_types.OffsetsV2 | api_types.RecordBatchResponse]:
-        """Write a record, or many, to a partition."""
+        """Write one or more records to a partition."""
         return build(
             f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/records",
             {"acks": acks, "timeout": timeout, "expected_offset": expected_offset, "redirect": redirect, "key": key},
@@ -1304,7 +1304,7 @@ class Routes:
     ) -> Call[api_types.AtomicBatchResponse]:
         """Write records to any topics, all or none.
 
-        With `writer` and `sequence`, or with the `offsets` of a consumer instance, a repeat writes nothing.
+        A repeated request writes nothing if it has `writer` and `sequence`, or `offsets`.
         """
         return build(
             "POST /v3/clusters/-/records:batch",
@@ -1413,9 +1413,9 @@ class Routes:
 
     @route
     def recover_quorum(self, body: api_types.RecoveryRequest) -> Call[api_types.RecoveryData]:
-        """Go on after the loss of a majority of the voters, or with metadata from a backup.
+        """Recover a cluster that has lost most voters, or whose metadata is from a backup.
 
-        Only while health asks for it. Folders that the metadata lacks are set aside.
+        Allowed only while the health report asks for it. Folders unknown to the metadata are set aside.
         """
         return build("POST /v3/clusters/-/quorum:recover", body=body, is_repeatable=False)
 
@@ -1425,7 +1425,7 @@ class Routes:
     ) -> Call[api_types.RegisteredSchema]:
         """Register a schema as the next version of a subject.
 
-        A schema that the subject has already is only looked up.
+        If the subject already has the schema, nothing is added.
         """
         return build(f"POST /subjects/{segment(subject)}/versions", {"format": format}, body=body)
 
@@ -1433,7 +1433,7 @@ class Routes:
     def remove_voter(self, broker_id: int) -> Call[api_types.VoterChangeData]:
         """Take a node's vote away; it stays a broker.
 
-        The cluster no longer keeps the number of its voters by itself. A repeat succeeds.
+        This switches off the automatic choice of voters. The request can be repeated.
         """
         return build(f"DELETE /v3/clusters/-/quorum/voters/{segment(broker_id)}")
 
@@ -1441,10 +1441,10 @@ class Routes:
     def reset_consumer_group_offsets(
         self, group: str, body: api_types.GroupOffsetReset
     ) -> Call[api_types.ResetOffsetDataList]:
-        """Move a group without members to another place in its topics.
+        """Reset the offsets of a group that has no members.
 
-        Say where to with one of `to`, `offset`, `timestamp` and `shift`. Beyond either end of a partition the
-        group moves to that end. Without `topics` and `partitions` all committed offsets move.
+        Name the target with `to`, `offset`, `timestamp` or `shift`. A target outside a partition becomes its
+        nearer end. Without `topics` and `partitions`, all committed offsets move.
         """
         return build(
             f"POST /v3/clusters/-/consumer-groups/{segment(group)}/offsets:reset", body=body, is_repeatable=False
@@ -1454,33 +1454,33 @@ class Routes:
     def reset_share_group_offsets(
         self, group: str, body: api_types.GroupOffsetReset
     ) -> Call[api_types.ResetOffsetDataList]:
-        """Let a share group without workers start again at another place.
+        """Reset the offsets of a share group that has no workers.
 
-        The body is that for consumer groups. Every record from the new offset on is a job again, and none before
-        it. A group that does not exist is created.
+        The body is the same as for consumer groups. Every record from the new offset on becomes a job again, and
+        earlier records count as finished. A group that does not exist is created.
         """
         return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/offsets:reset", body=body, is_repeatable=False)
 
     @route
     def restore_named_share_group(self, body: api_types.NamedShareGroupRestore) -> Call[None]:
-        """Do `offsets:restore` for the share group that the body names, whose name may be very long."""
+        """Like `offsets:restore`, but the body names the share group, so the name may be very long."""
         return build("POST /v3/clusters/-/share-groups:restore", body=body)
 
     @route
     def restore_share_group_offsets(self, group: str, body: api_types.ShareGroupRestore) -> Call[None]:
-        """Set which jobs a share group without workers has finished, as `kraft restore` does."""
+        """Mark jobs as finished in a share group that has no workers, as `kraft restore` does."""
         return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/offsets:restore", body=body)
 
     @route
     def restore_user(self, body: api_types.RestoredUser) -> Call[api_types.UserData]:
-        """Create a user from the verifiers of a password, as a backup has them."""
+        """Create a user from the password verifiers in a backup."""
         return build("POST /v3/clusters/-/users:restore", body=body, is_repeatable=False)
 
     @route
     def retry_share_group_dead_letters(self, group: str, body: api_types.RetryRequest) -> Call[api_types.RetryResponse]:
-        """Make the original records of all or of chosen dead letters jobs again.
+        """Retry all or chosen dead letters: their original records become jobs again.
 
-        Workers may run meanwhile. A letter whose record is gone is named and kept.
+        Workers may keep running. If a letter's record is gone, the letter stays and the answer names it.
         """
         return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/dead-letters:retry", body=body)
 
@@ -1493,14 +1493,14 @@ class Routes:
     def seek_consumer_instance_to_beginning(
         self, group: str, instance: str, body: api_types.InstancePartitions
     ) -> Call[None]:
-        """Go to the first records of partitions."""
+        """Move an instance to the beginning of partitions."""
         return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions/beginning", body=body)
 
     @route
     def seek_consumer_instance_to_end(
         self, group: str, instance: str, body: api_types.InstancePartitions
     ) -> Call[None]:
-        """Go to the end of partitions."""
+        """Move an instance to the end of partitions."""
         return build(
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions/end",
             body=body,
@@ -1594,7 +1594,7 @@ class Routes:
 
     @route
     def subscribe_consumer_instance(self, group: str, instance: str, body: api_types.NewSubscription) -> Call[None]:
-        """Subscribe an instance to topics, in place of its earlier ones.
+        """Subscribe an instance to topics, replacing its earlier subscription.
 
         The group shares the partitions of the topics among its members.
         """
@@ -1612,7 +1612,7 @@ class Routes:
     def trim_partition(self, topic: str, partition: int, body: api_types.Trim) -> Call[api_types.TrimmedPartition]:
         """Delete the oldest records of a partition.
 
-        Those below `before_offset`; all if it is null.
+        Deletes the records below `before_offset`, or all records if `before_offset` is null.
         """
         return build(
             f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/records:trim",
@@ -1627,7 +1627,7 @@ class Routes:
 
     @route
     def update_access_control(self, body: api_types.NewAccessControl) -> Call[api_types.AccessControlData]:
-        """Switch access control on or off, or let the nodes only report what they would refuse.
+        """Switch access control on or off, or only report what would be refused.
 
         `on` is refused if you could not switch it off again, unless `force` is true.
         """
@@ -1655,14 +1655,14 @@ class Routes:
 
     @route
     def update_global_config(self, body: api_types.LevelUpdate) -> Call[api_types.UpdatedLevel]:
-        """Set the level of subjects that have none of their own."""
+        """Set the default compatibility level."""
         return build("PUT /config", body=body)
 
     @route
     def update_global_mode(
         self, body: api_types.ModeUpdate, *, force: bool | None = None
     ) -> Call[api_types.CurrentMode]:
-        """Set the mode of subjects that have none of their own."""
+        """Set the default mode of subjects."""
         return build("PUT /mode", {"force": force}, body=body)
 
     @route
@@ -1677,7 +1677,7 @@ class Routes:
 
     @route
     def update_keeping(self, body: api_types.NewKeeping) -> Call[api_types.KeepingData]:
-        """Choose how many voters the cluster keeps, and which replicas it moves by itself."""
+        """Set how many voters the cluster maintains, and which replicas it moves by itself."""
         return build("PUT /v3/clusters/-/keeping", body=body)
 
     @route
@@ -1690,7 +1690,7 @@ class Routes:
 
     @route
     def update_named_group_configs(self, body: api_types.NamedConfigChanges) -> Call[None]:
-        """Do `configs:alter` for the group that the body names, whose name may be too long for a path."""
+        """Like `configs:alter`, but the body names the group, so the name may be very long."""
         return build("POST /v3/clusters/-/group-configs:alter", body=body)
 
     @route
@@ -1727,7 +1727,7 @@ class Routes:
     def update_replication_throttle(
         self, body: api_types.NewReplicationThrottle
     ) -> Call[api_types.ReplicationThrottleData]:
-        """Limit how fast a broker may copy replicas that it gets.
+        """Limit how fast a broker may copy the replicas that move to it.
 
         It does not slow down replicas that are in place, so a forgotten throttle does no harm.
         """
@@ -1735,7 +1735,7 @@ class Routes:
 
     @route
     def update_subject_config(self, subject: str, body: api_types.LevelUpdate) -> Call[api_types.UpdatedLevel]:
-        """Set the level of a subject."""
+        """Set a subject's compatibility level."""
         return build(f"PUT /config/{segment(subject)}", body=body)
 
     @route

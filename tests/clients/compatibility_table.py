@@ -37,7 +37,7 @@ NOT_RUN = Outcome("not run", "")
 
 def render(results: Results) -> str:
     """The table and its notes."""
-    rows = [["", *CLIENTS], ["---"] * (len(CLIENTS) + 1)]
+    rows = [["feature", *CLIENTS], ["---"] * (len(CLIENTS) + 1)]
     rows.append([VERSION_ROW, *(results.versions.get(client) or "-" for client in CLIENTS)])
     notes: dict[str, int] = {}
     for key, row in FEATURES.items():
@@ -66,7 +66,7 @@ def write_page(page: Path, results: Results) -> None:
     _, end, after = rest.partition(END)
     assert begin, f"{page} has the first marker"
     assert end, f"{page} has the second marker"
-    where = f"Python {platform.python_version()}, {platform.system()}, three nodes on one machine."
+    where = f"The tests ran on {platform.system()} with Python {platform.python_version()}, on a single machine."
     page.write_text(f"{before}{begin}\n\n{render(results)}\n\n{where}\n\n{end}{after}", encoding="utf-8")
 
 

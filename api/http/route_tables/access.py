@@ -104,7 +104,7 @@ def _access_control() -> list[Route]:
             access_control.put_access_control,
             needs=unreported(ALTER_CLUSTER),
             name="updateKraftAccessControl",
-            summary="Switch access control on or off, or let the nodes only report what they would refuse.",
+            summary="Switch access control on or off, or only report what would be refused.",
             about="`on` is refused if you could not switch it off again, unless `force` is true.",
             body=access_control.NewAccessControl,
             example={"control": "report"},

@@ -36,7 +36,7 @@ def _groups() -> list[Route]:
             group_listing.list_groups,
             needs=SEE_GROUPS,
             name="listKafkaConsumerGroups",
-            summary="List the consumer groups, with `limit` in pages.",
+            summary="List the consumer groups, in pages if you give a `limit`.",
             query=group_listing.GroupQuery,
             answers={200: group_resources.ConsumerGroupDataList},
             errors={503: "a coordinator does not answer, and the list would be incomplete: try again"},
@@ -114,7 +114,7 @@ def _lags() -> list[Route]:
             needs=SEE_OFFSETS,
             name="listKafkaConsumerLags",
             summary="List a group's lag on each partition.",
-            about="The partitions are those with a committed offset and those that a member reads.",
+            about="The list has every partition that has a committed offset or that a member reads.",
             answers={200: group_lags.ConsumerLagDataList},
         ),
         Route(
@@ -169,10 +169,10 @@ def _offsets() -> list[Route]:
             group_offsets.post_reset,
             needs=READ_IN_GROUP,
             name="resetKafkaConsumerGroupOffsets",
-            summary="Move a group without members to another place in its topics.",
+            summary="Reset the offsets of a group that has no members.",
             about=(
-                "Say where to with one of `to`, `offset`, `timestamp` and `shift`. Beyond either end of a partition the"
-                " group moves to that end. Without `topics` and `partitions` all committed offsets move."
+                "Name the target with `to`, `offset`, `timestamp` or `shift`. A target outside a partition becomes "
+                "its nearer end. Without `topics` and `partitions`, all committed offsets move."
             ),
             body=group_offsets.GroupOffsetReset,
             example={"topics": ["orders"], "to": "earliest"},

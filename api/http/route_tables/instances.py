@@ -24,7 +24,7 @@ def _instances() -> list[Route]:
             instance_records.get_records,
             needs=READ_IN_GROUP,
             name="pollConsumerInstance",
-            summary="Get the next records of an instance.",
+            summary="Poll a consumer instance for its next records.",
             about=(
                 "Waits for records up to `timeout`, and answers with an empty list if there are none. `Accept` selects"
                 " the format of keys and values, by default that of the instance. The next request continues after the"
@@ -88,7 +88,7 @@ def _subscriptions() -> list[Route]:
             needs=READ_IN_GROUP,
             name="subscribeConsumerInstance",
             is_repeatable=True,
-            summary="Subscribe an instance to topics, in place of its earlier ones.",
+            summary="Subscribe an instance to topics, replacing its earlier subscription.",
             about="The group shares the partitions of the topics among its members.",
             body=consumer_instances.NewSubscription,
             example={"topics": ["orders"]},
@@ -157,7 +157,7 @@ def _positions() -> list[Route]:
             needs=READ_IN_GROUP,
             name="seekConsumerInstanceToBeginning",
             is_repeatable=True,
-            summary="Go to the first records of partitions.",
+            summary="Move an instance to the beginning of partitions.",
             body=consumer_instances.InstancePartitions,
             example={"partitions": [ORDERS]},
             answers={204: None},
@@ -169,7 +169,7 @@ def _positions() -> list[Route]:
             consumer_instances.post_end,
             needs=READ_IN_GROUP,
             name="seekConsumerInstanceToEnd",
-            summary="Go to the end of partitions.",
+            summary="Move an instance to the end of partitions.",
             body=consumer_instances.InstancePartitions,
             example={"partitions": [ORDERS]},
             answers={204: None},
@@ -187,7 +187,7 @@ def _offsets() -> list[Route]:
             needs=READ_IN_GROUP,
             name="getConsumerInstanceOffsets",
             summary="List committed offsets of an instance's group.",
-            about="Without a body the partitions are those that the instance reads.",
+            about="Without a body, the answer covers the partitions that the instance reads.",
             body=consumer_instances.InstancePartitions,
             body_is_optional=True,
             example={"partitions": [ORDERS]},
@@ -202,8 +202,8 @@ def _offsets() -> list[Route]:
             is_repeatable=True,
             summary="Commit the records that an instance has processed.",
             about=(
-                "`offset` is that of the last processed record, so the group continues at the next one. Without a body"
-                " all records are committed that the instance has returned."
+                "`offset` names the last processed record, so the group continues at the next record. Without a body,"
+                " the request commits all records that the instance has returned."
             ),
             body=consumer_instances.InstanceOffsets,
             body_is_optional=True,

@@ -92,7 +92,7 @@ def _topics() -> list[Route]:
             topic_rates.list_rates,
             needs=SEE_TOPICS,
             name="listKraftTopicRates",
-            summary="List the topics that are written or read now, the busiest first.",
+            summary="List the topics that are being written or read, the busiest first.",
             query=topic_rates.BusiestTopicsQuery,
             answers={200: topic_rates.TopicRatesList},
         ),

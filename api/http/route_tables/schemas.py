@@ -55,9 +55,9 @@ def _schemas() -> list[Route]:
         _route(f"GET {SCHEMA}/schema", by_id.get_schema_text, DESCRIBE_SCHEMA, "getSchemaTextById",
                "Get only the text of a schema.", _TEXT, query=by_id.IdQuery, **of_id),
         _route(f"GET {SCHEMA}/subjects", by_id.list_subjects_with, DESCRIBE_SCHEMA, "listSchemaSubjects",
-               "List the subjects that have a schema.", list[str], query=bodies.DeletedQuery, **of_id),
+               "List the subjects that contain this schema.", list[str], query=bodies.DeletedQuery, **of_id),
         _route(f"GET {SCHEMA}/versions", by_id.list_versions_with, DESCRIBE_SCHEMA, "listSchemaVersions",
-               "List the versions that have a schema.", list[bodies.SubjectVersion], query=bodies.DeletedQuery,
+               "List the versions that contain this schema.", list[bodies.SubjectVersion], query=bodies.DeletedQuery,
                **of_id),
         _route("GET /schemas/guids/{guid}", by_id.get_schema, DESCRIBE_SCHEMA, "getSchemaByGuid",
                "Get a schema by its GUID.", bodies.SchemaString, query=by_id.IdQuery),
@@ -80,7 +80,7 @@ def _versions() -> list[Route]:
         _route(f"GET {VERSION}/referencedby", subjects.list_referring_ids, DESCRIBE_SUBJECT, "listReferringSchemas",
                "List the ids of the schemas that refer to a version.", list[int], query=bodies.PageQuery),
         _route(f"GET {SUBJECT}/metadata", subjects.get_version_with_metadata, DESCRIBE_SUBJECT, "getVersionByMetadata",
-               "Get the last version whose metadata has some properties.", bodies.RegisteredSchema,
+               "Get the last version whose metadata has the given properties.", bodies.RegisteredSchema,
                query=subjects.MetadataQuery),
     ]
 
@@ -90,13 +90,13 @@ def _changes() -> list[Route]:
     return [
         _route(f"POST {SUBJECT}/versions", subjects.register, REGISTER_SCHEMA, "registerSchema",
                "Register a schema as the next version of a subject.", bodies.RegisteredSchema, query=bodies.SchemaQuery,
-               about="A schema that the subject has already is only looked up.",
+               about="If the subject already has the schema, nothing is added.",
                errors={409: "the schema is not compatible: the message has each place and reason"}, **_TAKES_SCHEMA),
         _route(f"POST {SUBJECT}", subjects.look_up, DESCRIBE_SUBJECT, "lookUpSchema",
-               "Find the version of a subject that has a schema.", bodies.RegisteredSchema, query=bodies.VersionQuery,
+               "Find a schema among the versions of a subject.", bodies.RegisteredSchema, query=bodies.VersionQuery,
                **_TAKES_SCHEMA),
         _route(f"POST /compatibility{SUBJECT}/versions", subjects.check, DESCRIBE_SUBJECT, "checkCompatibility",
-               "Check a schema as its registration would.", bodies.CompatibilityCheck, **check),
+               "Check whether a schema could be registered.", bodies.CompatibilityCheck, **check),
         _route(f"POST /compatibility{VERSION}", subjects.check, DESCRIBE_SUBJECT, "checkCompatibilityWithVersion",
                "Check a schema against one version.", bodies.CompatibilityCheck, **check),
         _route(f"DELETE {VERSION}", subjects.delete, ALTER_SUBJECT, "deleteSubjectVersion",
@@ -110,17 +110,17 @@ def _levels() -> list[Route]:
     own, update = registry_settings, {"body": bodies.LevelUpdate, "example": {"compatibility": "FULL"}}
     return [
         _route("GET /config", own.get_level, LOGIN, "getGlobalConfig",
-               "Show the level of compatibility of subjects that have none of their own.", bodies.CurrentLevel),
+               "Show the default compatibility level.", bodies.CurrentLevel),
         _route("PUT /config", own.put_level, ALTER_CONFIGS, "updateGlobalConfig",
-               "Set the level of subjects that have none of their own.", bodies.UpdatedLevel, **update),
+               "Set the default compatibility level.", bodies.UpdatedLevel, **update),
         _route("DELETE /config", own.delete_level, ALTER_CONFIGS, "deleteGlobalConfig",
-               "Set the level of such subjects back to BACKWARD.", bodies.CurrentLevel),
+               "Reset the default compatibility level to BACKWARD.", bodies.CurrentLevel),
         _route("GET /config/{subject}", own.get_level, DESCRIBE_SUBJECT, "getSubjectConfig",
-               "Show the level of a subject.", bodies.CurrentLevel, query=own.SettingQuery),
+               "Show a subject's compatibility level.", bodies.CurrentLevel, query=own.SettingQuery),
         _route("PUT /config/{subject}", own.put_level, ALTER_SUBJECT, "updateSubjectConfig",
-               "Set the level of a subject.", bodies.UpdatedLevel, **update),
+               "Set a subject's compatibility level.", bodies.UpdatedLevel, **update),
         _route("DELETE /config/{subject}", own.delete_level, ALTER_SUBJECT, "deleteSubjectConfig",
-               "Remove the subject's own level.", bodies.CurrentLevel),
+               "Reset a subject's compatibility level to the default.", bodies.CurrentLevel),
     ]
 
 
@@ -129,18 +129,18 @@ def _modes() -> list[Route]:
     update = {"query": own.ModeQuery, "body": bodies.ModeUpdate, "example": {"mode": "READWRITE"}}
     return [
         _route("GET /mode", own.get_mode, LOGIN, "getGlobalMode",
-               "Show the mode of subjects that have none of their own.", bodies.CurrentMode),
+               "Show the default mode of subjects.", bodies.CurrentMode),
         _route("PUT /mode", own.put_mode, ALTER_CONFIGS, "updateGlobalMode",
-               "Set the mode of subjects that have none of their own.", bodies.CurrentMode, **update),
+               "Set the default mode of subjects.", bodies.CurrentMode, **update),
         _route("DELETE /mode", own.delete_mode, ALTER_CONFIGS, "deleteGlobalMode",
-               "Set the mode of such subjects back to READWRITE.", bodies.CurrentMode),
+               "Reset the default mode of subjects to READWRITE.", bodies.CurrentMode),
         _route("GET /mode/{subject}", own.get_mode, DESCRIBE_SUBJECT, "getSubjectMode",
                "Show the mode of a subject.", bodies.CurrentMode, query=own.SettingQuery),
         _route("PUT /mode/{subject}", own.put_mode, ALTER_SUBJECT, "updateSubjectMode",
                "Set the mode of a subject.", bodies.CurrentMode,
                about="IMPORT also needs `ALTER_CONFIGS` on the cluster.", **update),
         _route("DELETE /mode/{subject}", own.delete_mode, ALTER_SUBJECT, "deleteSubjectMode",
-               "Remove the subject's own mode.", bodies.CurrentMode),
+               "Reset a subject's mode to the default.", bodies.CurrentMode),
     ]
 
 
@@ -150,9 +150,9 @@ def _registry() -> list[Route]:
         _route("GET /schemas/types", schemas_by_id.list_types, LOGIN, "listSchemaTypes",
                "List the formats of schemas.", list[str]),
         _route("GET /contexts", own.list_contexts, LOGIN, "listSchemaContexts",
-               "List the contexts: only the default one.", list[str]),
+               "List the contexts. Only the default context exists.", list[str]),
         _route("GET /associations/resources/{namespace}/{resource}", own.list_associations, LOGIN, "listAssociations",
-               "List the subjects that are tied to a topic: none, so serializers go by the topic's name.", list[str]),
+               "Return an empty list of associations, so that serializers use the topic's name.", list[str]),
         _route("GET /v1/metadata/id", own.get_id, LOGIN, "getRegistryId",
                "Show to which cluster the registry belongs.", own.RegistryId),
         _route("GET /v1/metadata/version", own.get_version, LOGIN, "getRegistryVersion",
@@ -164,9 +164,9 @@ def _copies() -> list[Route]:
     own, schema = registry_copies, {"schema_id": 100, "source": {"schema_type": "AVRO", "text": '"string"'}}
     return [
         _route(f"GET {CLUSTER}/schemas:export", own.get_export, ALTER_CLUSTER, "exportKraftSchemas",
-               "Get all that the registry holds, page by page.", {JSON: own.RegistryPage}, query=own.ExportQuery),
+               "Export the whole registry, in pages.", {JSON: own.RegistryPage}, query=own.ExportQuery),
         _route(f"GET {CLUSTER}/schemas:highest-id", own.get_highest_id, LOGIN, "getKraftHighestSchemaId",
-               "Get the highest id that records may name.", {JSON: own.HighestSchemaId}),
+               "Get the highest schema id that may be in use.", {JSON: own.HighestSchemaId}),
         _route(f"POST {CLUSTER}/schemas:import", own.post_import, ALTER_CONFIGS, "importKraftSchemas",
                "Add schemas with their ids and versions.", {JSON: own.RegistryImport}, query=own.ImportQuery,
                about="Nothing is added if an id or a version means another schema here.", body=RegistryPart,

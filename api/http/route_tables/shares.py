@@ -65,7 +65,7 @@ def _operators() -> list[Route]:
             share_groups.list_share_groups,
             needs=SEE_GROUPS,
             name="listKraftShareGroups",
-            summary="List the share groups, with `limit` in pages.",
+            summary="List the share groups, in pages if you give a `limit`.",
             query=group_listing.GroupQuery,
             answers={200: share_groups.ShareGroupList},
             errors={503: "a coordinator does not answer, and the list would be incomplete: try again"},
@@ -86,10 +86,10 @@ def _operators() -> list[Route]:
             share_groups.post_reset,
             needs=READ_IN_GROUP,
             name="resetKraftShareGroupOffsets",
-            summary="Let a share group without workers start again at another place.",
+            summary="Reset the offsets of a share group that has no workers.",
             about=(
-                "The body is that for consumer groups. Every record from the new offset on is a job again, and none"
-                " before it. A group that does not exist is created."
+                "The body is the same as for consumer groups. Every record from the new offset on becomes a job "
+                "again, and earlier records count as finished. A group that does not exist is created."
             ),
             body=group_offsets.GroupOffsetReset,
             example={"topics": ["orders"], "to": "earliest", "dry_run": True},
@@ -104,7 +104,7 @@ def _operators() -> list[Route]:
             needs=READ_IN_GROUP,
             name="restoreKraftShareGroupOffsets",
             is_repeatable=True,
-            summary="Set which jobs a share group without workers has finished, as `kraft restore` does.",
+            summary="Mark jobs as finished in a share group that has no workers, as `kraft restore` does.",
             body=restore.ShareGroupRestore,
             example={"partitions": [{"topic_name": "orders", "partition_id": 0, "next_offset": 0}]},
             answers={204: None},
@@ -134,7 +134,7 @@ def _dead_letters() -> list[Route]:
             dead_letters.get_dead_letters,
             needs=SEE_OFFSETS,
             name="listKraftShareGroupDeadLetters",
-            summary="List the dead letters that wait, with their reasons.",
+            summary="List the waiting dead letters with the reasons for their failure.",
             query=dead_letters.DeadLetterQuery,
             answers={200: dead_letters.DeadLetterList},
             errors=errors,
@@ -147,8 +147,8 @@ def _dead_letters() -> list[Route]:
             needs=READ_IN_GROUP,
             name="retryKraftShareGroupDeadLetters",
             is_repeatable=True,
-            summary="Make the original records of all or of chosen dead letters jobs again.",
-            about="Workers may run meanwhile. A letter whose record is gone is named and kept.",
+            summary="Retry all or chosen dead letters: their original records become jobs again.",
+            about="Workers may keep running. If a letter's record is gone, the letter stays and the answer names it.",
             body=dead_letters.RetryRequest,
             example={},
             answers={200: dead_letters.RetryResponse},

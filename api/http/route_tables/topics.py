@@ -40,7 +40,7 @@ def _topics() -> list[Route]:
             needs=CREATE_TOPIC,
             name="createKafkaTopic",
             summary="Create a topic.",
-            about="With `validate_only` it is only checked, and the answer says what would be created.",
+            about="With `validate_only`, the node only checks the request and says what it would create.",
             body=topics.NewTopic,
             example={
                 "topic_name": "payments",

@@ -30,7 +30,7 @@ class Driver:
         raise NotImplementedError
 
     def __getattr__(self, name: str) -> Any:
-        raise UnsupportedError(f"no {name.replace('_', ' ')} in this client")
+        raise UnsupportedError(f"has no call to {name.replace('_', ' ')}")
 
 
 def serve(driver: Driver) -> None:

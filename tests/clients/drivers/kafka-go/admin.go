@@ -37,7 +37,7 @@ func administer(ctx context.Context, client *kafka.Client, c call) (any, error) 
 		}
 		return nil, found.Errors[c.Group]
 	case "delete_records":
-		return nil, unsupported("no delete records in this client")
+		return nil, unsupported("has no call to delete records")
 	}
 	return nil, fmt.Errorf("no call %s", c.Call)
 }
