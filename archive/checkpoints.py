@@ -1,7 +1,10 @@
-"""A checkpoint, `checkpoints/NUMBER`: all that a restore needs besides the records, and where those are.
+"""The format of a checkpoint: the file `checkpoints/NUMBER`, from which a restore begins.
 
-It is written last and only if its number is free, so a store is what its checkpoints say, whenever a writer was
-killed. It has the users' SCRAM verifiers, but never the cluster's secret or an internal topic.
+A checkpoint has everything that a restore needs besides the records, and names the manifests that list the records. It
+has the users' SCRAM verifiers, but never the cluster's secret or an internal topic.
+
+A writer creates the checkpoint after all other files, and only if its number is still free. So the checkpoints describe
+the store correctly, at whatever moment a writer was killed.
 """
 
 from collections.abc import Mapping
@@ -26,7 +29,10 @@ _KIND: Final = b"KRcp"
 
 
 class PartitionCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
-    """The records [start_offset, end_offset) of a manifest, which may begin earlier; no manifest if there are none."""
+    """The records [start_offset, end_offset) that a checkpoint has of one partition.
+
+    `manifest` lists their objects, and may begin before `start_offset`. It is None if there are no records.
+    """
 
     manifest: FileName | None = None
     start_offset: int = 0
@@ -34,21 +40,26 @@ class PartitionCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False
     last_leader_epoch: int = -1
     size_bytes: int = 0
     last_crc: int = -1
-    """Of the last batch, or -1 if it is not known. The copy goes on only from a log that still has that batch."""
+    """The CRC of the last batch, or -1 if unknown. Only a log that still has that batch may continue the copy."""
     leader_epoch: int = 0
-    """The partition's at that time; after a take-over, clients that still run must find a higher one."""
+    """The partition's leader epoch at the time of the checkpoint.
+
+    A take-over goes on with a higher epoch, because clients that still run ignore leaders of lower epochs.
+    """
 
 
 class GapCause(StrEnum):
+    """The reasons why a checkpoint can lack records of a partition."""
+
     UNANSWERED = "unanswered"
     TRANSACTION = "transaction"
-    """It stayed open, and no record after its first one can be copied before it ends (R2)."""
+    """A transaction stayed open. No record from its first record on can be copied until it ends (R2)."""
     RESTORING = "restoring"
     """The cluster itself had only a part of the topic, because a restore was not finished."""
     NOT_COPIED = "not copied"
-    """The topic has `remote.log.copy.disable`."""
+    """The topic's records are not uploaded, because it has `remote.log.copy.disable`."""
     LOST = "lost"
-    """The store has lost a file of the copy, or a part of one."""
+    """A file of the partition's copy is missing in the store, or is cut short."""
 
 
 class Gap(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -58,10 +69,10 @@ class Gap(Struct, frozen=True, kw_only=True, omit_defaults=True):
     cause: str
     """A `GapCause`, or a cause that a later release has added."""
     end_offset: int = -1
-    """Where a complete copy would end; -1 if that is not known."""
+    """The offset at which a complete copy would end, or -1 if that is not known."""
     producer_id: int = -1
     transactional_id: str | None = None
-    """These two name the open transaction, as far as it is known."""
+    """The transactional id of the open transaction, if known. `producer_id` is that transaction's producer, or -1."""
 
 
 class TopicCopy(Struct, frozen=True, kw_only=True):
@@ -69,30 +80,39 @@ class TopicCopy(Struct, frozen=True, kw_only=True):
     name: str
     replication_factor: int
     configs: Mapping[str, str]
-    """The settings of the topic itself."""
+    """The settings that were set on the topic itself, without the brokers' defaults."""
     retention: Mapping[str, str]
-    """The effective values of `RETENTION_KEYS`, so that other defaults delete no record after a restore."""
+    """The values of `RETENTION_KEYS` that were in force, even if they came from the brokers' defaults.
+
+    They are stored so that a restore into a cluster with other defaults deletes no record.
+    """
     partitions: tuple[PartitionCopy, ...]
     has_records: bool = True
-    """False for a topic whose records are not copied to this store: it returns empty."""
+    """False if the topic's records are not copied to this store. A restore then creates the topic empty."""
     stale_partitions: tuple[int, ...] = ()
-    """Those that the checkpoint has only in part. `archive.completeness` writes and reads this field and the next."""
+    """The partitions that the checkpoint has only in part. `archive.completeness` maintains this field and `gaps`."""
     gaps: tuple[Gap, ...] = ()
     mirror_source: str = ""
-    """That setting, which a restore does not bring back: the topic was being restored, or followed another cluster."""
+    """The topic's setting `mirror.source`, which a restore does not bring back.
+
+    It is not empty if the topic was being restored, or was a mirror of another cluster's topic.
+    """
 
 
 RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms")
 
 
 def is_adoptable(topic: TopicCopy) -> bool:
-    """Whether a take-over leaves the topic's records in the store. A compacted one must be whole on the disks."""
+    """Return whether a take-over can leave the topic's records in the store instead of copying them to the disks.
+
+    It can't do so for a compacted topic, whose whole log must be on the disks.
+    """
     return topic.has_records and "compact" not in topic.retention.get("cleanup.policy", "")
 
 
 class AccessCopy(Struct, frozen=True, kw_only=True):
     control: AccessControl | None = None
-    """The effective mode; None if it is not known."""
+    """The mode of access control that was in force, or None if it is not known."""
     users: Mapping[str, Credentials] = {}
     acls: tuple[Acl, ...] = ()
     quotas: tuple[tuple[QuotaEntity, QuotaValues], ...] = ()
@@ -100,38 +120,44 @@ class AccessCopy(Struct, frozen=True, kw_only=True):
 
 class Checkpoint(Struct, frozen=True, kw_only=True):
     number: int
-    """Counts the store's checkpoints, from 1."""
+    """The checkpoint's number in its store. The first checkpoint has number 1."""
     created_ms: int
     cluster_id: str
     quorum_id: UUID | None = None
     token: UUID | None = None
-    """In a cluster's own store, what its quorum announced for this checkpoint; None in a backup."""
+    """The random id that the quorum announced for this checkpoint, by which a cluster knows its own store.
+
+    It is None in a backup.
+    """
     topics: tuple[TopicCopy, ...] = ()
     groups: Mapping[str, tuple[GroupOffset, ...]] = {}
     """The committed offsets by group id. They are read before the records, so no group is ahead of them (R5)."""
     has_earlier_groups: bool = False
     """Whether `groups` come from an earlier checkpoint, because records are lacking or a coordinator did not answer."""
     withheld_groups: Mapping[str, tuple[GroupOffset, ...]] = {}
-    """The offsets as they were read, if records are lacking. Only the next checkpoint may use them."""
+    """The groups' offsets as they were read, if `groups` was held back because records are lacking.
+
+    A restore must not use them. The next checkpoint may, once it has the records that this checkpoint lacks.
+    """
     pattern: str | None = None
-    """In a backup of some topics, the expression that has selected them; release 0.2.0 did not record it."""
+    """The expression that selected the topics, if only some were backed up. Release 0.2.0 did not record it."""
     settings: Mapping[str, str] = {}
     """The dynamic settings of all brokers."""
     access: AccessCopy | None = None
-    """None in a backup of some topics."""
+    """The users, ACLs and quotas, or None if only some topics were backed up."""
     next_producer_id: int = 0
     former_cluster_ids: tuple[str, ...] = ()
-    """In a cluster's own store, the last clusters from which it was taken over."""
+    """The ids of the last clusters that owned this store before a take-over. Backups have none."""
     is_take_over: bool = False
-    """It is an earlier checkpoint with a new owner's token, and that owner has not written one of its own yet."""
+    """Whether a take-over wrote this checkpoint, as a copy of an earlier checkpoint with the new owner's token."""
     sections: Mapping[str, Raw] = {}
-    """Further state by name, each in MessagePack. A restore names the sections that it does not know."""
+    """Further state by name, each part in MessagePack. A restore reports the sections that it does not know."""
 
 
 SCHEMAS: Final = "schemas"
-"""The section with a `schemas.copies.RegistryCopy`; there is none if the registry is empty."""
+"""The name of the section with a `schemas.copies.RegistryCopy`. The section is missing if the registry is empty."""
 GROUP_SETTINGS: Final = "group settings"
-"""The section with the settings of groups, by group id."""
+"""The name of the section that has the settings of groups, by group id."""
 
 
 def group_settings_of(checkpoint: Checkpoint) -> dict[str, dict[str, str]]:
@@ -140,7 +166,7 @@ def group_settings_of(checkpoint: Checkpoint) -> dict[str, dict[str, str]]:
 
 
 class CheckpointHead(Struct, frozen=True, kw_only=True):
-    """The fields of a `Checkpoint` that say whose it is."""
+    """The fields of a `Checkpoint` that are needed to decide which cluster owns the store."""
 
     number: int
     created_ms: int
@@ -159,7 +185,7 @@ def encode_checkpoint(checkpoint: Checkpoint) -> bytes:
 
 
 def decode_checkpoint(data: Buffer, *, place: str) -> Checkpoint:
-    """Raises as `decode_frame`."""
+    """Return the checkpoint in `data`. Raises DamagedFileError or NewerFormatError, which name the file as `place`."""
     return decode_frame(_KIND, Checkpoint, data, place=place)[0]
 
 
@@ -184,5 +210,5 @@ async def read_checkpoint_head(store: Store, number: int) -> CheckpointHead:
 
 
 async def create_checkpoint(store: Store, checkpoint: Checkpoint) -> bool:
-    """Write a checkpoint; False if another writer has taken its number."""
+    """Write a checkpoint if its number is free. Return False if another writer has taken that number."""
     return await store.create(checkpoint_key(checkpoint.number), encode_checkpoint(checkpoint))

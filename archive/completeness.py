@@ -1,7 +1,8 @@
-"""What a checkpoint lacks: how that is recorded, what it means for the groups' offsets, and how it is worded.
+"""Records what a checkpoint lacks, holds the groups' offsets back to match, and words the gaps for operators.
 
 A checkpoint is complete if it has every record that was below its partition's high watermark after the groups' offsets
-were read. A program writes its results before it commits its input, so then no group is ahead of its results (R5).
+were read. A program writes its results before it commits its input. So in a complete checkpoint, no group has committed
+an input whose results are missing (R5).
 """
 
 from collections.abc import Iterable, Iterator
@@ -15,25 +16,33 @@ from archive.group_offsets import GroupOffset
 from metadata.remote.topic_rules import TAKE_OVER_MARK
 
 _PASSING_CAUSES: Final = frozenset({GapCause.UNANSWERED, GapCause.TRANSACTION})
-"""These leave out recent results by accident, so the groups are held back. A topic that is being restored takes no
-results, and an operator who has switched copying off does not want all groups to stand still for that."""
+"""The causes of a gap that make a checkpoint hold the groups' offsets back.
+
+These causes leave out recent results by accident. A topic that is being restored is not among them, because it takes no
+results. Nor is a topic whose copying is switched off, because its operator does not want the offsets of all groups to
+stand still for that.
+"""
 _NAME_CHARACTERS_MAX: Final = 100
 
 
 def with_gaps(topic: TopicCopy, gaps: Iterable[Gap]) -> TopicCopy:
-    """Record gaps; a partition keeps its first one. Release 0.2.0 knows only `stale_partitions`, and warns of those."""
+    """Return the topic with these gaps added.
+
+    A partition that has a gap already keeps that gap. The gaps' partitions are listed in `stale_partitions` too,
+    because release 0.2.0 knows only that field and warns of the partitions in it.
+    """
     by_partition = {gap.partition: gap for gap in reversed((*topic.gaps, *gaps))}
     partitions = tuple(sorted(by_partition))
     return replace(topic, gaps=tuple(by_partition[index] for index in partitions), stale_partitions=partitions)
 
 
 def gaps_of(topic: TopicCopy) -> tuple[Gap, ...]:
-    """The topic's gaps, also in a checkpoint of release 0.2.0."""
+    """Return the topic's gaps. For a checkpoint of release 0.2.0, derive them from `stale_partitions`."""
     return topic.gaps or tuple(Gap(partition=index, cause=GapCause.UNANSWERED) for index in topic.stale_partitions)
 
 
 def names_restore(mirror_source: str) -> bool:
-    """Whether a topic with this `mirror.source` is being restored; any other value is that of a mirror."""
+    """Return whether this value of `mirror.source` marks a topic that is being restored, rather than a mirror."""
     return mirror_source.startswith(("store:", TAKE_OVER_MARK)) or ":checkpoint:" in mirror_source
 
 
@@ -54,10 +63,13 @@ def may_lack_results(checkpoint: Checkpoint) -> bool:
 
 
 def hold_groups_back(checkpoint: Checkpoint, previous: Checkpoint | None) -> Checkpoint:
-    """Replace the groups' offsets by those of the previous checkpoint, if this one has their results (R5).
+    """Return the checkpoint with its groups moved back to offsets whose results it has (R5).
 
-    Kraft does not know which group wrote the missing records, so this concerns all groups. An offset that `previous`
-    does not have becomes the partition's start: without any offset, a consumer would usually begin at the end.
+    These are the offsets of `previous`, provided that `checkpoint` has all records that `previous` had. All groups move
+    back, because Kraft does not know which group wrote the missing records.
+
+    A group without a usable offset in `previous` gets the partition's start, because a consumer without any offset
+    would usually begin at the end. The offsets that were read are kept in `withheld_groups`.
     """
     topics = {topic.name: topic for topic in checkpoint.topics}
     earlier: dict[tuple[str, str, int], GroupOffset] = {}
@@ -67,7 +79,8 @@ def hold_groups_back(checkpoint: Checkpoint, previous: Checkpoint | None) -> Che
             for topic in previous.topics
             if topic.name in topics and topics[topic.name].topic_id == topic.topic_id
         }
-        # If some transaction is open at every checkpoint, only the withheld offsets let the groups ever move on.
+        # The offsets that `previous` withheld are safe once this checkpoint has the records that `previous` lacked.
+        # Without them, the groups would never move on if some transaction is open at every checkpoint.
         is_released = previous.withheld_groups and _has_filled_gaps(checkpoint, previous)
         earlier = {
             (group_id, offset.topic, offset.partition): offset
@@ -89,6 +102,10 @@ def hold_groups_back(checkpoint: Checkpoint, previous: Checkpoint | None) -> Che
 
 
 def _earlier_offset(current: GroupOffset, earlier: GroupOffset | None, start_offset: int) -> GroupOffset:
+    """Return the offset to store in place of `current`: `earlier` if that is usable, or else the partition's start.
+
+    The result is never ahead of `current`.
+    """
     if earlier is not None and (earlier.queue is None) == (current.queue is None):
         if earlier.offset > current.offset:
             return current  # an operator has moved the group back since
@@ -102,7 +119,7 @@ def _earlier_offset(current: GroupOffset, earlier: GroupOffset | None, start_off
 
 
 def _passing_gaps(checkpoint: Checkpoint) -> dict[tuple[UUID, int], tuple[Gap, int]]:
-    """By topic id and partition, each with the end of the partition's copy."""
+    """Return the gaps that hold the groups back, by topic id and partition, each with the end offset of its copy."""
     return {
         (topic.topic_id, gap.partition): (gap, topic.partitions[gap.partition].end_offset)
         for topic in checkpoint.topics
@@ -112,7 +129,10 @@ def _passing_gaps(checkpoint: Checkpoint) -> dict[tuple[UUID, int], tuple[Gap, i
 
 
 def _has_records_of(checkpoint: Checkpoint, previous: Checkpoint) -> bool:
-    """False if a copy had to begin again, as after a lost file, and a gap has kept it from its former end."""
+    """Return whether each partition with a passing gap reaches at least as far in `checkpoint` as in `previous`.
+
+    It may not if its copy had to begin again, as after a lost file, and the gap kept the new copy short.
+    """
     former_ends = {
         (topic.topic_id, index): copy.end_offset
         for topic in previous.topics
@@ -134,7 +154,7 @@ def _has_filled_gaps(checkpoint: Checkpoint, previous: Checkpoint) -> bool:
 
 
 def lack_lines(checkpoint: Checkpoint) -> list[str]:
-    """A line for each thing that the checkpoint lacks; none if it is complete."""
+    """Return a line of text for each thing that the checkpoint lacks. A complete checkpoint gives no lines."""
     lines = [line for topic in checkpoint.topics for line in _topic_lines(topic)]
     if checkpoint.has_earlier_groups:
         groups = "groups will read records again: they have earlier offsets, or begin at the start of a partition"
@@ -165,4 +185,4 @@ def _reason(gap: Gap) -> str:
             return "its topic has remote.log.copy.disable"
         case GapCause.LOST:
             return "a file of its copy is missing or cut short"
-    return gap.cause  # of a later release
+    return gap.cause  # a cause that a later release has added

@@ -1,7 +1,10 @@
-"""A store in a folder, local or mounted. It has its own threads, so a mount that hangs delays no other work.
+"""A store in a local or mounted folder.
 
-A file is synced under a temporary name and then gets its own, so a crash leaves none in part. The folder itself is
-made only by `make_folder`: one that has vanished may be a lost mount, and is an error.
+It has its own threads, so a mount that hangs delays no other work.
+
+A file is written and synced under a temporary name, and gets its real name only then. So a crash leaves no partial file
+under a real name. Only `make_folder` creates the store's folder. If the folder is missing at any other time, that is an
+error, because its mount may be lost.
 """
 
 import asyncio
@@ -35,7 +38,7 @@ class FolderStore:
         return str(self._root)
 
     def make_folder(self) -> None:
-        """Make the store's folder, durably, unless it exists; its parent must exist. Raises StoreError."""
+        """Create the store's folder durably, unless it exists. Its parent must exist. Raises StoreError."""
         try:
             if not self._root.is_dir():
                 self._root.mkdir()
@@ -110,6 +113,7 @@ class FolderStore:
                 (self._root / key).unlink(missing_ok=True)
             for folder in {Path(key).parent for key in keys}:
                 with contextlib.suppress(OSError):  # it is not empty
+                    # The slice spares the root and the folder directly beneath it, such as `topics`.
                     for one in (folder, *folder.parents)[:-2]:
                         (self._root / one).rmdir()
 
@@ -126,6 +130,7 @@ class FolderStore:
             raise StoreError(f"the folder {self.url} does not exist: check the path, and that it is mounted")
 
     def _write(self, key: str, data: Buffer, *, mode: int, publish: Callable[[Path, Path], object]) -> None:
+        """Write and sync a temporary file, and then call `publish` to give that file the name `key`."""
         path = self._root / key
         temporary = path.with_name(f"{path.name}.{secrets.token_hex(4)}.tmp")
         handle = self._open_new(temporary, mode)
@@ -138,12 +143,15 @@ class FolderStore:
             publish(temporary, path)
         finally:
             temporary.unlink(missing_ok=True)
-        # Another thread may have made a folder of the path, and not synced its name yet.
+        # Sync every folder of the path, because another thread may have created a folder and not synced its name yet.
         for folder in Path(key).parents:
             _DISK.fsync_directory(str(self._root / folder))
 
     def _open_new(self, path: Path, mode: int) -> int:
-        """Make missing folders beneath the root; again if `delete` removes an empty one meanwhile."""
+        """Create the file, and any missing folders beneath the root, and return the file's descriptor.
+
+        It makes several attempts, because `delete` may remove an empty folder before the file is created in it.
+        """
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         for _ in range(_WRITE_ATTEMPTS):
             with contextlib.suppress(FileNotFoundError):
@@ -156,7 +164,10 @@ class FolderStore:
 
 
 def _link(temporary: Path, path: Path) -> None:
-    """Give a file a name that is free, or raise FileExistsError; without hard links (exFAT) in two steps."""
+    """Give the temporary file the name `path`, or raise FileExistsError if that name is taken.
+
+    A hard link does this atomically. Without hard links (exFAT), the check and the rename are two steps.
+    """
     try:
         os.link(temporary, path)
     except OSError as error:

@@ -1,7 +1,9 @@
-"""The frame that every file of a store begins with: its kind, the format's version, a length, a CRC, and MessagePack.
+"""Encodes and decodes the frame with which every file in a store begins.
 
-A reader refuses a later version, and ignores fields that it does not know. So a field that an older reader may
-ignore needs no new version, and every other change does.
+A frame has the file's kind, the format's version, a length and a CRC, and then its content in MessagePack.
+
+A reader refuses a later version, and ignores fields that it does not know. So a new field needs no new version if an
+older reader may ignore it. Every other change of the format needs a new version.
 """
 
 import struct
@@ -22,14 +24,14 @@ PREFIX_BYTES: Final = _FIELDS.size + _CRC.size
 
 
 def encode_frame(kind: bytes, content: msgspec.Struct) -> bytes:
-    """`kind` has four bytes."""
+    """Return the frame for `content`. `kind` is the four bytes that say which kind of file this is."""
     encoded = msgspec.msgpack.encode(content)
     fields = _FIELDS.pack(kind, FORMAT_VERSION, len(encoded), crc32c(encoded))
     return b"".join((fields, _CRC.pack(crc32c(fields)), encoded))
 
 
 def frame_bytes(prefix: Buffer) -> int:
-    """The size of a frame by its first `PREFIX_BYTES`, which are not checked."""
+    """Return the size of a whole frame, given its first `PREFIX_BYTES` bytes. Those bytes are not checked."""
     return PREFIX_BYTES + int(_FIELDS.unpack_from(prefix)[2])
 
 

@@ -1,16 +1,19 @@
-"""A group in a checkpoint. Coordinators import this on every node, so it needs nothing else of the package."""
+"""The form in which a checkpoint stores the offsets of consumer groups and the state of share groups.
+
+This module imports nothing else of `archive`, because the coordinators import it on every node.
+"""
 
 from msgspec import Struct
 
 
 class UnfinishedJobs(Struct, frozen=True, array_like=True, gc=False):
-    """Records with consecutive offsets."""
+    """A range of unfinished jobs with consecutive offsets, which have the same state and delivery count."""
 
     first_offset: int
     count: int
     delivery_count: int
     state: str
-    """`available`, `delayed`, `rejected` or `exhausted`; the last two wait to be copied to the dead letters."""
+    """`available`, `delayed`, `rejected` or `exhausted`. In the last two, a job waits to become a dead letter."""
     wait_ms: int
 
 
@@ -19,11 +22,11 @@ class SealedLetters(Struct, frozen=True, array_like=True, gc=False):
 
     seal_key: int
     waiting: tuple[tuple[int, int, int], ...]
-    """Ranges of letters: the first number, the count, and the lowest offset of their jobs."""
+    """The dead letters that wait, as ranges of (first seal number, count, lowest offset of the letters' jobs)."""
 
 
 class QueueCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False, omit_defaults=True):
-    """A share group in one partition: all records before `next_offset` are finished, except some."""
+    """A share group's state in one partition. All records before `next_offset` are finished, except `unfinished`."""
 
     next_offset: int
     unfinished: tuple[UnfinishedJobs, ...]
@@ -31,7 +34,7 @@ class QueueCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False, om
     dropped_count: int
     expired_count: int
     has_presets: bool | None
-    """Whether a worker over HTTP began the group; None if it has had no worker."""
+    """Whether the group got presets at its first use, as from an HTTP worker. None if it has had no worker."""
     letters: SealedLetters | None = None
 
 
@@ -39,7 +42,7 @@ class GroupOffset(Struct, frozen=True, array_like=True, gc=False):
     topic: str
     partition: int
     offset: int
-    """In a share group, the first unfinished one."""
+    """The committed offset of a consumer group, or the first unfinished offset of a share group."""
     metadata: str = ""
     queue: QueueCopy | None = None
-    """Only in a share group."""
+    """The rest of a share group's state in this partition. It is None for a consumer group."""

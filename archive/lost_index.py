@@ -1,8 +1,10 @@
 """Finds a copy's objects again when the manifest or the page that lists them is missing or damaged (R4).
 
-The head of each object names its offsets, and a checkpoint or the metadata says where the copy ends. So the objects can
-be chained backwards from that end. The partition's folder may also have objects of failed attempts and of earlier
-copies, perhaps of another history (R2); `chain` says how it avoids those. Nothing is written here.
+The head of each object names the object's offsets, and a checkpoint or the metadata says where the copy ends. So the
+objects can be chained backwards from that end.
+
+The partition's folder may also have objects of failed uploads and of earlier copies, perhaps of another history (R2).
+`chain` says how it avoids such objects. This module writes nothing to the store.
 """
 
 import asyncio
@@ -24,7 +26,7 @@ HEADS_AT_ONCE: Final = 16
 
 
 class Copy(Protocol):
-    """What a checkpoint, and the metadata too, say about the stored records of a partition."""
+    """The description of a partition's stored records, which can come from a checkpoint or from the metadata."""
 
     @property
     def manifest(self) -> str | None: ...
@@ -39,16 +41,20 @@ class Copy(Protocol):
 
 
 class Candidate(NamedTuple):
-    """A whole object that the lost file may have listed."""
+    """An object of the expected size that the lost manifest or page may have listed."""
 
     entry: Entry
     last_leader_epoch: int
     rank: tuple[bool, int]
-    """Whether the writer of the lost file wrote it, and its number."""
+    """Whether the object has the same writer as the lost file, and the number in its name. The higher rank wins."""
 
 
 async def find_candidates(files: PartitionFiles, lost_name: str, *, now_ms: int) -> list[Candidate]:
-    """Read the head of each object that is not newer than the lost file; raises StoreError."""
+    """Return the objects that the lost manifest or page `lost_name` may have listed.
+
+    Raises StoreError. It reads the head of every object whose number is not above the lost file's number. It skips
+    objects that have a damaged head or the wrong size.
+    """
 
     async def read(key: PartitionKey) -> Candidate | None:
         path = files.prefix + key.name
@@ -81,10 +87,13 @@ async def find_candidates(files: PartitionFiles, lost_name: str, *, now_ms: int)
 
 
 def chain(candidates: Sequence[Candidate], start_offset: int, end_offset: int, last_leader_epoch: int) -> list[Entry]:
-    """The objects that lead to `end_offset` without a gap, from `start_offset` on or from as early as possible.
+    """Return the objects that lead to `end_offset` without a gap, in the order of their offsets.
 
-    Of several objects with the same end the newest counts, because a later copy replaces an earlier one. The chain ends
-    where that does not decide between two histories. `last_leader_epoch` is that of the last batch, or -1 if unknown.
+    The chain is built backwards to `start_offset`, and begins later if an object is missing. Of several objects with
+    the same end, the object with the highest rank wins, because a later copy replaces an earlier copy. The chain also
+    stops where objects of two histories have the same rank.
+
+    `last_leader_epoch` is the leader epoch of the copy's last batch, or -1 if it is unknown.
     """
     by_end: defaultdict[int, list[Candidate]] = defaultdict(list)
     for candidate in candidates:
@@ -102,7 +111,11 @@ def chain(candidates: Sequence[Candidate], start_offset: int, end_offset: int, l
 
 
 async def rebuild_manifest(files: PartitionFiles, copy: Copy, error: Exception, *, now_ms: int) -> Manifest:
-    """A manifest without pages for a copy whose own has failed with `error`, which is raised if objects lack too."""
+    """Rebuild a copy's lost manifest from the heads of its objects.
+
+    The result has no pages. `error` is the failure of reading the manifest. It is raised again if objects are missing
+    too.
+    """
     assert copy.manifest is not None
     whole = Entry(copy.manifest, copy.start_offset, copy.end_offset, copy.size_bytes, -1)
     objects = await rebuild_page(files, whole, error, now_ms=now_ms, last_leader_epoch=copy.last_leader_epoch)
@@ -113,10 +126,14 @@ async def rebuild_manifest(files: PartitionFiles, copy: Copy, error: Exception, 
 async def rebuild_page(
     files: PartitionFiles, page: Entry, error: Exception, *, now_ms: int, last_leader_epoch: int = -1
 ) -> tuple[Entry, ...]:
-    """The objects of a page that has failed with `error`, which is raised if objects lack too."""
+    """Rebuild the entries of a lost page from the heads of its objects.
+
+    `error` is the failure of reading the page. It is raised again if objects are missing too.
+    """
     candidates = await find_candidates(files, page.name, now_ms=now_ms)
     entries = chain(candidates, page.base_offset, page.end_offset, last_leader_epoch)
-    # The known size may count objects below the start, so the chain may be smaller. A larger one is of another copy.
+    # The page's size may include objects below its start, so the chain may be smaller than the page. A larger chain
+    # belongs to another copy.
     size_bytes = sum(entry.size_bytes for entry in entries)
     if not entries or entries[0].base_offset > page.base_offset or size_bytes > page.size_bytes:
         raise error

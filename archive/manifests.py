@@ -1,7 +1,9 @@
-"""A manifest: the objects of one partition, in the order of their offsets and without gaps (R2).
+"""A manifest lists the objects of one partition, in the order of their offsets and without gaps (R2).
 
-Each full 1,000 entries move to a page, a file of its own that never changes. So a manifest stays small, and a change
-rewrites only the manifest. An object counts only once a manifest names it.
+An object is part of the partition's copy only once a manifest names it.
+
+Whenever a manifest has 1,000 entries of objects, they move to a page, which is a separate file that never changes. So a
+manifest stays small, and a change rewrites only the manifest.
 """
 
 from bisect import bisect_right
@@ -17,7 +19,10 @@ PAGE_ENTRIES: Final = 1_000
 
 
 class Entry(Struct, frozen=True, array_like=True, gc=False):
-    """An object, or a page of objects, for the offsets [base_offset, end_offset). `size_bytes` counts only batches."""
+    """A manifest's entry for the object, or the page of objects, that covers the offsets [base_offset, end_offset).
+
+    `size_bytes` counts only the batches, without any head.
+    """
 
     name: FileName
     base_offset: int
@@ -25,9 +30,9 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
     size_bytes: int
     newest_ms: int
     head_bytes: int = 0
-    """Of an object."""
+    """The size of the head with which an object's file begins. It is 0 in the entry of a page."""
     stored_ms: int = 0
-    """When a node stored the object; retention counts from then if `newest_ms` is missing or far ahead."""
+    """The wall time of the object's upload. Retention counts from it if `newest_ms` is missing or far ahead."""
 
 
 class Page(Struct, frozen=True, kw_only=True):
@@ -37,22 +42,26 @@ class Page(Struct, frozen=True, kw_only=True):
 
 
 class Manifest(Struct, frozen=True, kw_only=True):
-    """The records [start_offset, end_offset). The objects of `pages` come first, then `objects`.
+    """The list of the objects that hold a partition's records [start_offset, end_offset).
 
-    The first object may begin below the start. The first page may list objects that end below the start: they are
-    not named any more, and the page's entry leaves them out.
+    The objects of `pages` come first, and then `objects`. The first object may begin below `start_offset`. The file of
+    the first page may also list objects that end below `start_offset`. Such objects are not part of the manifest, and
+    the page's entry does not cover them.
     """
 
     topic_id: UUID
     partition: int
     number: int
-    """Counts the partition's manifests, from 1."""
+    """The manifest's number among the manifests of its partition, which begin at 1."""
     start_offset: int
     end_offset: int
     last_leader_epoch: int = -1
-    """Of the last batch that was stored; -1 if there was none."""
+    """The leader epoch of the last batch that was stored, or -1 if there was no batch."""
     last_crc: int = -1
-    """In a cluster's store, of the batch that ends at `end_offset`; -1 if it is not known or was compacted."""
+    """The CRC of the batch that ends at `end_offset`.
+
+    It is set only in a cluster's own store, and is -1 if it is not known or if the batch was compacted.
+    """
     pages: tuple[Entry, ...] = ()
     objects: tuple[Entry, ...] = ()
 
@@ -62,7 +71,7 @@ class Manifest(Struct, frozen=True, kw_only=True):
 
 
 def entries_from(entries: Sequence[Entry], offset: int) -> tuple[Entry, ...]:
-    """Those that end after `offset`."""
+    """Return the entries that end after `offset`. `entries` must be in the order of their offsets."""
     return tuple(entries[bisect_right(entries, offset, key=lambda entry: entry.end_offset) :])
 
 
@@ -72,7 +81,7 @@ def page_entry(name: str, objects: Sequence[Entry]) -> Entry:
 
 
 def is_gapless(entries: Sequence[Entry], start_offset: int, end_offset: int) -> bool:
-    """Whether the entries stand for every offset of [start_offset, end_offset), each for its own."""
+    """Return whether the entries cover [start_offset, end_offset) without a gap and without an overlap."""
     if not entries:
         return start_offset == end_offset
     ends = [entry.end_offset for entry in entries]

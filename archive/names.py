@@ -1,8 +1,8 @@
 """The keys of a partition's files: `topics/TOPIC_ID/PARTITION/NUMBER-WRITER-RANDOM.KIND`.
 
-NUMBER is that of the manifest which the file was written for. WRITER is the id of the quorum whose node wrote it, or
-zeros for `kraft backup`. RANDOM keeps two attempts apart, so no file is ever overwritten. Ids are in hexadecimal,
-since some file systems ignore case.
+NUMBER is the number of the manifest for which the file was written. WRITER is the id of the quorum whose node wrote the
+file, or zeros for `kraft backup`. RANDOM keeps two attempts apart, so that an attempt never overwrites the file of
+another attempt. Ids are in hexadecimal, because some file systems ignore case.
 """
 
 import re
@@ -18,7 +18,7 @@ TOPICS_PREFIX: Final = "topics/"
 _NAME: Final = r"([0-9]{10,19})-([0-9a-f]{32})-[0-9a-f]{16}\.(batches|manifest|page)"
 _KEY: Final = re.compile(rf"{TOPICS_PREFIX}([0-9a-f]{{32}})/([0-9]{{1,9}})/({_NAME}(?:\.[0-9a-f]+\.tmp)?)")
 FileName = Annotated[str, Meta(pattern=rf"^{_NAME}\Z")]
-"""The last part of a key. A name that is read from a store can't lead out of its partition's folder."""
+"""The last part of a key. The pattern keeps a name that is read from a store from leading out of its folder."""
 
 
 class FileKind(StrEnum):
@@ -28,7 +28,7 @@ class FileKind(StrEnum):
 
 
 class Writer(NamedTuple):
-    """Who names new files. `random_bits` is like `secrets.randbits`."""
+    """Makes the names of the new files of one quorum or backup. `random_bits` works like `secrets.randbits`."""
 
     writer_id: UUID
     random_bits: Callable[[int], int]
@@ -41,7 +41,11 @@ class PartitionKey(NamedTuple):
     topic_id: UUID
     partition: int
     name: str
-    """No manifest has the name of a temporary file, which an interrupted write has left in a folder."""
+    """The file's name in its partition's folder.
+
+    For a temporary file that an interrupted write has left, the name includes the suffix `.tmp`, so it matches no name
+    in a manifest.
+    """
     number: int
     writer_id: UUID
     kind: FileKind
@@ -52,7 +56,7 @@ def partition_prefix(topic_id: UUID, partition: int) -> str:
 
 
 def parse_key(key: str) -> PartitionKey | None:
-    """None for a file that Kraft did not write for a partition."""
+    """Split the key of a partition's object, manifest or page into its parts. Return None for any other key."""
     found = _KEY.fullmatch(key)
     if found is None:
         return None

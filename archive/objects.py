@@ -1,7 +1,8 @@
-"""An object: the batches of a range of a partition's offsets, byte for byte as in the log, after a head.
+"""The format of an object: a file with a head, followed by the batches of a range of a partition's offsets.
 
-The head has all aborted transactions that overlap the range, so a reader of committed records needs no other object.
-It divides the batches into blocks of about 1 MiB, each with a CRC, so a reader can download and check a part.
+The batches are byte for byte as in the log. The head lists all aborted transactions that overlap the range, so that a
+reader of committed records needs no other object. The head also divides the batches into blocks of about 1 MiB, each
+with a CRC, so that a reader can download and check a part of the object.
 """
 
 import struct
@@ -17,7 +18,7 @@ from archive.frames import damaged_file, decode_frame, encode_frame
 from wire.record_batch import LENGTH_END, Buffer
 
 OBJECT_BYTES: Final = 16 << 20
-"""A writer ends an object at this size; a single batch may be larger."""
+"""The size at which a writer ends an object. An object with a single larger batch exceeds it."""
 BLOCK_BYTES: Final = 1 << 20
 NO_TIMESTAMP: Final = -1
 
@@ -34,7 +35,7 @@ class Abort(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Block(Struct, frozen=True, array_like=True, gc=False):
-    """Whole batches. `position` counts from the end of the head."""
+    """A part of an object that consists of whole batches. `position` is in bytes from the end of the object's head."""
 
     base_offset: int
     end_offset: int
@@ -45,9 +46,10 @@ class Block(Struct, frozen=True, array_like=True, gc=False):
 
 
 class ObjectHead(Struct, frozen=True, kw_only=True):
-    """The object stands for the offsets [base_offset, end_offset), also for those that compaction has removed.
+    """The index at the start of an object, which lists the object's blocks and aborted transactions.
 
-    So it may have no batch at all, and its first batch may begin below `base_offset`.
+    The object covers all offsets [base_offset, end_offset), including offsets whose records compaction has removed. So
+    it may have no batch at all, and its first batch may begin below `base_offset`.
     """
 
     topic_id: UUID
@@ -55,13 +57,13 @@ class ObjectHead(Struct, frozen=True, kw_only=True):
     base_offset: int
     end_offset: int
     last_leader_epoch: int
-    """Of the last batch; -1 without one."""
+    """The leader epoch of the last batch, or -1 if the object has no batch."""
     blocks: tuple[Block, ...]
     aborts: tuple[Abort, ...]
 
     @property
     def size_bytes(self) -> int:
-        """Of the batches."""
+        """The total size of the object's batches, without the head."""
         return self.blocks[-1].position + self.blocks[-1].size_bytes if self.blocks else 0
 
     @property
@@ -69,11 +71,14 @@ class ObjectHead(Struct, frozen=True, kw_only=True):
         return max((block.newest_ms for block in self.blocks), default=NO_TIMESTAMP)
 
     def block_index(self, offset: int) -> int:
-        """The first block with a batch that ends after `offset`; `len(blocks)` if only a hole follows."""
+        """Return the index of the first block that ends after `offset`, or `len(blocks)` if no block does."""
         return bisect_right(self.blocks, offset, key=lambda block: block.end_offset)
 
     def aborted_transactions(self, offset: int, end_offset: int) -> tuple[tuple[int, int], ...]:
-        """(producer id, first offset) of those that overlap [offset, end_offset), as a fetch answers."""
+        """Return (producer id, first offset) of each aborted transaction that overlaps [offset, end_offset).
+
+        This is the form in which the answer to a fetch lists them.
+        """
         return tuple(
             (abort.producer_id, abort.first_offset)
             for abort in self.aborts
@@ -82,7 +87,7 @@ class ObjectHead(Struct, frozen=True, kw_only=True):
 
 
 class StoredObject(NamedTuple):
-    """An object's whole file in `data`, which begins with `head_bytes` of head."""
+    """An object in memory. `data` is its whole file, whose first `head_bytes` bytes are the encoded `head`."""
 
     head: ObjectHead
     head_bytes: int
@@ -102,15 +107,17 @@ def build_object(
     end_offset: int,
     aborts: Iterable[tuple[int, int, int]],
 ) -> StoredObject:
-    """Each part has whole batches whose CRCs were checked; `aborts` are as `PartitionLog.aborted_ranges` returns them.
+    """Build the object for the offsets [base_offset, end_offset) from pieces of a log.
 
-    It visits every batch: call it in a thread.
+    Each of the `parts` has whole batches whose CRCs were checked. `aborts` are as `PartitionLog.aborted_ranges` returns
+    them. Call this function in a thread, because it visits every batch.
     """
     blocks: list[Block] = []
     first_offset = next_offset = last_leader_epoch = -1
     position = size_bytes = crc = 0
     newest_ms = NO_TIMESTAMP
     for part in [memoryview(one) for one in parts]:
+        # A block may span several parts. `summed` is the position in this part up to which the CRC is computed.
         at = summed = 0
         while at < len(part):
             offset, length, last_leader_epoch, last_offset_delta, timestamp_ms = _BATCH.unpack_from(part, at)
@@ -145,19 +152,19 @@ def build_object(
 
 
 def decode_head(data: Buffer, *, place: str) -> ObjectHead:
-    """The head at the start of `data`; raises as `decode_frame`."""
+    """Return the object's head at the start of `data`. Raises DamagedFileError or NewerFormatError."""
     return decode_frame(_KIND, ObjectHead, data, place=place)[0]
 
 
 def decode_object(data: Buffer, *, place: str) -> StoredObject:
-    """Check every byte of a whole file; raises as `decode_frame`."""
+    """Decode an object's whole file and check all its CRCs. Raises DamagedFileError or NewerFormatError."""
     stored = StoredObject(*decode_frame(_KIND, ObjectHead, data, place=place), data)
     check_blocks(stored.head.blocks, stored.batches, place=place)
     return stored
 
 
 def check_blocks(blocks: Sequence[Block], data: Buffer, *, place: str) -> None:
-    """Raise DamagedFileError unless `data` is exactly these blocks, which follow each other."""
+    """Raise DamagedFileError unless `data` has exactly the size and the CRCs of these consecutive blocks."""
     view, expected_bytes = memoryview(data), sum(block.size_bytes for block in blocks)
     if len(view) != expected_bytes:
         raise damaged_file(place, f"it has {len(view)} bytes of batches, not {expected_bytes}")

@@ -1,4 +1,4 @@
-"""The store for a URL."""
+"""Opens the store that a URL names: a folder or an S3 bucket."""
 
 import os
 from collections.abc import Mapping
@@ -10,11 +10,14 @@ from archive.store import Patience, Store
 from archive.store_url import FolderUrl, S3Url
 
 NODE_PATIENCE: Final = Patience(5.0)
-"""Short, because a node's own loops go on trying for ever, and its readers and health must learn the cause soon."""
+"""How long a node repeats a request to the store before the request fails.
+
+It is short because the node's own loops try again for ever, and readers and health must learn the cause soon.
+"""
 
 
 def open_store(
     url: FolderUrl | S3Url, environment: Mapping[str, str] = os.environ, *, patience: Patience = NODE_PATIENCE
 ) -> Store:
-    """The store at a URL, without any request yet; raises StoreError if S3's library or keys are missing."""
+    """Return the store at a URL, without sending a request. Raises StoreError if S3's library or keys are missing."""
     return FolderStore(url.path) if isinstance(url, FolderUrl) else S3Store(url, environment, patience)

@@ -38,14 +38,14 @@ class PartitionFiles:
         return manifest
 
     async def read_page(self, entry: Entry) -> tuple[Entry, ...]:
-        """The objects that an entry of `Manifest.pages` names."""
+        """Read the page that an entry of `Manifest.pages` names, and return its objects from the entry's start on."""
         data = await self.store.read(self.prefix + entry.name)
         page, _ = decode_frame(_PAGE, Page, data, place=self._place(entry.name))
         self._check(entry.name, page, fits=is_gapless(page.objects, entry.base_offset, entry.end_offset))
         return entries_from(page.objects, entry.base_offset)
 
     async def objects_from(self, manifest: Manifest, offset: int) -> AsyncIterator[Entry]:
-        """The manifest's objects that end after `offset`, in order, with one page in memory."""
+        """Yield the manifest's objects that end after `offset`, in order. Only one page is in memory at a time."""
         for page in entries_from(manifest.pages, offset):
             for entry in entries_from(await self.read_page(page), offset):
                 yield entry
@@ -64,21 +64,24 @@ class PartitionFiles:
         return head
 
     async def read_blocks(self, entry: Entry, blocks: Sequence[Block]) -> bytes:
-        """The batches of one or more blocks of the object's head that follow each other, with one request."""
+        """Download consecutive blocks of an object with one request, check their CRCs, and return their batches."""
         start, end = blocks[0].position, blocks[-1].position + blocks[-1].size_bytes
         data = await self.store.read(self.prefix + entry.name, entry.head_bytes + start, entry.head_bytes + end)
         check_blocks(blocks, data, place=self._place(entry.name))
         return data
 
     async def check_presence(self, manifest: Manifest, offset: int) -> None:
-        """Raise MissingFileError unless the store has the manifest's objects from `offset` on; it reads none."""
+        """Raise MissingFileError unless the store lists all objects of the manifest from `offset` on.
+
+        The objects themselves are not read.
+        """
         keys = {key async for key in self.store.list(self.prefix)}
         async for entry in self.objects_from(manifest, offset):
             if self.prefix + entry.name not in keys:
                 raise missing_file(self.store, self.prefix + entry.name)
 
     async def check_sizes(self, manifest: Manifest, offset: int) -> None:
-        """As `check_presence`, and raise DamagedFileError for an object that is cut short."""
+        """Raise MissingFileError if an object from `offset` on is missing, or DamagedFileError if it is cut short."""
         sizes = await self.store.sizes(self.prefix)
         async for entry in self.objects_from(manifest, offset):
             key = self.prefix + entry.name
@@ -103,17 +106,20 @@ class PartitionFiles:
     # ---- writing: begin with `next_manifest`, change that draft, and end with `put_manifest`
 
     def next_manifest(self, previous: Manifest) -> Manifest:
-        """A draft with the same records and the next number."""
+        """Return a draft of the next manifest, which has the same records as `previous` and the next number."""
         return replace(previous, number=previous.number + 1)
 
     def empty_manifest(self, *, number: int, offset: int) -> Manifest:
-        """A draft without records, whose first object will begin at `offset`."""
+        """Return a draft of a manifest without records, whose first object will begin at `offset`."""
         return Manifest(
             topic_id=self.topic_id, partition=self.partition, number=number, start_offset=offset, end_offset=offset
         )
 
     async def append(self, draft: Manifest, stored: StoredObject, writer: Writer, *, now_ms: int = 0) -> Manifest:
-        """Write an object that begins at the draft's end, and a page if one is full; returns the draft with them."""
+        """Write an object that begins at the draft's end, and return the draft with that object.
+
+        If the object fills a page, the page is written too.
+        """
         head = stored.head
         assert (head.topic_id, head.partition) == (self.topic_id, self.partition), "the object is another partition's"
         assert head.base_offset == draft.end_offset < head.end_offset, "the object does not continue the draft (R2)"
@@ -126,7 +132,7 @@ class PartitionFiles:
         return replace(await self.add_entry(draft, entry, writer), last_leader_epoch=epoch)
 
     async def add_entry(self, draft: Manifest, entry: Entry, writer: Writer) -> Manifest:
-        """The draft with an object that the store has already; a page is written if one is full."""
+        """Return the draft with the entry of an object that is already in the store. Write a page if that fills it."""
         pages, objects = draft.pages, (*draft.objects, entry)
         if len(objects) >= manifests.PAGE_ENTRIES:
             name = writer.new_name(draft.number, FileKind.PAGE)
@@ -136,7 +142,10 @@ class PartitionFiles:
         return replace(draft, end_offset=entry.end_offset, pages=pages, objects=objects)
 
     async def trim(self, draft: Manifest, start_offset: int) -> Manifest:
-        """The draft without the objects that end by `start_offset`; beyond its end, it is empty and begins there."""
+        """Return the draft with its start raised to `start_offset`, without the objects that end at or before it.
+
+        If `start_offset` is beyond the draft's end, the result is empty and begins there. No file is deleted.
+        """
         if start_offset <= draft.start_offset:
             return draft
         if start_offset > draft.end_offset:

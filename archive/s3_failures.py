@@ -1,7 +1,7 @@
-"""What a failure of the library obstore means: whether a repetition may help, and its cause in one line.
+"""Interprets a failure of the library obstore: whether a retry may help, and what the cause is in one line.
 
-The library reports a failure as a text of many lines. That text quotes the server, which may repeat a key, so only the
-cause is taken from it.
+The library reports a failure as a text of many lines. That text quotes the server, which may repeat an access key. So
+only the cause is taken from the text.
 """
 
 import re
@@ -14,7 +14,7 @@ _BUSY_STATUSES: Final = frozenset({408, 429, 500, 502, 503, 504})
 _BUSY_CODES: Final = frozenset(
     {"SlowDown", "InternalError", "RequestTimeout", "ConditionalRequestConflict", "OperationAborted", "BadDigest"}
 )
-"""S3 asks for these requests again. They come with the statuses 400 and 409, or within a 200 for a deletion."""
+"""The error codes for which S3 wants a retry. They come with the status 400 or 409, or within a 200 for a deletion."""
 _WRONG_KEYS: Final = frozenset({"InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken"})
 _CAUSE_CHARACTERS_MAX: Final = 200
 _NO_ANSWER_IN_TIME: Final = "the server does not answer in time"
@@ -24,11 +24,11 @@ _WRONG_SETTINGS: Final = (
     (r"InvalidMessage\(", "the server does not speak HTTPS: correct the endpoint"),
     (r"ETag Header missing", "the server does not answer as S3 does: correct the endpoint"),
 )
-"""What the library's text has if no repetition can help, and what that means."""
+"""Patterns in the library's error text that show a wrong setting, each with the cause to report. No retry helps."""
 
 
 class S3RequestError(Exception):
-    """One attempt has failed. The message is the cause."""
+    """One attempt of a request to S3 has failed. The message is the cause in one line, with all secrets hidden."""
 
     def __init__(self, error: BaseException, secrets: Iterable[str]) -> None:
         text = str(error)
@@ -37,9 +37,9 @@ class S3RequestError(Exception):
         self.code = _search(r"<Code>(\w+)</Code>", text) or _search(r"\(code: (\w+)\)", text)
         """S3's name of the error; empty if the server has sent none."""
         self.status = int(_search(r"status code: (\d{3})", text) or 0)
-        """0 if the server has not answered with an error."""
+        """The HTTP status of the server's answer, or 0 if the server has not answered with an error."""
         self.is_unanswered = False
-        """The connection has failed or stalled, so the server may have done what was asked."""
+        """Whether the connection failed or stalled. The server may then have carried out the request all the same."""
         if self.code or self.status:
             cause = self._answer(text)
         elif is_panic(error):
@@ -77,17 +77,23 @@ class S3RequestError(Exception):
 
     @property
     def is_taken(self) -> bool:
-        """Whether a conditional write has found a file. S3 says 412; other servers say 304 or 409."""
+        """Whether a conditional write failed because the file exists. S3 answers 412, and other servers 304 or 409."""
         return self.status in {304, 409, 412} and not self.is_busy
 
     @property
     def may_refuse_checksum(self) -> bool:
-        """Servers that don't know the header of a checksum have no common code for that."""
+        """Whether the server may have refused the write because it does not know the checksum header.
+
+        This is a guess, because such servers have no common error code for that.
+        """
         return not self.is_busy and (self.status in {400, 501} or self.code == "SignatureDoesNotMatch")
 
 
 def is_panic(error: BaseException) -> bool:
-    """Whether the library's Rust code has panicked. Neither class can be imported, and the first is no Exception."""
+    """Return whether the error is a panic of the library's Rust code.
+
+    The classes are compared by name, because neither can be imported. `PanicException` is not an `Exception`.
+    """
     return type(error).__name__ in {"PanicException", "RustPanic"}
 
 

@@ -1,9 +1,11 @@
-"""Which server, region and keys an S3 store uses: those that its URL names, and otherwise those of the environment.
+"""Chooses the server, region and keys of an S3 store.
+
+The store's URL wins over the environment variables.
 
 The library obstore reads the `AWS_*` variables too, but by other rules: a variable may win over an argument, an empty
-one counts as a value, and a line end in one makes the library panic. So every choice is made here, and the library gets
-it as an argument. The variables of its HTTP client (`AWS_ALLOW_HTTP`, `AWS_TIMEOUT`, `AWS_PROXY_URL` and the like) have
-no effect, because the store passes its own options for that client.
+variable counts as a value, and a line end in a variable makes the library panic. So this module makes every choice, and
+the library gets it as an argument. The variables of the library's HTTP client (`AWS_ALLOW_HTTP`, `AWS_TIMEOUT`,
+`AWS_PROXY_URL` and the like) have no effect, because the store passes its own options for that client.
 """
 
 import os
@@ -15,7 +17,7 @@ from archive.store import StoreError
 from archive.store_url import KEY_VARIABLES, S3Url, checked_endpoint, checked_region
 
 ENDPOINT: Final = "aws_endpoint_url_s3"
-"""The library has two options for the endpoint, and this one wins over the other."""
+"""The name of the library's option for the endpoint. The library has two such options, and this option wins."""
 CHECKSUM: Final = "checksum_algorithm"
 
 _KEYS: Final = ("access_key_id", "secret_access_key", "session_token")
@@ -33,14 +35,14 @@ _VARIABLES: Final = {
     "session_token": ("AWS_SESSION_TOKEN", "AWS_TOKEN"),
     **{option: (f"AWS_{option.upper()}",) for option in _PLAIN_OPTIONS},
 }
-"""For each option of the library, its variables; the first one that is set counts."""
+"""The environment variables for each option of the library. The first variable that is set is used."""
 
 
 class S3Settings(NamedTuple):
     url: S3Url
-    """With the endpoint and the region that are used, also if variables have named them."""
+    """The store's URL with the endpoint and the region that are used, even if they come from environment variables."""
     options: Mapping[str, str]
-    """For the library."""
+    """The configuration to pass to the library obstore, including the keys."""
 
     @property
     def secrets(self) -> list[str]:
@@ -48,7 +50,10 @@ class S3Settings(NamedTuple):
 
 
 def choose_settings(url: S3Url, environment: Mapping[str, str]) -> S3Settings:
-    """Raises StoreError if the keys are missing, or if a variable that counts has a value that can't be right."""
+    """Combine the URL and the environment variables into the settings of an S3 store.
+
+    Raises StoreError if the keys are missing, or if a variable that would be used has an invalid value.
+    """
     options = {option: value for option, value in ((ENDPOINT, url.endpoint), ("region", url.region)) if value}
     for option, variables in _VARIABLES.items():
         if option in _KEYS and url.uses_instance_credentials:
@@ -67,14 +72,15 @@ def choose_settings(url: S3Url, environment: Mapping[str, str]) -> S3Settings:
             "or add credentials=instance to the URL to use the role of this machine"
         )
     if url.endpoint is not None and not _names_bucket(url.endpoint, url.bucket):
-        # In this style the library leaves the bucket out of its requests, so the files would go to another bucket.
+        # In the virtual-hosted style the library expects the endpoint to name the bucket, and leaves the bucket out of
+        # its requests. This endpoint does not name it, so the files would go to another bucket.
         options["virtual_hosted_style_request"] = "false"
     options.setdefault(CHECKSUM, "SHA256")  # the signature needs this hash anyway, so it costs nothing
     return S3Settings(url, options)
 
 
 def _checked(option: str, value: str) -> str:
-    """Raises ValueError, which does not repeat the value: it may be a key."""
+    """Return the value to use for an option, or raise ValueError. The error omits the value, which may be a secret."""
     if option == ENDPOINT:
         return checked_endpoint(value)
     if option == "region":
@@ -90,9 +96,10 @@ def _names_bucket(endpoint: str, bucket: str) -> bool:
 
 
 def hide_unused_variables(options: Mapping[str, str]) -> None:
-    """Keep the library from reading a variable that is empty or was overruled; no argument can say "not set".
+    """Keep the library from reading the `AWS_*` variables that are empty or were overruled.
 
-    The variable leaves only the environment that native code sees. `os.environ` keeps it, for the next store.
+    An argument can't do that, because no argument of the library means "not set". The variables are removed only from
+    the environment that native code sees. `os.environ` keeps them, for the next store that is opened.
     """
     unused = {variable for option, variables in _VARIABLES.items() if option not in options for variable in variables}
     for variable, value in os.environ.items():

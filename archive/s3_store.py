@@ -1,7 +1,9 @@
-"""A store in a bucket of S3, or of a server that speaks its protocol, through the library obstore (the extra `s3`).
+"""A store in a bucket of S3 or of a compatible server.
 
-Requests are repeated here and not by the library, which gives up on several answers that S3 asks its clients to
-repeat. Whatever the library raises, also a panic, becomes a StoreError (R4).
+It uses the library obstore (the extra `s3`).
+
+This module retries requests itself, because the library gives up on several answers for which S3 wants a retry.
+Whatever the library raises, even a panic, becomes a StoreError (R4).
 """
 
 from __future__ import annotations
@@ -28,7 +30,10 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 STALL_S: Final = 30.0
 UNREACHABLE_S: Final = 0.5
-"""For how long a server is tried that has never answered: its address is probably wrong."""
+"""How long requests are retried if the server has never answered, because its address is then probably wrong.
+
+The same short limit applies after a request has used up the store's patience.
+"""
 PAUSE_FIRST_S: Final = 0.1
 PAUSE_MAX_S: Final = 10.0
 REPORTED_AFTER_S: Final = 2.0
@@ -37,12 +42,18 @@ _NO_LIMIT: Final = timedelta(days=1)  # the library's limit for a whole request 
 
 class S3Store:
     def __init__(self, url: S3Url, environment: Mapping[str, str], patience: Patience) -> None:
-        """Raises StoreError if the library or the keys are missing, or if a variable has a wrong value."""
+        """Set up the client, without a request.
+
+        Raises StoreError if the library or the keys are missing, or if an environment variable has a wrong value.
+        """
         self._settings = choose_settings(url, environment)
         self._patience = patience
         self._has_answered = False
         self._has_given_up = False
-        """Until a request succeeds again, no other request waits for minutes: a command that has failed must end."""
+        """Whether a request has used up the store's patience, and no request has succeeded since.
+
+        Further requests then fail quickly instead of waiting for minutes, so that a failed command can end.
+        """
         self._reported_s: float | None = None
         self._uploads = UploadWatch(STALL_S)
         # The library's `read_timeout` ends a download that stalls. But it also runs while a request is being sent, so
@@ -50,7 +61,7 @@ class S3Store:
         self._reader = self._connect(self._settings.options, read_timeout=timedelta(seconds=STALL_S))
         self._writer: Any = None
         self._plain_writer: Any = None
-        """Sends no checksums."""
+        """A client for uploads that sends no checksums. It is created when a server seems to refuse them."""
 
     def _connect(self, options: Mapping[str, str], **limits: timedelta) -> Any:
         try:
@@ -87,13 +98,17 @@ class S3Store:
 
     async def create(self, key: str, data: Buffer) -> bool:
         is_created = await self._request("write", key, lambda: self._write(key, data, "create"))
-        return is_created or await self.read(key) == data  # a repetition finds what its first attempt has stored
+        # A retry finds the key taken if an earlier attempt stored the file and its answer was lost.
+        return is_created or await self.read(key) == data
 
     async def _write(self, key: str, data: Buffer, mode: str) -> bool:
-        """One attempt; False if `mode` is "create" and the key is taken.
+        """Make one attempt to write a file.
 
-        A bucket with Object Lock takes no file without a checksum, and some servers take none with it. So a write that
-        may have been refused for its checksum is sent once more without. If that helps, no more checksums are sent.
+        Return False if `mode` is "create" and the key is taken.
+
+        A bucket with Object Lock refuses a file without a checksum, and some servers refuse a file with a checksum. So
+        a write that may have been refused for its checksum is sent once more without it. If that succeeds, the store
+        sends no more checksums.
         """
         options = self._settings.options
         self._writer = self._writer or self._connect(options)
@@ -109,7 +124,7 @@ class S3Store:
         try:
             is_written = await self._upload(self._plain_writer, key, data, mode)
         except S3RequestError as failure:
-            # If the bucket misses the checksum now, the first answer has the real cause.
+            # InvalidRequest means here that the bucket demands the checksum, so the first answer has the real cause.
             raise refusal if failure.code == "InvalidRequest" else failure from None
         self._writer = self._plain_writer
         return is_written
@@ -150,7 +165,8 @@ class S3Store:
 
         async def next_files() -> Sequence[Any]:
             nonlocal stream
-            # A stream that has failed would end as if it were complete. So the next attempt begins another one.
+            # A stream that has failed would end as if it were complete. So `stream` is kept only after a success, and a
+            # retry begins a new stream after `last_key`.
             current, stream = stream or self._reader.list(prefix or None, offset=last_key, chunk_size=1000), None
             async for files in current:
                 stream = current
@@ -167,7 +183,7 @@ class S3Store:
                 await self._request("delete", "files", lambda: self._reader.delete_async(tuple(keys)))
 
     async def _request(self, verb: str, key: str, attempt: Callable[[], Awaitable[T]], *, end: int | None = None) -> T:
-        """Repeat an attempt while the server is busy or can't be reached, for as long as the store's patience lasts."""
+        """Run `attempt`, and retry it while the server is busy or unreachable, until the store's patience ends."""
         loop, backoff = asyncio.get_running_loop(), Backoff(PAUSE_FIRST_S, PAUSE_MAX_S)
         first_failure_s = None
         while True:
@@ -191,11 +207,11 @@ class S3Store:
                 raise error
             if now_s - first_failure_s >= REPORTED_AFTER_S:
                 self._report_delay(error, now_s)
-            # Requests that were refused together must not return together.
+            # The pause is random, so that requests that were refused together are not retried together.
             await asyncio.sleep(min(backoff.take_s() * random.uniform(0.5, 1), left_s))  # noqa: S311 - no secret
 
     def _report_delay(self, error: StoreError, now_s: float) -> None:
-        """Many requests wait at the same time, so `on_delay` is called only once within the patience."""
+        """Call `on_delay`, but at most once in `Patience.limit_s`, because many requests wait at the same time."""
         if self._reported_s is None or now_s - self._reported_s > self._patience.limit_s:
             self._reported_s = now_s
             self._patience.on_delay(error)

@@ -19,7 +19,7 @@ class MissingFileError(StoreError):
 
 
 class DamagedFileError(StoreError):
-    """A file is cut, has changed, or is not the one that its name promises."""
+    """A file is cut short, fails its CRC check, or has other content than its name promises."""
 
 
 class NewerFormatError(StoreError):
@@ -27,7 +27,7 @@ class NewerFormatError(StoreError):
 
 
 class DeniedError(StoreError):
-    """The store knows the keys, but they lack the right for what was asked."""
+    """The store accepts the access keys, but they do not have the right for this request."""
 
 
 class Patience(NamedTuple):
@@ -35,7 +35,7 @@ class Patience(NamedTuple):
 
     limit_s: float
     on_delay: Callable[[StoreError], None] = lambda _: None
-    """Called with the latest failure when a request has been repeated for some seconds."""
+    """A callback that gets the latest failure when a request has been retried for some seconds."""
 
 
 class Store(Protocol):
@@ -45,11 +45,15 @@ class Store(Protocol):
         ...
 
     async def put(self, key: str, data: Buffer) -> None:
-        """Write a file, whole or not at all, and durably; it replaces one of that key."""
+        """Write a file durably, either whole or not at all. It replaces any file with the same key."""
         ...
 
     async def create(self, key: str, data: Buffer) -> bool:
-        """As `put`, but only if the key is free; False if it has other content. Only its owner may read the file."""
+        """Write a file as `put` does, but only if the key is free.
+
+        Return False if the key already has other content, and True if it has the same content. In a folder, only the
+        user who owns the file may read it.
+        """
         ...
 
     async def read(self, key: str, start: int = 0, end: int | None = None) -> bytes:
@@ -57,11 +61,14 @@ class Store(Protocol):
         ...
 
     def list(self, prefix: str) -> AsyncIterator[str]:
-        """The keys beneath a prefix that is empty or ends with a slash; those of one folder follow each other."""
+        """Yield the keys of all files beneath `prefix`, which is empty or ends with a slash.
+
+        The keys of one folder are yielded together.
+        """
         ...
 
     async def sizes(self, prefix: str) -> dict[str, int]:
-        """The size in bytes of each file beneath such a prefix, by key."""
+        """Return the size in bytes of each file beneath `prefix`, by key. The prefix is empty or ends with a slash."""
         ...
 
     async def delete(self, keys: Sequence[str]) -> None:

@@ -1,6 +1,7 @@
-"""The URL of a store: a folder, or `s3://BUCKET/PREFIX?endpoint=URL&region=NAME`.
+"""Parses the URL of a store: a folder, or `s3://BUCKET/PREFIX?endpoint=URL&region=NAME`.
 
-A URL never holds keys, so that it can be shown and logged; a refusal does not repeat what may be one.
+A URL never holds access keys, so that it can be shown and logged. An error message does not repeat a part of the URL
+that may be a key.
 """
 
 import re
@@ -26,7 +27,10 @@ class S3Url(NamedTuple):
     endpoint: str | None
     region: str | None
     uses_instance_credentials: bool
-    """`credentials=instance`: ask the cloud for the keys of this machine or pod, and use none of the environment."""
+    """Whether the URL has `credentials=instance`.
+
+    The store then asks the cloud for the keys of this machine or pod, and ignores the keys in the environment.
+    """
 
     def __str__(self) -> str:
         """The whole URL, which `parse_store_url` reads back, so that a message can advise a command with it."""
@@ -38,7 +42,7 @@ class S3Url(NamedTuple):
 
 
 def parse_store_url(text: str) -> FolderUrl | S3Url:
-    """Raises ValueError with what is wrong. A folder may be relative."""
+    """Parse a store's URL, or raise ValueError that says what is wrong. The path of a folder may be relative."""
     scheme, separator, rest = text.partition("://")
     if not text or "\0" in text:
         raise ValueError(f"the store's URL is empty or has a zero byte: {_FORMS}")
@@ -81,14 +85,14 @@ def _parse_s3(rest: str) -> S3Url:
 
 
 def checked_region(text: str) -> str:
-    """Raises ValueError."""
+    """Return `text` if it has the form of a region's name, or raise ValueError."""
     if not _REGION.fullmatch(text):
         raise ValueError("the region must be a name such as eu-central-1")
     return text
 
 
 def checked_endpoint(text: str) -> str:
-    """The address of an S3 server without a final slash; raises ValueError."""
+    """Return the address of an S3 server without a final slash, or raise ValueError if the address is not valid."""
     try:
         parts = urlsplit(text)
         is_valid = parts.scheme in {"http", "https"} and bool(parts.hostname) and parts.port != 0

@@ -11,11 +11,11 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 SLOWEST_BYTES_PER_S: Final = 32_000
-"""What a line is assumed to carry until an upload has shown more: 256 kbit/s."""
+"""The speed that is assumed for the network until an upload has shown a higher speed: 256 kbit/s."""
 MEASURED_BYTES_MIN: Final = 1 << 20
-"""The time of a smaller upload says more about the server's delay than about the line."""
+"""The smallest upload that is used to measure the speed. A smaller upload mostly measures the server's delay."""
 MARGIN: Final = 10
-"""An upload may be so many times slower than the last one that was measured."""
+"""The factor by which an upload may be slower than the last measured upload before it times out."""
 
 
 class UploadWatch:
@@ -23,18 +23,19 @@ class UploadWatch:
         self._stall_s = stall_s
         self._bytes_per_s: float = SLOWEST_BYTES_PER_S
         self._sizes: dict[asyncio.Timeout, int] = {}
-        """The bytes of each upload that is under way."""
+        """The size in bytes of each upload that is under way, by the upload's timeout."""
 
     @contextlib.asynccontextmanager
     async def limit(self, size_bytes: int) -> AsyncIterator[None]:
-        """Raise TimeoutError if the upload in the block takes too long."""
+        """Limit the time of the upload in the `async with` block, and raise TimeoutError if it takes too long."""
         loop = asyncio.get_running_loop()
         began_s, timeout, allowed_s = loop.time(), asyncio.timeout(None), 0.0
         timer: asyncio.TimerHandle
 
         def check() -> None:
             nonlocal timer, allowed_s
-            # The uploads share the line evenly: until this one ends, each other one sends at most as many bytes.
+            # The uploads share the line evenly. So while this upload sends its bytes, every other upload sends at most
+            # the same number of bytes.
             shared_bytes = sum(min(size_bytes, other_bytes) for other_bytes in self._sizes.values())
             allowed_s = max(allowed_s, self._stall_s + shared_bytes / self._bytes_per_s)
             if loop.time() < began_s + allowed_s:
