@@ -1,1 +1,4 @@
-"""The cluster's store: uploads, reads, checkpoints and the sweep. Only `remote_storage.py` is imported without one."""
+"""Tiered storage in the cluster's store: uploads, reads, checkpoints and the sweep.
+
+A node that uses no store imports only `remote_storage.py` and `context.py`.
+"""

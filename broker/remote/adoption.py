@@ -1,8 +1,9 @@
-"""Decides what the metadata takes from a checkpoint when a cluster adopts a topic, or gets one of its own back.
+"""Decides what the metadata takes from a checkpoint when a cluster adopts a topic, or gets its own topic back.
 
-A cluster that has the topic already may have another history of it under the same leader epochs. So an adopted copy
-comes with the CRC of its last batch, and each leader compares that with its log (R2). This module only reads the store.
-Functions raise StoreError and RefusedError.
+A cluster that has the topic already may have other records at the same offsets and with the same leader epochs. So an
+adopted copy comes with the CRC of its last batch, and each leader compares that CRC with its log (R2).
+
+This module only reads the store. Functions raise StoreError and RefusedError.
 """
 
 from collections.abc import Sequence
@@ -30,22 +31,22 @@ from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import RecordBatch, iterate_batches
 
 PARTITIONS_AT_ONCE: Final = 4
-"""For each topic. A comparison may hold two blocks of about 1 MiB."""
+"""How many partitions of one topic are compared at a time. Each comparison may hold two blocks of about 1 MiB."""
 
 
 class _Adopted(NamedTuple):
     stored: StoredPartition
     last_crc: int
     replaces: bool = False
-    """Whether it takes the place of what the metadata has, even if that reaches further."""
+    """Whether the adopted copy replaces the copy that the metadata names, even if that copy reaches further."""
     fork_offset: int | None = None
-    """From where on the partition's log does not have the store's records; None if it has them all."""
+    """The first offset at which the partition's log does not have the store's record. None if it has them all."""
 
 
 async def adoption_of(
     context: RemoteContext, store: Store, topic: TopicCopy, partitions: Sequence[int], *, next_producer_id: int
 ) -> AdoptPartitions:
-    """The change that gives the cluster these partitions of a checkpoint's topic."""
+    """Return the change of the metadata by which the cluster adopts these partitions of a checkpoint's topic."""
     adopted: dict[int, _Adopted] = {}
     for some in steps.runs(partitions, PARTITIONS_AT_ONCE):
         files = [PartitionFiles(store, topic.topic_id, partition) for partition in some]
@@ -66,6 +67,7 @@ async def adoption_of(
 
 
 async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCopy) -> _Adopted:
+    """Return what the metadata takes for one partition. A partition that exists is first compared with the copy."""
     key, copy = (files.topic_id, files.partition), topic.partitions[files.partition]
     state, own = context.image.partition(*key), context.stored(key)
     stored = _as_stored(topic, files.partition, copy, has_log=state is not None)
@@ -74,19 +76,22 @@ async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCo
     try:
         manifest = await files.read_manifest(copy.manifest)
     except (MissingFileError, DamagedFileError):
-        return _Adopted(stored, copy.last_crc)  # it must not block the other topics; its readers will name the file
+        # A lost manifest must not block the other topics. The partition's readers will report the file.
+        return _Adopted(stored, copy.last_crc)
     last_crc = copy.last_crc
     if last_crc == UNKNOWN_CRC:
         last_crc = await _read_last_crc(files, manifest, is_compacted=not is_adoptable(topic))
     has_crcs = context.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION
     if not has_crcs and await _has_other_batch(context, files, state.leader, copy.end_offset, last_crc):
-        # This metadata version has no place for the CRC. An epoch that no log has leads the leaders to the same result.
+        # The leader has another batch than the store, but this metadata version has no field for the CRC. So record a
+        # leader epoch that no log has, by which the leader finds the difference all the same.
         stored = replace(stored, last_leader_epoch=max(stored.first_leader_epoch, state.leader_epoch + EPOCH_STEP) - 1)
     replaces = await _is_outdated(files, topic, own, manifest)
-    if not (has_crcs and is_adoptable(topic)):  # of a compacted topic the disks win, so no reader must go back
+    if not (has_crcs and is_adoptable(topic)):  # for a compacted topic the disks win, so no reader has to go back
         return _Adopted(stored, last_crc, replaces)
     if (leader := context.image.leader_of(context.image.topics[files.topic_id], files.partition)) is None:
-        # One partition must not block the others. Its readers go back to what both histories are known to have.
+        # There is no leader to compare with, and this partition must not block the others. So its readers go back to
+        # the offset up to which both histories are known to agree.
         return _Adopted(stored, last_crc, replaces, own.local_start_offset if replaces else own.next_offset)
     return _Adopted(stored, last_crc, replaces, await _find_fork(context, files, leader.broker_id, manifest))
 
@@ -107,9 +112,11 @@ def _as_stored(topic: TopicCopy, partition: int, copy: PartitionCopy, *, has_log
 
 
 async def _read_last_crc(files: PartitionFiles, manifest: Manifest, *, is_compacted: bool) -> int:
-    """The CRC that a checkpoint of release 0.2.0 lacks, or that the cleaner has made uncertain.
+    """Read the CRC of the manifest's last batch from the store, for a checkpoint that does not have it.
 
-    A compacted log always gets some value: if the log does not match it, the log is just copied again.
+    Release 0.2.0 recorded no CRC, and none is recorded for a batch that the cleaner has changed. The result may be
+    UNKNOWN_CRC, except for a compacted log. That log always gets some value, because a mismatch only makes the leader
+    copy the log again.
     """
     with suppress(MissingFileError, DamagedFileError):
         batch = await _batch_before(files, manifest, manifest.end_offset)
@@ -121,7 +128,7 @@ async def _read_last_crc(files: PartitionFiles, manifest: Manifest, *, is_compac
 async def _has_other_batch(
     context: RemoteContext, files: PartitionFiles, leader_id: int, end_offset: int, last_crc: int
 ) -> bool:
-    """Whether the partition's leader has a batch before `end_offset`, and it is not the last stored one."""
+    """Return whether the leader has a batch at `end_offset - 1` that differs from the last stored batch."""
     if last_crc == UNKNOWN_CRC:
         return False
     batch = (await _ask_leader(context, files, leader_id, end_offset - 1)).batch
@@ -129,10 +136,10 @@ async def _has_other_batch(
 
 
 async def _find_fork(context: RemoteContext, files: PartitionFiles, leader_id: int, manifest: Manifest) -> int | None:
-    """The first stored offset at which the leader's log has another record or none; None if there is no such offset.
+    """Return the first stored offset at which the leader's log has another record or no record, or else None.
 
-    Groups and queues that have read on from there must go back, or they would skip the store's records (G4). Two
-    histories never meet again, so a binary search finds the place. The end of a shorter log counts too, because
+    Groups and queues that have read beyond that offset must go back, or they would skip the store's records (G4). Two
+    histories never meet again, so a binary search finds the offset. The end of a shorter log counts too, because
     clients may write and read there before the leader gives its log up.
     """
 
@@ -144,7 +151,7 @@ async def _find_fork(context: RemoteContext, files: PartitionFiles, leader_id: i
             stored = await _batch_before(files, manifest, offset + 1)
             if stored is not None and is_as_written(stored):
                 return is_same_batch(stored, CopyEnd(own.next_offset, own.leader_epoch, own.crc))
-        return True  # the store has nothing to compare, as where the topic was compacted once
+        return True  # the store has no batch to compare, for example because the topic was once compacted
 
     low, high = manifest.start_offset, manifest.end_offset - 1
     if high < low or await is_shared(high):
@@ -167,9 +174,10 @@ async def _ask_leader(context: RemoteContext, files: PartitionFiles, leader_id: 
 
 
 async def _is_outdated(files: PartitionFiles, topic: TopicCopy, own: StoredPartition, adopted: Manifest) -> bool:
-    """Whether the manifest that the metadata names is gone, or is of another history than the adopted one.
+    """Return whether the manifest that the metadata names is lost, or has another history than `adopted`.
 
-    Raises StoreConflictError if that history has records which have left the disks: they could not be set aside (S21).
+    Raises StoreConflictError if records of that other history have left the disks, because the take-over could not set
+    those records aside (S21).
     """
     if own.manifest is None or not own.has_records:
         return False
@@ -191,7 +199,10 @@ async def _is_outdated(files: PartitionFiles, topic: TopicCopy, own: StoredParti
 
 
 async def _are_equal_up_to(files: PartitionFiles, first: Manifest, second: Manifest, end_offset: int) -> bool:
-    """False only if the two copies are seen to have different batches before `end_offset`."""
+    """Return whether two copies have the same records below `end_offset`, judging by the last batch below it.
+
+    If the batches can't be compared, the copies count as equal.
+    """
     if max(first.start_offset, second.start_offset) >= end_offset:
         return True
     with suppress(MissingFileError, DamagedFileError):
@@ -208,7 +219,7 @@ async def _object_before(files: PartitionFiles, manifest: Manifest, end_offset: 
 
 
 async def _batch_before(files: PartitionFiles, manifest: Manifest, end_offset: int) -> RecordBatch | None:
-    """The stored batch with the offset before `end_offset`; None if compaction had removed it."""
+    """Download and return the stored batch with the offset `end_offset - 1`, or None if compaction had removed it."""
     if (entry := await _object_before(files, manifest, end_offset)) is None:
         return None
     head = await files.read_head(entry)

@@ -1,11 +1,14 @@
-"""A limit for the memory that the tasks of the store hold."""
+"""A limit on the memory that uploads to the store, or downloads from it, may hold together."""
 
 import asyncio
 from collections import deque
 
 
 class Budget:
-    """Bytes that tasks take in the order of their requests. A request above the limit gets all of it."""
+    """A semaphore that counts bytes, and serves tasks in the order of their requests.
+
+    A request for more than the limit is granted when no bytes are taken, so that it does not wait for ever.
+    """
 
     def __init__(self, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
@@ -15,10 +18,12 @@ class Budget:
     async def take(self, size_bytes: int) -> None:
         turn = asyncio.get_running_loop().create_future()
         self._waiting.append((size_bytes, turn))
+        # Giving back nothing grants this request at once if it is the first in line and fits.
         self.give_back(0)
         try:
             await turn
         except asyncio.CancelledError:
+            # If the bytes were granted just before the task was cancelled, they must be given back.
             self.give_back(0 if turn.cancelled() else size_bytes)
             raise
 

@@ -1,9 +1,11 @@
-"""The controller writes the store's checkpoints: it reads the groups' offsets, has the leaders upload their tails,
-announces a token, and creates the file if its number is free. So no group is ahead of the records (R5).
-`completeness.py` makes sure that no open transaction hides records from it unnoticed.
+"""Writes the checkpoints of the cluster's store, on the active controller.
 
-A process waits a whole interval before its first one. If it belongs to a copy of a cluster that still runs, that
-cluster writes its next checkpoint first, and stays the owner.
+The controller reads the groups' offsets, has the leaders upload their newest records, announces a token, and creates
+the checkpoint's file if its number is free. In this order, no group is ahead of the stored records (R5).
+`completeness.py` finds out whether an open transaction keeps records out of the checkpoint.
+
+A process waits a whole interval before its first checkpoint. So if it belongs to a copy of a cluster that still runs,
+the original cluster writes its next checkpoint first, and stays the owner.
 """
 
 import asyncio
@@ -52,12 +54,12 @@ OFFSETS_PAUSE_S: Final = 0.3
 ANSWER_WITHIN_S: Final = 100.0
 CALL_GRACE_S: Final = 10.0
 SWEEP_PAUSE: Final = 9
-"""The pause after a sweep, as a multiple of its time."""
+"""The least pause after a sweep, as a multiple of the sweep's duration. So sweeps take at most a tenth of the time."""
 FAILURES: Final = (StoreError, RefusedError, OutcomeUnknownError, QuorumError)
 
 
 class StoreTails(BrokerCall[list[tuple[UUID, int]]], frozen=True):
-    """See `Leaders.store_tails`."""
+    """Ask a broker to upload the stable records of the partitions that it leads. See `Leaders.store_tails`."""
 
 
 class WrittenCheckpoint(Struct, frozen=True, kw_only=True):
@@ -81,11 +83,15 @@ def unavailable(reason: object) -> RefusedError:
 
 
 async def publish(context: RemoteContext, ownership: Ownership, checkpoint: Checkpoint, *, is_new_store: bool) -> None:
-    """Create an announced checkpoint, and confirm it if it is the store's newest. Raises one of `FAILURES`."""
+    """Write a checkpoint whose token was announced, and then confirm it in the metadata.
+
+    Raises StoreError if another writer was first, and otherwise any of `FAILURES`.
+    """
     assert checkpoint.token is not None
     token = CheckpointToken(number=checkpoint.number, token=checkpoint.token)
     is_created = await create_checkpoint(ownership.store, checkpoint)
-    await ownership.find_newest_checkpoint()  # the number is also free if a sweep has deleted that checkpoint
+    # A free number does not prove that this checkpoint is the newest, because a sweep deletes old checkpoints.
+    await ownership.find_newest_checkpoint()
     if not is_created or ownership.token != token:
         raise StoreError(f"another writer was first with checkpoint {checkpoint.number} in {ownership.store.url}")
     await context.commit(
@@ -94,7 +100,11 @@ async def publish(context: RemoteContext, ownership: Ownership, checkpoint: Chec
 
 
 async def announce(context: RemoteContext, number: int) -> UUID:
-    """The token of a checkpoint; the image is current afterwards. Raises one of `FAILURES`."""
+    """Have the quorum commit a token for checkpoint `number`, and return that token.
+
+    If the number has a token already, that token stays and is returned. The image is up to date afterwards. Raises one
+    of `FAILURES`.
+    """
     expected = context.image.remote.checkpoint
     wanted = CheckpointToken(number=number, token=context.node.machine.new_id())
     await context.commit(AnnounceCheckpoint(expected=expected, announced=wanted))
@@ -107,7 +117,7 @@ async def announce(context: RemoteContext, number: int) -> UUID:
 class Checkpoints:
     def __init__(self, context: RemoteContext, ownership: Ownership, leaders: Leaders, tasks: Tasks) -> None:
         self.troubles: dict[str, str] = {}
-        """While this node is the controller: by the step that fails."""
+        """The message of each step ("checkpoint" or "sweep") that is failing. Only the active controller has any."""
         self.foreign_count = self.deleted_count = 0
         self._context = context
         self._ownership = ownership
@@ -163,7 +173,10 @@ class Checkpoints:
         raise unavailable(written)
 
     async def _attempt(self, *, is_due: bool) -> WrittenCheckpoint | str | None:
-        """Claim the store if that is needed and allowed, and write a checkpoint; returns why not, if that fails."""
+        """Claim the store if that is needed and allowed, and write a checkpoint if `is_due`.
+
+        Return the checkpoint's summary, None if no checkpoint was due, or the reason as a text if a step has failed.
+        """
         async with self._writing:
             try:
                 await self._take_ownership()
@@ -185,7 +198,10 @@ class Checkpoints:
         self.troubles[step] = trouble
 
     async def _take_ownership(self) -> None:
-        """Raises StoreError if the store is not this cluster's, and is not free either."""
+        """Make sure that this cluster owns the store, by claiming the store if it is empty.
+
+        Raises StoreError if the store is neither this cluster's nor free.
+        """
         context, ownership = self._context, self._ownership
         if context.image.remote.checkpoint is None and isinstance(store := ownership.store, FolderStore):
             await asyncio.to_thread(store.make_folder)
@@ -196,6 +212,7 @@ class Checkpoints:
         elif (obstacle := ownership.obstacle) is not None:
             raise StoreError(obstacle)
         elif ownership.newest is not None and remote.announced is not None and ownership.token == remote.announced:
+            # The announced checkpoint is in the store, but its writer has not confirmed it in the metadata.
             created_ms = max(0, ownership.newest.created_ms)
             is_new = ownership.newest.is_take_over
             await context.commit(
@@ -203,7 +220,10 @@ class Checkpoints:
             )
 
     async def _claim(self, number: int) -> None:
-        """The first checkpoint has no records, since no leader uploads before it."""
+        """Become the owner of an empty store, by writing its first checkpoint.
+
+        That checkpoint has no records, because no leader uploads before the cluster owns the store.
+        """
         store = self._ownership.store
         async for key in store.list(TOPICS_PREFIX):
             if (found := parse_key(key)) is not None and found.writer_id != self._context.image.quorum_id:
@@ -217,6 +237,7 @@ class Checkpoints:
         context, previous, before = self._context, self._ownership.token, self._context.image
         assert previous is not None
         await self._losses.ask_leaders()
+        # Read the offsets before the tails are uploaded, so that no group is ahead of the stored records (R5).
         offsets = await self._current_offsets()
         has_stale_groups = offsets is None
         topic_ids = dict(before.topic_ids)
@@ -245,7 +266,10 @@ class Checkpoints:
         return written
 
     async def _current_offsets(self) -> OffsetsByGroup | None:
-        """None if a coordinator does not answer: then the checkpoint repeats the offsets of the one before."""
+        """Return the committed offsets of all groups, or None if a coordinator does not answer after several attempts.
+
+        With None, the new checkpoint repeats the offsets of the previous checkpoint.
+        """
         for _ in range(OFFSETS_ATTEMPTS):
             with suppress(RefusedError, OutcomeUnknownError):
                 return await collect_all_offsets(self._context.image, self._context.coordinators.calls)
@@ -253,7 +277,9 @@ class Checkpoints:
         return None
 
     async def _with_schemas(self, checkpoint: Checkpoint, previous_number: int) -> Checkpoint:
-        """Add the registry's schemas to the checkpoint. They are read after the records, so each record has its schema.
+        """Add the registry's schemas to the checkpoint.
+
+        They are read after the records, so each record has its schema.
 
         If the registry does not answer, repeat the schemas of the previous checkpoint. If that has none, store only an
         id, because a restore then skips the ids that records may already use (C1).
@@ -278,7 +304,7 @@ class Checkpoints:
         ends = await completeness.collect_ends(context, wait_s)
         names = await completeness.transactional_ids(context, ends)
         stored = await self._store_tails()
-        if stored - ends.keys():  # these partitions have got their leaders in between
+        if stored - ends.keys():  # some partitions got a leader only after the ends were collected
             ends = await completeness.collect_ends(context, 0.0) | ends
         return Tails(stored, ends, names)
 
@@ -328,6 +354,7 @@ class Checkpoints:
 
 
 def _with_records(copy: TopicCopy, image: Image, tails: Tails) -> TopicCopy:
+    """Return a checkpoint's topic with the manifest and the offsets of each partition's copy, and with its gaps."""
     topic = image.topics[copy.topic_id]
     if copy.mirror_source.startswith(TAKE_OVER_MARK):
         # A take-over copies all records before the cluster owns the store, so this topic is whole and only read-only.

@@ -1,8 +1,8 @@
-"""Downloaded blocks of objects, and the cache that holds them.
+"""Chunks, which are the downloaded blocks of objects, and the cache that holds them.
 
-A chunk stays until its first read, or for `KEPT_UNREAD_S`. Such chunks and the downloads under way share a budget that
-is given out in the order of the requests. So however many readers there are, each download is used, and each reader
-gets its turn.
+A new chunk can't be evicted until it is first read, or until `KEPT_UNREAD_S` has passed. Unread chunks and running
+downloads share a budget of memory, which is given out in the order of the requests. So however many readers there are,
+each download is used, and each reader gets its turn.
 """
 
 import asyncio
@@ -23,11 +23,11 @@ OVERHEAD_BYTES: Final = 4096
 _PREFIX: Final = struct.Struct(">qi11xi")  # base offset, length, last offset delta
 
 Source = tuple[UUID, int, int]
-"""A partition in one leader epoch, in which its offsets keep their records."""
+"""A topic id, a partition and a leader epoch. Within one epoch an offset keeps its record, so chunks stay valid."""
 
 
 class Chunk:
-    """The batches for the offsets [base_offset, end_offset) of one object, without those that have no records."""
+    """One downloaded block: the batches for the offsets [base_offset, end_offset), except batches without records."""
 
     __slots__ = (
         "aborts", "ahead", "base_offset", "data", "end_offset", "ends", "following", "positions", "size_bytes",
@@ -35,24 +35,31 @@ class Chunk:
     )  # fmt: skip
 
     def __init__(self, source: Source, head: ObjectHead, index: int, data: bytes, *, ahead: int) -> None:
-        """`index` of a block; the one after the last stands for a hole at the object's end."""
+        """Make the chunk for block number `index` of the object, from the block's `data`.
+
+        `index` may be `len(head.blocks)`. The chunk then stands for the offsets without records at the object's end.
+        """
         blocks = head.blocks
         self.source = source
         self.base_offset = blocks[index - 1].end_offset if index else head.base_offset
         self.end_offset = blocks[index].end_offset if index < len(blocks) else head.end_offset
         self.following = tuple(dict.fromkeys((*(block.end_offset for block in blocks[index:]), head.end_offset)))
-        """Where the next chunks begin; the last of them is in the next object."""
+        """The offsets at which the following chunks begin.
+
+        The last of these offsets is the start of the next object.
+        """
         self.aborts = tuple(
             one for one in head.aborts if one.marker_offset >= self.base_offset and one.first_offset < self.end_offset
         )
         self.ahead = ahead
-        """How many chunks to download in advance when this one is read to its end."""
+        """How many chunks to download in advance when a reader reaches the end of this chunk."""
         self.size_bytes = cost_of(head, index)
         self.positions, self.ends = array("I", [0]), array("q")
-        """Of each batch: where it begins in `data`, and the offset after it."""
+        """For each batch, the position at which it begins in `data`, and in `ends` the offset after its last record."""
         self.data = self._index(data)
 
     def _index(self, data: bytes) -> bytes:
+        """Fill `positions` and `ends`, and return a copy of `data` without the batches that have no records."""
         at, empty = 0, []
         while at < len(data):
             base_offset, length, last_offset_delta = _PREFIX.unpack_from(data, at)
@@ -63,13 +70,18 @@ class Chunk:
                 empty.append(at)
             at += LENGTH_END + length
         starts = [0, *(position + HEADER_BYTES for position in empty)]
-        view = memoryview(data)  # so that it is always copied: each downloading thread's heap would keep a cache's size
+        # Joining views copies the data even if no batch is left out. If the downloaded bytes were kept instead, the
+        # heap of each downloading thread would keep as much memory as the whole cache.
+        view = memoryview(data)
         return b"".join(view[start:end] for start, end in zip(starts, [*empty, len(data)], strict=True))
 
     def batches(
         self, offset: int, *, max_bytes: int, upper_offset: int, enough_offset: int, at_least_one: bool
     ) -> tuple[memoryview, int]:
-        """The batches from the one that holds `offset`, and the next offset; the limits are those of a log's read."""
+        """Return the batches from the batch that holds `offset` on, and the offset to read next.
+
+        The limits work as in a read of a log. No further batch is added once the batches reach `enough_offset`.
+        """
         positions, ends = self.positions, self.ends
         first = bisect_right(ends, offset)
         fitting = max(bisect_right(positions, positions[first] + max_bytes) - 1, first + at_least_one)
@@ -81,19 +93,26 @@ class Chunk:
 
 
 def cost_of(head: ObjectHead, index: int) -> int:
-    """About the memory of a chunk."""
+    """Return the approximate memory in bytes of the chunk for block number `index` of an object."""
     return OVERHEAD_BYTES + (head.blocks[index].size_bytes if index < len(head.blocks) else 0)
 
 
 class ChunkCache:
     def __init__(self) -> None:
         self.budget = Budget(UNREAD_BYTES)
-        """A download takes the chunk's cost before it begins, and passes it on with `add`."""
+        """The memory for running downloads and unread chunks.
+
+        A download takes its chunk's cost before it begins. After `add`, it is the cache that gives the cost back.
+        """
         self._by_source: dict[Source, list[Chunk]] = {}
         self._unread: dict[Chunk, asyncio.TimerHandle] = {}
         self._begun: dict[Chunk, None] = {}
         self._finished: dict[Chunk, None] = {}
-        """Those that were read to their end go first. Both are in the order of their last reads."""
+        """The chunks that were read to their end.
+
+        They are evicted before the partly read chunks in `_begun`. Both dicts are in the order of the chunks' last
+        reads.
+        """
         self._read_bytes = 0
 
     def find(self, source: Source, offset: int) -> Chunk | None:
@@ -110,6 +129,7 @@ class ChunkCache:
         self._evict()
 
     def on_read(self, chunk: Chunk, *, is_finished: bool = False) -> None:
+        """Note a read of the chunk. After the first read, its cost returns to the budget and it may be evicted."""
         self._begun.pop(chunk, None)
         self._finished.pop(chunk, None)
         (self._finished if is_finished else self._begun)[chunk] = None

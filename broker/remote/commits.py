@@ -22,7 +22,11 @@ class Commits:
         self._is_urgent = asyncio.Event()
 
     def commit(self, change: NewManifest | NewStart, *, is_urgent: bool = False) -> asyncio.Future[None]:
-        """Done when the image shows the outcome. The change is repeated until then, unless the future is cancelled."""
+        """Queue a change for the next command, and return a future that is done when the image shows the outcome.
+
+        The change is sent again until then, unless the future is cancelled. `is_urgent` shortens the pause between two
+        commands.
+        """
         answered = asyncio.get_running_loop().create_future()
         self._waiting.append((change, answered))
         self._has_work.set()
@@ -44,7 +48,7 @@ class Commits:
     async def _send(self, waiting: list[tuple[NewManifest | NewStart, asyncio.Future[None]]]) -> None:
         try:
             await self._context.commit(StorePartitions(changes=tuple(change for change, _ in waiting)))
-        except (RefusedError, OutcomeUnknownError):
+        except (RefusedError, OutcomeUnknownError):  # the changes stay in the queue, and `run` sends them again
             return
         for _, answered in waiting:
             if not answered.done():

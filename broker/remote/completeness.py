@@ -1,7 +1,8 @@
-"""Finds out what a checkpoint in the cluster's store must have to be complete, and records what it lacks (R5).
+"""Finds out which records a checkpoint in the cluster's store needs to be complete, and which it lacks (R5).
 
 After the groups' offsets are read, each leader notes its high watermarks and waits until the transactions below them
-have ended. Only then are the tails uploaded. The controller compares what is stored with those high watermarks.
+have ended. Only then do the leaders upload their newest records. The controller then compares the stored records with
+the noted high watermarks.
 """
 
 import asyncio
@@ -22,7 +23,10 @@ from wire.errors import RefusedError
 
 WAIT_MIN_S: Final = 5.0
 WAIT_MAX_S: Final = 20.0
-"""A checkpoint waits for open transactions for one interval between checkpoints, but within these two limits."""
+"""The longest that a checkpoint waits for open transactions.
+
+It waits for one interval between checkpoints, but at least `WAIT_MIN_S` and at most this time.
+"""
 POLL_S: Final = 0.05
 CALL_GRACE_S: Final = 10.0
 
@@ -33,21 +37,28 @@ class PartitionEnd(Struct, frozen=True, array_like=True, gc=False):
     log_start_offset: int
     high_watermark: int
     open_producer_id: int | None
-    """Of a transaction below the high watermark that has outlasted the wait; -1 if only its marker is uncommitted."""
+    """The producer of a transaction below the high watermark that was still open after the wait, or None.
+
+    It is -1 if the transaction has its marker already, but the marker is not committed.
+    """
 
 
 class AwaitStableOffsets(BrokerCall[list[PartitionEnd]], frozen=True):
-    """From metadata version 5 on; see `await_stable_offsets`."""
+    """Ask a broker to run `await_stable_offsets` for up to `wait_s`. The call exists from metadata version 5 on."""
 
     wait_s: float
 
 
 async def await_stable_offsets(context: RemoteContext, call: AwaitStableOffsets) -> list[PartitionEnd]:
-    """Note the high watermarks of the stored partitions that this broker leads, and wait until they are stable."""
+    """Return the high watermarks of the stored partitions that this broker leads, as they were at the call.
+
+    First wait, for at most `call.wait_s`, until the transactions below these high watermarks have ended.
+    """
     deadline_s, pace = context.now_s + call.wait_s, Pace()
     await context.reconciler.wait_until_idle()
     waiting = [replica for replica in context.reconciler.replicas.values() if replica.log.config.remote_storage_enable]
-    # S23: with the high watermark of a replaced leader, a checkpoint that lacks records would pass for complete.
+    # Confirm each leadership first (S23). A replaced leader has an outdated high watermark, with which a checkpoint
+    # that lacks records would pass for complete.
     confirmations = [replica.confirmation() for replica in waiting]
     waiting = [replica for replica, doubt in zip(waiting, confirmations, strict=True) if doubt is None or await doubt]
     ends: dict[Key, PartitionEnd] = {}
@@ -75,7 +86,10 @@ async def await_stable_offsets(context: RemoteContext, call: AwaitStableOffsets)
 
 
 async def collect_ends(context: RemoteContext, wait_s: float) -> dict[Key, PartitionEnd]:
-    """Ask all brokers. The partitions of a broker that does not answer are left out."""
+    """Collect the high watermarks of the stored partitions from all brokers, by `AwaitStableOffsets`.
+
+    The partitions of a broker that does not answer are left out.
+    """
 
     async def ask(broker_id: int) -> list[PartitionEnd]:
         with suppress(RefusedError, OutcomeUnknownError):
@@ -88,7 +102,10 @@ async def collect_ends(context: RemoteContext, wait_s: float) -> dict[Key, Parti
 
 
 async def transactional_ids(context: RemoteContext, ends: Mapping[Key, PartitionEnd]) -> dict[int, str]:
-    """The names of the transactions that have outlasted the wait, by producer id, as far as coordinators answer."""
+    """Return the transactional id of each transaction that is still open in `ends`, by producer id.
+
+    An id is missing if its coordinator does not answer.
+    """
     producer_ids = {end.open_producer_id for end in ends.values() if end.open_producer_id is not None}
     if not producer_ids:
         return {}
@@ -97,16 +114,16 @@ async def transactional_ids(context: RemoteContext, ends: Mapping[Key, Partition
 
 
 class Tails(Struct, frozen=True):
-    """What the leaders have answered for one checkpoint."""
+    """The leaders' answers for one checkpoint: how far each partition reaches, and whether its tail is uploaded."""
 
     stored: set[Key] = set()
-    """The partitions whose stable records are in the store, and those that are not copied."""
+    """The partitions whose stable records are all in the store, and the partitions whose copying is switched off."""
     ends: Mapping[Key, PartitionEnd] | None = None
-    """None before metadata version 5, when older brokers can't be asked."""
+    """Each partition's noted high watermark. None before metadata version 5, because older brokers can't be asked."""
     transactional_ids: Mapping[int, str] = {}
 
     def gap_of(self, key: Key, copy: PartitionCopy, *, is_copied: bool) -> Gap | None:
-        """Why the partition's copy is not complete; None if it is."""
+        """Return the gap that says why the partition's copy is incomplete, or None if the copy is complete."""
         end = None if self.ends is None else self.ends.get(key)
         if end is None:
             if is_copied and self.ends is None and key in self.stored:

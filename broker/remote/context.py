@@ -41,5 +41,9 @@ class RemoteContext:
         return self.node.image.remote.partition(*key)
 
     async def commit(self, change: RemoteChange, *, timeout_s: float = COMMIT_TIMEOUT_S) -> None:
-        """Return when the image shows the outcome of the change; raises as `Node.admin`."""
+        """Send a change to the quorum, and return when this node's image shows the outcome.
+
+        A change whose precondition fails has no effect and raises no error, so the caller must look at the image.
+        Raises as `Node.admin` does.
+        """
         await self.node.admin(ChangeRemoteRequest(change=change), timeout_s=timeout_s)

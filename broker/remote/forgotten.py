@@ -1,9 +1,11 @@
-"""Finds stored records that the metadata has forgotten, because a recovery has made older metadata the current one.
+"""Finds stored records that the metadata has forgotten, because a recovery has brought back older metadata.
 
-Such metadata may not know that a topic is stored at all. The topic's log then begins after the records that were
-freed, and on the disks that looks just like retention. So after a recovery a leader asks the store whether it has
-the records before its log. Invariant (R4): until the answer is "no", or the metadata has those records again, the
-partition keeps its earlier start, and readers of the missing records wait.
+Such metadata may not know that a topic is stored at all. The topic's log then begins after the records that were freed,
+and on the disks that looks just like retention. So after a recovery, a leader asks the store whether it has the records
+before the log's start.
+
+Invariant (R4): the partition keeps its earlier start, and readers of the missing records wait, until the store is found
+not to have those records or the metadata knows them again.
 """
 
 import asyncio
@@ -29,11 +31,11 @@ CHECKS_AT_ONCE: Final = 16
 
 @dataclass(slots=True)
 class _Doubt:
-    """A led partition whose first records may be in the store."""
+    """A partition that this broker leads, and whose records before the log's start may be forgotten in the store."""
 
     log: PartitionLog
     confirmed_start: int | None = None
-    """The log's start at the time when the store was seen to have the records before it."""
+    """The log's start offset when the store was found to have the records before it. None until that is found."""
     failure: str | None = None
 
 
@@ -43,15 +45,18 @@ class ForgottenRecords:
         self._ownership = ownership
         self._doubts: dict[Key, _Doubt] = {}
         self._cleared: set[Key] = set()
-        """Partitions of which nothing is forgotten. Only another recovery can change that."""
+        """The partitions that were found to have no forgotten records. Only another recovery can change that."""
         self._quorum_id = context.image.quorum_id
         self._has_forgotten_store: bool | None = False
-        """Whether the store has checkpoints of this cluster although the metadata knows none; None until a look."""
+        """Whether the store has checkpoints of this cluster although the metadata knows none.
+
+        It is None while this node still has to look into the store to find that out.
+        """
         self._has_looked = False
         self._is_due = asyncio.Event()
 
     def watch(self, log: PartitionLog) -> bool:
-        """Check a log that this broker begins to lead; returns whether its readers must wait for the result."""
+        """Begin to check a log that this broker starts to lead. Return whether its readers must wait for the result."""
         image = self._context.image
         if image.quorum_id != self._quorum_id:
             self._quorum_id, self._cleared, self._has_looked = image.quorum_id, set(), False
@@ -114,6 +119,7 @@ class ForgottenRecords:
             await steps.gather(self._check(doubt) for doubt in doubts)
 
     async def _check(self, doubt: _Doubt) -> None:
+        """Search the store for the records before the log's start, and end the doubt if none are forgotten."""
         log, start_offset = doubt.log, doubt.log.log_start_offset
         replica = self._context.reconciler.replicas.get(log.key)
         if replica is None or not replica.is_leader:
@@ -134,6 +140,7 @@ class ForgottenRecords:
                 self._release(doubt)
 
     def _release(self, doubt: _Doubt) -> None:
+        """End the doubt about a partition, and wake the readers that wait for it."""
         key = doubt.log.key
         if self._doubts.get(key) is doubt:
             del self._doubts[key]
@@ -145,7 +152,7 @@ class ForgottenRecords:
     # ---- for operators
 
     def _reason(self, doubt: _Doubt) -> str | None:
-        """Why the readers wait, and what helps; None while they need no help."""
+        """Return why the partition's readers wait and what an operator can do, or None if they need no help."""
         log = doubt.log
         if doubt.confirmed_start is None:
             return doubt.failure and f"after a recovery they may be in the store, but {doubt.failure}"

@@ -1,6 +1,7 @@
-"""Manifests, pages and the heads of objects, through one small cache. These files never change under their name.
+"""Reads manifests, pages and the heads of objects through one small cache.
 
-A manifest or a page that the store has lost is rebuilt from the heads of the objects, so that readers go on (R4).
+A cached file can't become stale, because the content under a name never changes. A manifest or a page that the store
+has lost is rebuilt from the heads of the objects, so that readers go on (R4).
 """
 
 import asyncio
@@ -20,18 +21,22 @@ from metadata.remote.remote_state import StoredPartition
 
 CACHE_BYTES: Final = 8 << 20
 ENTRY_BYTES: Final = 350
-"""About what an entry, a block or an abort takes in memory."""
+"""The approximate memory of one entry, block or aborted transaction in the cache."""
 AT_ONCE: Final = 16
 
 Content = TypeVar("Content", Manifest, tuple[Entry, ...], ObjectHead)
 
 
 class IndexFiles:
-    """All methods raise StoreError. A download is shared, and outlives a caller that is cancelled."""
+    """A cache of the manifests, pages and object heads that were used last.
+
+    Callers that need the same file share one download, which goes on if a caller is cancelled. Methods that read raise
+    StoreError.
+    """
 
     def __init__(self, ownership: Ownership, tasks: Tasks, wall_ms: Callable[[], int]) -> None:
         self.doubted: set[Key] = set()
-        """Partitions of which a file was missing or damaged; their leader takes them out, and checks all files."""
+        """The partitions in which a file was missing or damaged. `Leaders` empties this set and checks their files."""
         self._wall_ms = wall_ms
         self._ownership = ownership
         self._tasks = tasks
@@ -44,7 +49,10 @@ class IndexFiles:
         return PartitionFiles(self._ownership.store, *key)
 
     async def manifest(self, key: Key, stored: StoredPartition) -> Manifest:
-        """Of a partition that has one."""
+        """Return the manifest that `stored` names, which must not be None.
+
+        If it is lost, rebuild it from the objects.
+        """
 
         async def read() -> Manifest:
             try:
@@ -74,7 +82,8 @@ class IndexFiles:
     async def objects(
         self, key: Key, manifest: Manifest, offset: int, *, since_ms: int = -1
     ) -> AsyncGenerator[Entry, None]:
-        """The objects that end after `offset`, in order, without those whose records are older than `since_ms`."""
+        """Yield the objects that end after `offset`, in order. Skip objects with only records older than `since_ms`."""
+        # None stands for the objects that the manifest lists itself, which follow those of its pages.
         for page in (*entries_from(manifest.pages, offset), None):
             if page is None or page.newest_ms >= since_ms:
                 for entry in entries_from(manifest.objects if page is None else await self.page(key, page), offset):
@@ -82,7 +91,7 @@ class IndexFiles:
                         yield entry
 
     async def object_at(self, key: Key, manifest: Manifest, offset: int) -> Entry:
-        """The object that stands for an offset of the manifest."""
+        """Return the entry of the object that covers `offset`, which must lie within the manifest."""
         pages = entries_from(manifest.pages, offset)
         return entries_from(await self.page(key, pages[0]) if pages else manifest.objects, offset)[0]
 
@@ -111,6 +120,7 @@ class IndexFiles:
         return content
 
     async def _load(self, name: str, read: Callable[[], Awaitable[Content]]) -> Content | StoreError:
+        """Download a file into the cache. A failure is returned, because an exception in a task would stop the node."""
         try:
             async with self._turns:
                 content = await read()

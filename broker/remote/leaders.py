@@ -1,6 +1,7 @@
 """Looks after the stored partitions that this broker leads: starts their uploads, and frees their disks.
 
-Uploads wait for the store; the starts need only the quorum, so retention and trims go on while the store is down.
+Uploads need the store. Moving a partition's start offset needs only the quorum, so retention and trims go on while the
+store is down.
 """
 
 import asyncio
@@ -33,6 +34,7 @@ UPLOADS_AT_ONCE: Final = 16
 RETRY_FIRST_S: Final = 0.25
 RETRY_MAX_S: Final = 8.0
 FAILURES_REPORTED: Final = 2
+"""How many attempts in a row must fail before the failure is reported."""
 TAILS_POLL_S: Final = 0.05
 
 
@@ -50,7 +52,10 @@ class Leaders:
         self._turns = asyncio.Semaphore(UPLOADS_AT_ONCE)
         self._uploads_count = 0
         self._progress_s = context.now_s
-        """When an upload has last ended, or the first one has begun. A store that hangs makes none fail (H2)."""
+        """The time at which an upload last ended, or began while no other upload ran.
+
+        Health uses it to notice a store that hangs, because such a store makes no upload fail (H2).
+        """
         self._is_due = asyncio.Event()
         self._retention_due_s = context.now_s + min(TICK_S, context.node.config.log_retention_check_interval_ms / 1000)
         self._moving: asyncio.Task[None] | None = None
@@ -58,9 +63,9 @@ class Leaders:
         self._freeing_failure: str | None = None
         self._freeing_failures_count = 0
         self._unchecked: dict[LedPartition, None] = {}
-        """Those whose logs wait for a check of the total retention."""
+        """The partitions whose logs wait for a check of the total retention (`retention.ms` and `retention.bytes`)."""
         self._blind_brokers: set[int] = set()
-        """Brokers for which a disk is not freed, since they have not seen the store."""
+        """The brokers that have not seen the store, and so keep their partitions' disks from being freed (R1)."""
 
     def check_soon(self) -> None:
         self._is_due.set()
@@ -117,12 +122,14 @@ class Leaders:
             self._on_failure(led, str(error))
 
     async def _upload(self, led: LedPartition) -> None:
+        """Upload the partition's next manifest, or repair its files if a check is due, and commit the result."""
         change, checks_done = None, led.checks_done
         if not self._uploads_count:
             self._progress_s = self._context.now_s
         self._uploads_count += 1
         try:
             async with self._turns:
+                # Ownership and leadership may have ended while this upload waited for its turn.
                 if self._ownership.is_owner and led.is_current and led.is_check_due:
                     checks_done = led.checks_asked
                     change = await self._repairs.repair(led)
@@ -143,7 +150,8 @@ class Leaders:
             led.upload = None
             self._uploads_count, self._progress_s = self._uploads_count - 1, self._context.now_s
         if has_gap(led, led.stored) and led.stored.has_records:
-            # Only now is it certain that they are lost: this cluster owns the store, and has searched it for them.
+            # The records in the gap are certainly lost only at this point, because this cluster owns the store and the
+            # upload has just searched it for them. So this is the place to advise a trim.
             advice = f"give them up with {trim_command(led.log, led.log.log_start_offset)}"
             self._on_failure(led, f"{gap_reason(led.log, led.stored)}; {advice}")
             return
@@ -162,7 +170,11 @@ class Leaders:
             logger().error("partition not stored", log=led.log.name, reason=reason)
 
     async def store_tails(self, timeout_s: float) -> list[Key]:
-        """Upload all that is stable now; returns the partitions for which that is done, or that are not copied."""
+        """Upload all records that are stable now, in every stored partition that this broker leads.
+
+        Return the partitions for which that succeeds within the timeout, and the partitions whose copying is switched
+        off. A checkpoint calls this, so that it has the newest records.
+        """
         deadline_s = self._context.now_s + timeout_s
         if not self._ownership.is_owner and not await self._ownership.confirm():
             return []
@@ -185,7 +197,11 @@ class Leaders:
         return done
 
     def _want_tail(self, led: LedPartition) -> tuple[int, int] | None:
-        """The offset to wait for, and the failures so far; None while a new leader does not know what is committed."""
+        """Request the upload of the partition's stable records, without waiting for the pause after a failure.
+
+        Return the offset that the copy must reach, and the number of failures so far. Return None if that offset is not
+        known, as while a new leader does not know its high watermark.
+        """
         if not led.is_current or not led.replica.knows_high_watermark:
             return None
         led.retry_at_s, failures_count = 0.0, led.failures_count
@@ -195,7 +211,10 @@ class Leaders:
         return None
 
     def _has_stored(self, led: LedPartition, offset: int) -> bool:
-        """A copy that is being replaced does not count, however far it reaches."""
+        """Return whether the store has the partition's records below `offset`, and start an upload if it is due.
+
+        A copy that is being replaced by a fresh copy does not count, however far it reaches.
+        """
         log, stored = led.log, led.stored
         if led.upload is None:
             self._upload_if_due(led)
@@ -209,14 +228,17 @@ class Leaders:
     # ---- lost files
 
     def _ask_for_checks(self) -> None:
-        """A partition with a known loss is checked regularly anyway, however often its readers fail."""
+        """Schedule a check of all files for each led partition in which a file was found missing or damaged.
+
+        A partition with a known loss is skipped, because it is checked regularly anyway.
+        """
         while self._index.doubted:
             led = self.partitions.get(self._index.doubted.pop())
             if led is not None and led.loss is None and not led.is_check_due:
                 led.checks_asked += 1
 
     async def check_files(self, keys: Iterable[Key], timeout_s: float) -> list[Key]:
-        """Check and mend the files of these partitions; returns those that are whole within the time."""
+        """Check and repair these partitions' files. Return the partitions that are whole before the timeout."""
         deadline_s = self._context.now_s + timeout_s
         await self._find_partitions()
         asked = {}
@@ -234,6 +256,7 @@ class Leaders:
     # ---- starts
 
     async def _move_starts(self) -> None:
+        """Commit the start offsets that retention asks for, and then delete records from the logs accordingly."""
         context, pace = self._context, Pace()
         unchecked, self._unchecked = self._unchecked, {}
         is_full, with_same_store = bool(context.space.full_disks()), {*context.image.remote.brokers_with_same_store}
@@ -261,6 +284,7 @@ class Leaders:
         await self._follow_image()
 
     async def _follow_image(self) -> None:
+        """Delete the records below each partition's committed start, and begin to free the disks where that is due."""
         due, pace = [], Pace()
         for led in list(self.partitions.values()):
             if led.is_current:
@@ -275,9 +299,11 @@ class Leaders:
             self._freeing = self._tasks.start(self._free_disks(due), "freeing of disks")
 
     async def _free_disks(self, due: list[LedPartition]) -> None:
-        """Records that only the store will have leave the disk after one more look at their objects and its owner (R1).
+        """Delete from the disks the records that the store has and that local retention does not keep.
 
-        This is a task of its own, so that it can wait for a slow store while trims and retention go on.
+        Afterwards the store has the only copy. So first check that their objects are still there, and that this cluster
+        still owns the store (R1). This runs as a separate task, so that it can wait for a slow store while trims and
+        retention go on.
         """
 
         async def check(led: LedPartition) -> tuple[int, str | None]:
@@ -312,7 +338,7 @@ class Leaders:
         return sum(led.waiting_bytes for led in self.partitions.values())
 
     def measure(self, replica: Replica) -> int:
-        """The bytes that wait in one partition."""
+        """Return how many bytes of the replica's log are not uploaded yet."""
         led = self.partitions.get(replica.key)
         if led is None or not led.is_current:
             led = LedPartition(self._context, replica, replica.leader_epoch)

@@ -1,4 +1,4 @@
-"""A stored partition that this broker leads, in one leader epoch: what waits for the store, and what is under way."""
+"""The upload state of a stored partition that this broker leads. The state lasts for one leader epoch."""
 
 import asyncio
 from dataclasses import dataclass, field
@@ -19,7 +19,7 @@ class Loss(NamedTuple):
 
     reason: str
     end_offset: int
-    """A trim up to here ends the loss."""
+    """The offset after the lost records. A trim of the partition up to this offset ends the loss."""
     check_again_s: float
 
 
@@ -30,27 +30,34 @@ class LedPartition:
     leader_epoch: int
     upload: asyncio.Task[None] | None = None
     wanted_offset: int = 0
-    """A checkpoint waits for the records below it."""
+    """The offset up to which a checkpoint waits for the records to be uploaded, or 0 if no checkpoint waits."""
     is_retention_due: bool = False
-    """For the objects; the log has its own check."""
+    """Whether the stored objects are due for a check of retention. The log on the disk is checked separately."""
     oldest: tuple[str, Entry] | None = None
-    """A manifest's name and its first object, so that retention makes no request until that expires."""
+    """The name of the latest manifest, and the entry of its first object.
+
+    With it, a check of retention needs no request to the store until that object expires.
+    """
     copied_clean_end: int = 0
-    """Of a compacted log: how far the cleaner was when the last fresh copy began."""
+    """The offset up to which the cleaner had compacted the log when the last fresh copy of the log began."""
     checks_asked: int = 0
     checks_done: int = 0
-    """While this is lower, the store may have lost a file, and the next upload begins with a check of all files."""
+    """How many of the `checks_asked` requests to check the partition's files in the store have been served.
+
+    While it is lower than `checks_asked`, the store may have lost a file, so the next upload checks all files first.
+    """
     loss: Loss | None = None
     broken_manifest: str | None = None
-    """Of a compacted log: a copy that has lost a file, and is to be replaced by a fresh one."""
+    """The manifest of a compacted log's copy that has lost a file. A fresh copy of the whole log must replace it."""
     failure: str | None = None
     failures_count: int = 0
     retry_at_s: float = 0.0
     waiting_bytes: int = 0
-    """As last measured."""
+    """The bytes of the log that were not uploaded yet at the last call of `measure`."""
     _position: tuple[int, int, int] = field(default=(-1, 0, 0), init=False)
+    """The cache of `bytes_from`: an offset, the log's start at that time, and the offset's position in its segment."""
     _continued: tuple[CopyEnd, int] | None = field(default=None, init=False)
-    """The store's end from which the log was last seen to go on, and the log's generation at that time."""
+    """The cache of `continues_store`: the copy's end and the log's generation at the last positive answer."""
 
     @property
     def log(self) -> PartitionLog:
@@ -62,6 +69,7 @@ class LedPartition:
 
     @property
     def is_current(self) -> bool:
+        """Whether this broker still leads the partition in the same leader epoch, and the topic is still stored."""
         log = self.replica.log
         return self.replica.leader_epoch == self.leader_epoch and log.config.remote_storage_enable and not log.is_closed
 
@@ -81,9 +89,10 @@ class LedPartition:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this broker no longer stores {self.log.name}")
 
     def continues_store(self) -> bool:
-        """Whether the log goes on from the stored records (R2); raises KAFKA_STORAGE_ERROR.
+        """Return whether the log continues the history of the stored records (R2).
 
-        This is asked every second and reads a batch, so a positive answer is kept until the store's end moves.
+        Raises KAFKA_STORAGE_ERROR. The comparison reads a batch and is needed every second. So a positive answer is
+        cached until the copy's end or the log's generation changes.
         """
         compared = stored_end(self.context.image.remote, self.log), self.log.generation
         if self._continued != compared and continues(self.log, compared[0]):
@@ -91,12 +100,12 @@ class LedPartition:
         return self._continued == compared
 
     def measure(self) -> None:
-        """Update `waiting_bytes`; raises as `bytes_from`."""
+        """Update `waiting_bytes`. Raises OSError and KAFKA_STORAGE_ERROR."""
         is_copied = not self.log.config.remote_log_copy_disable
         self.waiting_bytes = self.bytes_from(self.stored.next_offset) if is_copied else 0
 
     def bytes_from(self, offset: int) -> int:
-        """Of the log, from `offset` to its end; raises OSError and KAFKA_STORAGE_ERROR."""
+        """Return the size of the log from `offset` to its end. Raises OSError and KAFKA_STORAGE_ERROR."""
         log = self.log
         offset = max(offset, log.log_start_offset)
         if offset >= log.log_end_offset:

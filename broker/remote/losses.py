@@ -1,7 +1,7 @@
-"""The controller's part when the store has lost files: it has the leaders check what a sweep has missed.
+"""The controller's part in repairing lost files: it asks the leaders to check the partitions that a sweep has named.
 
-A leader uploads again what its disk has, and reports the rest in health (`repairs.py`). The controller keeps only the
-partitions that are not mended, so that its checkpoints say that they are incomplete.
+A leader uploads again what its disk still has, and reports the rest in health (`repairs.py`). The controller only
+remembers the partitions that are not repaired, so that it can mark them as incomplete in its checkpoints.
 """
 
 import asyncio
@@ -23,7 +23,11 @@ CALL_GRACE_S: Final = 5.0
 
 
 class CheckStoredFiles(BrokerCall[list[tuple[UUID, int]]], frozen=True):
-    """See `Leaders.check_files`. A node of release 0.2.0 refuses it, so its partitions stay unmended."""
+    """Ask a leader to check and repair the files of these partitions.
+
+    The answer lists the whole partitions. See `Leaders.check_files`. A node of release 0.2.0 refuses the call, so its
+    partitions count as not repaired.
+    """
 
     partitions: list[tuple[UUID, int]]
 
@@ -40,7 +44,10 @@ class Losses:
         await self.ask_leaders()
 
     async def ask_leaders(self) -> None:
-        """Forget the partitions that are whole again, or deleted. Without a loss this makes no call."""
+        """Ask the leaders to repair the partitions that lack files, and forget those that are whole or deleted.
+
+        If no partition lacks a file, this makes no call.
+        """
 
         async def ask(leader_id: int, keys: list[Key]) -> None:
             try:
@@ -58,7 +65,7 @@ class Losses:
         await asyncio.gather(*(ask(leader_id, keys) for leader_id, keys in by_leader.items()))
 
     def noted_in(self, topic: TopicCopy) -> TopicCopy:
-        """The topic of a checkpoint, with a gap for each partition that is not mended."""
+        """Return a checkpoint's topic with a gap added for each of its partitions that still lacks a file."""
         if not self._unmended:
             return topic
         lost = [index for index in range(len(topic.partitions)) if (topic.topic_id, index) in self._unmended]

@@ -1,7 +1,8 @@
-"""Repairs the copies that a cluster had in a store before another owner, such as a rehearsal, swept there.
+"""Repairs a cluster's own copies when it takes its store back from another owner, such as a rehearsal.
 
-That owner copied the compacted topics under new ids and deleted the old files. It also deleted each manifest that it
-replaced by a longer one. The cluster's metadata still names these files, so its uploads could never go on from them.
+The other owner has copied the compacted topics under new ids, and its sweep has deleted the old files. The sweep has
+also deleted each manifest that the owner replaced by a longer manifest. This cluster's metadata still names these
+files, so without a repair its uploads could never go on.
 """
 
 from contextlib import suppress
@@ -26,9 +27,9 @@ PARTITIONS_AT_ONCE: Final = 16
 
 
 async def repair_own_copies(context: RemoteContext, store: Store, checkpoint: Checkpoint) -> None:
-    """Replace the manifests that the metadata names, `checkpoint` does not, and the store has lost.
+    """Replace each copy that the metadata names but that has lost files, unless `checkpoint` has the same manifest.
 
-    Raises StoreError, and as `RemoteContext.commit`.
+    `checkpoint` is the other owner's checkpoint. Raises StoreError, and as `RemoteContext.commit` does.
     """
     image = context.image
     named = {
@@ -47,12 +48,16 @@ async def repair_own_copies(context: RemoteContext, store: Store, checkpoint: Ch
         changes += filter(None, await steps.gather(_repair(context, store, key, named.get(key)) for key in keys))
     for some in steps.runs(changes, MAX_CHANGES_PER_COMMAND):
         await context.commit(StorePartitions(changes=tuple(some)))
+    # The quorum ignores a change without an error if the partition's leader epoch has changed meanwhile.
     if any(context.stored((change.topic_id, change.partition)).number < change.number for change in changes):
         raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "a stored partition has got a new leader: run this again")
 
 
 async def _repair(context: RemoteContext, store: Store, key: Key, other_name: str | None) -> NewManifest | None:
-    """The change for one partition; None if its copy is intact, or if nothing can replace it."""
+    """Return the change that replaces one partition's copy, or None if the copy is intact or can't be replaced.
+
+    `other_name` is the partition's manifest in the other owner's checkpoint.
+    """
     image, files = context.image, PartitionFiles(store, *key)
     own, state = context.stored(key), image.partition(*key)
     if state is None or own.manifest is None or image.quorum_id is None:
@@ -85,9 +90,10 @@ async def _repair(context: RemoteContext, store: Store, key: Key, other_name: st
 
 
 async def _own_part(files: PartitionFiles, name: str, own: StoredPartition) -> Manifest | None:
-    """The other owner's manifest without what that owner has appended to this cluster's objects.
+    """Return the other owner's manifest `name`, cut back to the objects that this cluster had stored.
 
-    None if it does not begin with them: then no object ends where the cluster's copy did, or a later one does.
+    Return None if that manifest does not begin with this cluster's objects. In that case, either no object ends where
+    this cluster's copy ended, or the object that ends there was written later.
     """
     with suppress(MissingFileError, DamagedFileError):
         other = await files.read_manifest(name)

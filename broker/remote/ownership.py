@@ -1,8 +1,10 @@
-"""Whether the store at this node's URL is its cluster's: the newest checkpoint has a token that the quorum announced.
+"""Decides whether this cluster owns the store at the node's URL.
 
-Invariant (R3): a node uploads, frees its disk and sweeps only if that held at its last look. So a new cluster, an old
-copy of the data folders, a changed URL and a folder that is not shared change nothing in a store, and lose nothing.
-A copy that has the newest token is kept out by `places.py` (R6).
+The cluster owns the store if the newest checkpoint has a token that the cluster's quorum announced.
+
+Invariant (R3): a node uploads, frees its disk and sweeps only if the cluster owned the store at the node's last look.
+So a new cluster, an old copy of the data folders, a changed URL and a folder that is not shared change nothing in a
+store, and lose nothing. `places.py` keeps out a copy of the cluster that has the newest token (R6).
 """
 
 import asyncio
@@ -28,13 +30,16 @@ RETRY_FIRST_S: Final = 0.1
 RETRY_MAX_S: Final = 3.0
 LOOK_TIMEOUT_S: Final = 20.0
 DOUBT_S: Final = 2.0
-"""A checkpoint and its token reach a node at different times, so a mismatch counts only if it lasts."""
+"""How long the node must fail to confirm its ownership before it reports a trouble.
+
+A short mismatch is normal, because a checkpoint and its token reach a node at different times.
+"""
 
 
 class Ownership:
     def __init__(self, context: RemoteContext, *, on_owned: Callable[[], None]) -> None:
         self.newest: CheckpointHead | None = None
-        """None if the store was empty at the last look that had a result."""
+        """The head of the store's newest checkpoint at the last successful look, or None if there was no checkpoint."""
         self.places = Places(context.node)
         self._context = context
         self._on_owned = on_owned
@@ -47,7 +52,10 @@ class Ownership:
 
     @property
     def store(self) -> Store:
-        """Raises StoreError."""
+        """The cluster's store, which is opened at the first use.
+
+        Raises StoreError if it has no URL or can't be opened.
+        """
         if self._store is None:
             if not (url := self._context.node.config.remote.url):
                 raise StoreError("remote.storage.url is not set: give every node the same one")
@@ -68,12 +76,15 @@ class Ownership:
 
     @property
     def has_token(self) -> bool:
-        """Whether the metadata knows the store's newest checkpoint, as that of a copy may too."""
+        """Whether the last look succeeded, and the metadata has the token of the store's newest checkpoint.
+
+        That alone does not make this cluster the owner, because a copy of the cluster may have the token too.
+        """
         remote, token = self._context.image.remote, self.token
         return self._failure is None and token is not None and token in (remote.checkpoint, remote.announced)
 
     async def find_newest_checkpoint(self) -> None:
-        """Look into the store, which decides `is_owner` until the next look; raises StoreError."""
+        """Look for the store's newest checkpoint, which decides `is_owner` until the next look. Raises StoreError."""
         async with self._looking:
             if self.places.placement is not Placement.SAME:
                 await self.places.check()
@@ -97,7 +108,7 @@ class Ownership:
             raise StoreError(f"{store.url} does not answer within {LOOK_TIMEOUT_S:g} s") from None
 
     async def confirm(self) -> bool:
-        """Whether the store is this cluster's now."""
+        """Look into the store again, and return whether this cluster owns it. Return False if the store fails."""
         with suppress(StoreError):
             await self.find_newest_checkpoint()
         return self.is_owner
@@ -106,7 +117,7 @@ class Ownership:
         self._is_due.set()
 
     async def run(self, is_used: Callable[[], bool]) -> None:
-        """Look regularly, and report the result to the quorum, until cancelled."""
+        """Check the ownership regularly, and report the result to the quorum, until the task is cancelled."""
         backoff = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
         while True:
             if not is_used():
@@ -127,7 +138,11 @@ class Ownership:
                 await wait_for_event(self._is_due, backoff.take_s())
 
     async def _report(self) -> bool:
-        """A store that fails changes nothing: it may be the right one. Returns whether the image is up to date."""
+        """Report to the quorum whether this broker sees the cluster's store, if the image says otherwise.
+
+        A store that only fails is not reported as unseen, because it may still be the right store. Return False if the
+        report has failed and must be repeated.
+        """
         context, sees = self._context, self.is_owner
         has_result = self._failure is None or self._store is None
         is_known = sees == (context.node.broker_id in context.image.remote.brokers_with_same_store)
@@ -149,16 +164,17 @@ class Ownership:
 
     @property
     def trouble(self) -> str | None:
-        """Why the node has not used the store for a while."""
+        """The `obstacle`, once the node has been unable to use the store for `DOUBT_S`. None before that."""
         since_s = self._doubted_since_s
         return None if since_s is None or self._context.now_s - since_s < DOUBT_S else self.obstacle
 
     @property
     def obstacle(self) -> str | None:
-        """Why the node does not use the store, and what to do; None if it does."""
+        """A message that says why the node can't use the store and what to do, or None if the node can use it."""
         if self._failure is not None or self.is_owner:
             return self._failure
-        # Only these two stores could be used after a confirmation. For any other, the advice about the store helps.
+        # `kraft cluster confirm` helps only if the cluster has the store's token, or could claim an empty store. In any
+        # other case, the advice about the store is the advice that helps.
         is_usable = self.has_token or (self.newest is None and not self._context.image.remote.has_records)
         misplaced = self.places.obstacle(self.store.url) if is_usable else None
         return misplaced or self._token_obstacle()

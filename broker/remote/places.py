@@ -1,12 +1,12 @@
-"""Keeps a copy of the cluster's directories from changing the store of its original (R6).
+"""Keeps a copy of the cluster's directories from changing the store of the original cluster (R6).
 
 A copy that starts while the original is stopped has the newest token, so `ownership.py` alone would let it delete the
-original's records. Therefore a node also needs a running voter whose directory is where it was. If there is one, the
-node belongs to the original, and adopts its own place. If the voters that have used the store have all moved, only an
-operator knows whether this is a copy, or the original on new disks.
+original's records. Therefore a node also needs a running voter whose directory is still in its recorded place. If there
+is such a voter, the node belongs to the original, and records its own present place. If all voters that have used the
+store have moved, only an operator knows whether this is a copy or the original on new disks.
 
-Nodes ask over the peer link. A call between brokers would not do: a copy has the secret and the listeners of the
-original in its metadata, and would get its answers from the living nodes.
+Nodes ask each other over the peer link, and not with a call between brokers. The metadata of a copy has the secret and
+the listeners of the original, so the original's nodes would answer such a call.
 """
 
 import asyncio
@@ -26,10 +26,13 @@ CONFIRM_TIMEOUT_S: Final = 10.0
 
 
 def cluster_placement(answers: Collection[Placement], *, voters_count: int) -> Placement:
-    """Judge the cluster by the answers of its running voters; NEW means that they are too few to decide.
+    """Return whether the cluster is in its place or has moved, judging by the answers of its running voters.
 
-    A voter that has never used the store vouches for nothing, or an empty node could turn a copy into the original.
-    But if a majority answers and none has used the store, the cluster is where it begins to use it.
+    The result NEW means that too few voters have answered to decide.
+
+    A voter that has never used the store is no evidence, because otherwise an empty node could turn a copy into the
+    original. But if a majority answers and none of them has used the store, the cluster is about to use it for the
+    first time, and the result is SAME.
     """
     if Placement.SAME in answers:
         return Placement.SAME
@@ -43,11 +46,11 @@ class Places:
 
     def __init__(self, node: NodeContext) -> None:
         self.placement = Placement.NEW
-        """Of the cluster, by the last check that had a result. The node may change the store only if it is SAME."""
+        """The cluster's placement at the last check that had a result. The node may change the store only if SAME."""
         self._node = node
 
     async def check(self) -> None:
-        """Find the cluster's placement. A voter that is in its place needs to ask no other node."""
+        """Update `placement` by asking the voters. A voter that is in its own place needs to ask no other node."""
         node = self._node
         if not node.quorum.last_applied:
             return  # the first image can arrive while the quorum starts, and before it has a status
@@ -65,9 +68,10 @@ class Places:
             self.placement = placement
 
     async def confirm(self) -> bool:
-        """Have the running voters adopt their places, and return whether the cluster had moved; raises RefusedError.
+        """Have the running voters record their present places as right, and return whether the cluster had moved.
 
-        A single voter is enough: the other nodes follow it at their next check.
+        A single voter is enough, because the other nodes follow it at their next check. Raises RefusedError if no voter
+        answers.
         """
         voter_ids = self._node.quorum.status().voter_ids
         answers = await self._ask(voter_ids, AskPlacement(adopts=True), CONFIRM_TIMEOUT_S)
@@ -91,7 +95,10 @@ class Places:
         return [answer for answer in await asyncio.gather(*map(ask_voter, voter_ids)) if answer is not None]
 
     def obstacle(self, url: str) -> str | None:
-        """Why the node may not change the store, and what to do; None if it may."""
+        """Return why the cluster's placement forbids changes in the store, and what to do.
+
+        Return None if it does not.
+        """
         if self.placement is Placement.NEW:
             return "no voter has yet said whether its directory is still in its place: start the voters"
         if self.placement is Placement.SAME:
@@ -104,7 +111,11 @@ class Places:
 
 
 def _record(change: Callable[[], None]) -> None:
-    """A full disk must not keep the node from the store, since uploads are what frees that disk."""
+    """Run `change`, which writes the node's place to its disk.
+
+    If that fails, log a warning and go on. A full disk must not keep the node from using the store, because it is the
+    uploads that free that disk.
+    """
     try:
         change()
     except OSError as error:

@@ -1,7 +1,7 @@
-"""A replica of a tiered partition that starts empty gets the producers below its start from the leader.
+"""Gets the producers' state from the leader for a replica of a tiered partition that starts with an empty log.
 
-It does not fetch before that. Otherwise it would not know a producer whose last batches are only in the store, and as
-the next leader it would write that producer's retry a second time (S13).
+The replica does not fetch before it has that state. Otherwise it would not know a producer whose last batches are only
+in the store, and as the next leader it would write that producer's retry a second time (S13).
 """
 
 import asyncio
@@ -23,7 +23,10 @@ RETRY_S: Final = 0.2
 
 
 class ProducersBefore(BrokerCall[bytes | None], frozen=True):
-    """The snapshot of a partition's producers below an offset; None if the leader's log does not have that offset."""
+    """Ask a partition's leader for a snapshot of the producers' state below `offset`.
+
+    The answer is None if the leader's log does not have that offset.
+    """
 
     topic_id: UUID
     partition: int
@@ -36,11 +39,14 @@ class ProducerSnapshots:
         self._tasks = tasks
         self._asking: dict[Key, tuple[int, asyncio.Task[None]]] = {}
         self._answered: dict[Key, tuple[Replica, int, int]] = {}
-        """The log's generation and start for which the leader has answered."""
+        """The replicas that have the leader's answer, each with its log's generation and start offset at that time."""
         context.coordinators.calls.incoming.serve(ProducersBefore, self._answer)
 
     def is_known(self, replica: Replica, leader_id: int) -> bool:
-        """Whether an empty log may fetch; if not, the leader is asked. Raises KAFKA_STORAGE_ERROR."""
+        """Return whether the replica knows the producers below its log's start, so that it may fetch.
+
+        If it does not, ask the leader for them in the background. Raises KAFKA_STORAGE_ERROR.
+        """
         log, key = replica.log, replica.key
         are_deleted = self._context.stored(key).start_offset >= log.log_start_offset
         if are_deleted or self._answered.get(key) == _state_of(replica) or not lacks_producers(log):
@@ -61,6 +67,7 @@ class ProducerSnapshots:
         call = ProducersBefore(log.topic_id, log.partition, log.log_start_offset)
         try:
             snapshot = await self._context.coordinators.calls.call(leader_id, call, timeout_s=TIMEOUT_S)
+            # The log or the replica's role may have changed during the call, and then the snapshot does not fit.
             if asked_for != _state_of(replica) or replica.is_leader or log.is_closed or not lacks_producers(log):
                 return
             if snapshot is not None:
@@ -68,6 +75,7 @@ class ProducerSnapshots:
             self._answered[replica.key] = asked_for
         except (RefusedError, OutcomeUnknownError, OSError) as error:
             logger().info("producers of a new replica not received", log=log.name, reason=str(error))
+            # `is_known` asks the same leader again only when this task has ended, so this delays the retry.
             await asyncio.sleep(RETRY_S)
 
     async def _answer(self, call: ProducersBefore) -> bytes | None:

@@ -1,7 +1,10 @@
-"""Reads of records that are only in the store. A read never waits: it takes from the cache or starts a download.
+"""Reads the records that are only in the store.
 
-A download belongs to no fetch, so it ends also if every fetch is shorter than it. An answer comes from one object, with
-the aborted transactions of that object (T1). Invariant (R4): a failure is a retriable error, never a skip.
+A read never waits: it takes records from the cache, or starts a download and returns nothing. A download belongs to no
+fetch, so it finishes even if every fetch times out first. An answer has batches of only one object, together with the
+aborted transactions that this object lists (T1).
+
+Invariant (R4): when the store fails, the reader gets a retriable error and never skips a record.
 """
 
 import asyncio
@@ -23,11 +26,12 @@ from metadata.remote.remote_state import StoredPartition
 
 AHEAD_MAX: Final = 8
 DOWNLOADS_MAX: Final = 2_000
-"""Including those that wait for their turn. A read beyond it starts none, and its reader asks again."""
+"""The limit on downloads, including those that wait for memory. At the limit, a reader gets nothing and asks again."""
 FAILURE_KEPT_S: Final = 1.0
+"""How long the readers of an offset get the error of a failed download, before a read starts a new download."""
 TROUBLE_KEPT_S: Final = 30.0
 WANTED_S: Final = 0.6
-"""A download that no read has asked for in this time may have lost its reader."""
+"""The time after which a download may have lost its reader, if no read has asked for it again."""
 ASKS_AGAIN_S: Final = 0.02
 
 
@@ -37,12 +41,15 @@ class _Download:
     on_end: Callable[[], None]
     ahead: int
     asked_s: float | None = None
-    """None: it is in advance, and no read has asked for it."""
+    """The time at which a read last asked for this download. None for a read-ahead that no read has asked for yet."""
     failure: str | None = field(default=None, init=False)
 
 
 def gap_reason(log: PartitionLog, stored: StoredPartition) -> str:
-    """Without advice: the store may have these records, if the metadata is older than the store."""
+    """Return the message for the offsets between the end of the known copy and the start of the log.
+
+    It does not advise a trim, because the store may still have these records if the metadata is older than the store.
+    """
     return (
         f"offsets {stored.next_offset} to {log.log_start_offset - 1} of {log.name} are neither on the leader's disk "
         "nor in a known manifest"
@@ -50,7 +57,10 @@ def gap_reason(log: PartitionLog, stored: StoredPartition) -> str:
 
 
 def trim_command(log: PartitionLog, offset: int) -> str:
-    """As an operator can run it. A name that begins with a dash must not be taken for an option."""
+    """Return the command, in backticks, with which an operator trims the partition up to `offset`.
+
+    A topic name that begins with a dash comes after `--`, so that it is not taken for an option.
+    """
     topic, options = log.topic_name, f"-p {log.partition} -o {offset}"
     arguments = f"{options} -- {topic}" if topic.startswith("-") else f"{topic} {options}"
     return f"`kraft topic trim {arguments}`"
@@ -73,6 +83,10 @@ class StoredReads:
         return self._trouble[0]
 
     def read(self, wanted: StoredRead) -> StoredSlice:
+        """Return the wanted batches from the cache, or start their download and return an empty slice.
+
+        Raises StoreUnavailableError if that download has just failed.
+        """
         log, offset = wanted.log, wanted.offset
         source = log.topic_id, log.partition, wanted.leader_epoch
         while offset < log.log_start_offset:
@@ -81,12 +95,13 @@ class StoredReads:
                 return StoredSlice(LogSlice(b"", wanted.offset, wanted.offset))
             if chunk.ends and offset < chunk.ends[-1]:
                 return self._slice(chunk, offset, wanted)
+            # The rest of this chunk has no records, so go on with the next chunk.
             self.cache.on_read(chunk, is_finished=True)
             offset = chunk.end_offset
         return StoredSlice(LogSlice(b"", offset, offset))
 
     def _slice(self, first: Chunk, offset: int, wanted: StoredRead) -> StoredSlice:
-        """Take batches from this chunk and the next ones of its object."""
+        """Return the batches from `offset` on, out of the chunk `first` and the next cached chunks of its object."""
         parts: list[memoryview] = []
         aborts: dict[tuple[int, int], None] = {}
         chunk: Chunk | None = first
@@ -113,7 +128,7 @@ class StoredReads:
             chunk = self.cache.find(chunk.source, offset) if offset < first.following[-1] else None
         if not parts:
             return StoredSlice(LogSlice(b"", wanted.offset, wanted.offset))
-        # A copy, since a slow client would keep a whole chunk in memory for a part of it.
+        # Copy the batches, because a view would keep its whole chunk in memory while a slow client reads a part of it.
         batches = b"".join(parts)
         return StoredSlice(LogSlice(batches, int.from_bytes(batches[:8], "big"), offset), tuple(aborts))
 
@@ -128,7 +143,10 @@ class StoredReads:
                 raise StoreUnavailableError(wanted.log.name, download.failure)
 
     def _watch(self, source: Source, offset: int, download: _Download) -> None:
-        """Have health report a download that a reader waits for, if it does not end. It may never fail either (H2)."""
+        """Have health report this download if a reader waits for it too long.
+
+        A store that hangs gives no error (H2).
+        """
         node, name = self._context.node, download.log.name
         node.unserved.on_stall(
             f"store of {name}",
@@ -138,7 +156,10 @@ class StoredReads:
         )
 
     def _read_ahead(self, chunk: Chunk, wanted: StoredRead) -> None:
-        """Only with budget to spare, so that it delays no reader that waits."""
+        """Start the downloads of the chunks that follow `chunk`.
+
+        Read-ahead stops when half of the budget is taken, so that it delays no reader that waits.
+        """
         budget = self.cache.budget
         spare_count = (budget.limit_bytes // 2 - budget.taken_bytes) // chunk.size_bytes
         for offset in chunk.following[: chunk.ahead]:
@@ -199,7 +220,10 @@ class StoredReads:
                 self.cache.budget.give_back(cost_of(head, at))
 
     async def _is_wanted(self, download: _Download) -> bool:
-        """After a long wait for its turn: a fetch that still waits asks again when it is woken."""
+        """Return whether a download that has waited long for memory is still worth making.
+
+        If no read has asked for it lately, wake the waiting fetches and see whether any of them asks again.
+        """
         asked_s = download.asked_s
         if asked_s is None or self._context.now_s - asked_s < WANTED_S:
             return True

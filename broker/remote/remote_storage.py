@@ -1,4 +1,4 @@
-"""The node's side of the cluster's store. It loads `StoreService` when the first topic is stored, and not before."""
+"""The node's entry to tiered storage. It imports and starts `StoreService` only when the store is first needed."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class RemoteStorage:
-    """`StoredRecords` for the replicas. Used on the node's loop."""
+    """Implements `StoredRecords`, through which replicas reach their records in the store. Used on the node's loop."""
 
     def __init__(self, context: RemoteContext) -> None:
         self.stored_topics: set[UUID] = set()
@@ -33,7 +33,7 @@ class RemoteStorage:
 
     @property
     def is_used(self) -> bool:
-        """Whether a topic is stored, or the store still has files of one that was."""
+        """Whether any topic is stored, or the store still has files of a topic that was stored earlier."""
         return bool(self.stored_topics) or not self._context.image.remote.is_swept
 
     @property
@@ -57,7 +57,7 @@ class RemoteStorage:
         return self.service.report() if self.is_used or has_forgotten else None
 
     def waiting_bytes(self, replica: Replica) -> int:
-        """Of a stored partition that this broker leads: what the store does not have yet."""
+        """Return how many bytes of a stored partition are not uploaded yet. This broker must lead the partition."""
         return self.service.leaders.measure(replica)
 
     def apply_retention(self) -> None:
@@ -74,6 +74,7 @@ class RemoteStorage:
         return self._context.node.image.remote.partition(log.topic_id, log.partition)
 
     def may_have_forgotten(self, log: PartitionLog, leader_epoch: int) -> bool:
+        # A recovery from older metadata raises every leader epoch by at least EPOCH_STEP.
         may_be_recovered = leader_epoch >= EPOCH_STEP
         return may_be_recovered and bool(self._context.node.config.remote.url) and self.service.forgotten.watch(log)
 

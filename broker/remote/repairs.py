@@ -1,7 +1,10 @@
-"""A leader makes up for files that the store has lost: from its disk if that has the records, and else it reports them.
+"""A leader's repair of the files that the store has lost.
 
-An object that can be built again byte for byte gets its old name, which also mends the checkpoints that name it. Any
-other repair ends with a new manifest. Invariant (R1): a record leaves the disk only after its object was seen again.
+The leader uploads the records again if its disk still has them, and otherwise reports the loss. An object that can be
+built again byte for byte gets its old name, which also repairs the checkpoints that name it. Any other repair ends with
+a new manifest.
+
+Invariant (R1): a record leaves the disk only after the leader has seen the record's object in the store again.
 """
 
 from contextlib import aclosing, suppress
@@ -26,13 +29,16 @@ from metadata.remote.remote_changes import NewManifest
 from metadata.remote.remote_state import UNKNOWN_CRC, StoredPartition
 
 CHECK_AGAIN_S: Final = 10.0
-"""While records are lost, so that health notices a file that an operator has put back."""
+"""The pause between checks of a partition with lost records, so that health notices a file that was put back."""
 _UNKNOWN_BYTES: Final = 2**62
-"""The size of an entry for unknown objects; no file is that large, so it counts as lost."""
+"""The size in a placeholder entry for offsets whose objects are unknown.
+
+No file is this large, so it counts as lost.
+"""
 
 
 class Repairs:
-    """All methods raise StoreError, RefusedError and OSError."""
+    """Checks and repairs the stored files of led partitions. All methods raise StoreError, RefusedError and OSError."""
 
     def __init__(self, context: RemoteContext, index: IndexFiles, uploads: Uploads) -> None:
         self._context = context
@@ -40,7 +46,10 @@ class Repairs:
         self._uploads = uploads
 
     async def freeable_offset(self, led: LedPartition, wanted_offset: int) -> int:
-        """How far the disk may be freed, at most to `wanted_offset`: up to the first object that is missing or cut."""
+        """Return the offset, at most `wanted_offset`, below which the records may leave the disk (R1).
+
+        It looks for each object in the store, and stops before the first object that is missing or cut short.
+        """
         stored, key = led.stored, led.log.key
         files, offset = self._index.files(key), max(led.log.log_start_offset, stored.start_offset)
         if offset >= wanted_offset or not stored.has_records:
@@ -57,9 +66,9 @@ class Repairs:
         return min(offset, wanted_offset)
 
     async def repair(self, led: LedPartition) -> NewManifest | None:
-        """Look for all files of the partition, mend what can be mended, and note the rest in `led.loss`.
+        """Check all files of the partition, repair what can be repaired, and note the rest in `led.loss`.
 
-        Returns the change that makes a repair count, if that needs one.
+        Return the change that the quorum must commit for the repair, or None if there is nothing to commit.
         """
         stored, files = led.stored, self._index.files(led.log.key)
         if not stored.has_records or has_gap(led, stored) or needs_fresh_copy(led, stored):
@@ -79,7 +88,9 @@ class Repairs:
             mended += copies or [entry]
             gone += [] if copies else [entry]
             if not copies and entry.name == stored.manifest:
-                break  # no manifest can be written before a trim, so every check would only leave more unused objects
+                # The objects of these offsets are unknown, so no manifest can be written before a trim. Uploading the
+                # later offsets would only leave more unused objects at every check.
+                break
         _check_unchanged(led, stored)
         if gone:
             is_listed = gone[0].name != stored.manifest
@@ -93,9 +104,10 @@ class Repairs:
     async def _entries(
         self, led: LedPartition, files: PartitionFiles, stored: StoredPartition
     ) -> tuple[list[Entry], StoreError | None]:
-        """The copy's objects, and the failure of its manifest or of a page if one is lost.
+        """Return the entries of the copy's objects, and the error of a lost manifest or page, if there is one.
 
-        Offsets whose objects are not known either get an entry with the manifest's name, which counts as lost.
+        If the objects of some offsets can't be found either, those offsets get a placeholder entry. A placeholder has
+        the manifest's name, and counts as a lost object.
         """
         assert stored.manifest is not None
         key, start_offset, log = led.log.key, stored.start_offset, led.log
@@ -107,7 +119,8 @@ class Repairs:
         with suppress(*LOST_FILE):
             manifest = await self._index.manifest(key, stored)
             return [entry async for entry in self._index.objects(key, manifest, start_offset)], index_error
-        # Objects are lost as well. The disk can replace all from its start on, so the chain need only reach it.
+        # Objects are lost as well. The disk can replace everything from the log's start on, so the chain of surviving
+        # objects need only reach the log. `joint` is the place where the two meet.
         candidates = await lost_index.find_candidates(files, stored.manifest, now_ms=self._now_ms)
         led.check_current()
         joint = CopyEnd(max(log.log_start_offset, start_offset), -1, UNKNOWN_CRC)
@@ -124,7 +137,10 @@ class Repairs:
         return [*before, *entries, *after], index_error
 
     async def _copy_afresh(self, led: LedPartition, stored: StoredPartition, error: StoreError) -> NewManifest | None:
-        """A compacted log is whole on the disk. A copy of a part would mix two states of its compaction."""
+        """Replace the damaged copy of a compacted log by a new copy of the whole log, which the disk has.
+
+        Uploading only the lost part would mix two states of the log's compaction.
+        """
         led.broken_manifest = stored.manifest
         if not needs_fresh_copy(led, led.stored):
             raise StoreError(f"{error}, and no new copy can be made now")
@@ -134,7 +150,10 @@ class Repairs:
     async def _upload_again(
         self, led: LedPartition, files: PartitionFiles, lost: Entry, stored: StoredPartition
     ) -> list[Entry]:
-        """The objects that replace a lost one; none if the disk does not have all of its records."""
+        """Upload a lost object's records from the log again, and return the entries of the new objects.
+
+        Return an empty list if some of the records have left the disk.
+        """
         offset, copies = max(lost.base_offset, stored.start_offset), []
         if offset < led.log.log_start_offset:
             return []
@@ -146,6 +165,7 @@ class Repairs:
                 head = built.head
                 sized = replace(lost, size_bytes=head.size_bytes, head_bytes=built.head_bytes)
                 entry = replace(sized, base_offset=offset, end_offset=head.end_offset, newest_ms=head.newest_ms)
+                # An identical object is written under its old name, which also repairs the checkpoints that name it.
                 if entry != lost:
                     name = self._uploads.writer().new_name(stored.number + 1, FileKind.OBJECT)
                     entry = replace(entry, name=name, stored_ms=lost.stored_ms or self._now_ms)

@@ -1,4 +1,7 @@
-"""Searches by time among the records that are only in the store: manifest, head and one block lead to the record."""
+"""Searches by timestamp among the records that are only in the store.
+
+The manifest leads to the object, and the object's head leads to the block, so only that block is downloaded.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -22,7 +25,7 @@ AT_ONCE: Final = 8
 
 
 class StoredSearches:
-    """All methods raise StoreUnavailableError."""
+    """Searches stored records by timestamp. All methods raise StoreUnavailableError if the store fails or is slow."""
 
     def __init__(self, context: RemoteContext, index: IndexFiles, reads: StoredReads) -> None:
         self._context = context
@@ -31,7 +34,7 @@ class StoredSearches:
         self._turns = asyncio.Semaphore(AT_ONCE)
 
     async def find_timestamp(self, log: PartitionLog, timestamp_ms: int) -> TimestampOffset | None:
-        """The first record at or after a time, if it is below the log's start."""
+        """Return the first record at or after `timestamp_ms` among the records below the log's start, or None."""
         key, end_offset = log.key, log.log_start_offset
         stored = self._context.stored(key)
         if stored.manifest is None:
@@ -50,6 +53,7 @@ class StoredSearches:
                             record = await self._find_in(log, entry, block, timestamp_ms, stored.start_offset)
                             if record is not None:
                                 return record if record.offset < end_offset else None
+            # The record may be in the gap between the copy and the log, and None would make the reader skip it (R4).
             if stored.next_offset < end_offset:
                 raise StoreError(gap_reason(log, stored))
         return None
@@ -67,7 +71,7 @@ class StoredSearches:
         return None
 
     async def newest_ms(self, log: PartitionLog) -> int:
-        """The greatest timestamp of the objects from the partition's start on."""
+        """Return the greatest timestamp in the partition's stored objects from its start on, or -1 without objects."""
         stored = self._context.stored(log.key)
         if stored.manifest is None:
             return -1

@@ -21,7 +21,10 @@ from metadata.remote.topic_rules import DAMAGED_SOURCE, TAKE_OVER_MARK
 
 
 class StoreService:
-    """Used on the node's loop. Its loops rest while `is_used` is false."""
+    """Owns the parts of tiered storage on one node, and runs their background loops.
+
+    The loops for ownership, uploads and checkpoints rest while `is_used` returns False. Used on the node's loop.
+    """
 
     def __init__(self, context: RemoteContext, *, is_used: Callable[[], bool]) -> None:
         self._context = context
@@ -72,7 +75,7 @@ class StoreService:
         return TakeOver(self._context, self.ownership, plan)
 
     def report(self) -> StoreReport:
-        """A store that the node does not use explains its other troubles."""
+        """Return this broker's report on the store for health: waiting bytes, troubles and notices."""
         troubles = [*self.leaders.troubles(), *self.checkpoints.troubles.values()]
         if self._unopened and self.ownership.is_owner and self._context.controller.is_active:
             others = f" and {len(self._unopened) - 1} more topics" if len(self._unopened) > 1 else ""
@@ -82,6 +85,7 @@ class StoreService:
             )
         if (forgotten := self.forgotten.trouble) is not None:
             troubles.append(forgotten)
+        # If the node can't use the store at all, that explains the troubles above, so it replaces them.
         if self.ownership.trouble is not None:
             troubles = [f"nothing is stored and no disk is freed: {self.ownership.trouble}"]
         if self.reads.trouble is not None:
@@ -111,5 +115,5 @@ class StoreService:
 
 
 def _as_message(text: str) -> str:
-    """As a heartbeat can carry it: a path need not be UTF-8."""
+    """Return the text as valid UTF-8 that is short enough for a heartbeat. A path in the text may not be UTF-8."""
     return text.encode(errors="replace").decode()[:MAX_MESSAGE_CHARACTERS]

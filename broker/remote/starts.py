@@ -1,7 +1,9 @@
-"""Where a stored partition and its log begin: the leader proposes both, and deletes only what the image has passed.
+"""Moves the start of a stored partition, and the start of its log on the disk.
 
-Followers take over the leader's start with their next fetch. Invariant (R1): a record leaves the disk only if a
-committed manifest has it, or if it is below the committed start. Functions raise OSError and KAFKA_STORAGE_ERROR.
+The leader proposes both offsets to the quorum, and deletes records only when the image shows the new offsets. Followers
+take over the leader's start with their next fetch. Functions raise OSError and KAFKA_STORAGE_ERROR.
+
+Invariant (R1): a record leaves the disk only if a committed manifest has it, or if it is below the committed start.
 """
 
 from broker.event_log import logger
@@ -15,7 +17,11 @@ from metadata.remote.remote_state import UNKNOWN_NEWEST_MS
 def next_start(
     led: LedPartition, now_ms: int, *, may_free: bool, is_retention_due: bool, is_full: bool
 ) -> NewStart | None:
-    """The change that retention asks for, if any. The objects' own retention moves the start with a manifest."""
+    """Return the new start offsets that retention asks for, or None if neither the partition's nor the log's moves.
+
+    This looks only at the log on the disk. When stored objects expire, the next manifest moves the start instead.
+    `may_free` allows the log's start to pass records that the store has. `is_full` says that a disk is full.
+    """
     log, stored = led.log, led.stored
     start_offset, local_offset, newest_ms = stored.start_offset, 0, -1
     if not log.config.is_tiered:
@@ -43,7 +49,10 @@ def next_start(
 
 
 def deletable_offset(led: LedPartition, *, may_free: bool) -> int:
-    """The log's start by the image."""
+    """Return the offset below which the image allows the log's records to be deleted.
+
+    That is the partition's committed start. With `may_free`, the committed start of the local log counts too.
+    """
     log, stored = led.log, led.stored
     if not log.config.is_tiered:
         return log.log_start_offset
@@ -51,7 +60,10 @@ def deletable_offset(led: LedPartition, *, may_free: bool) -> int:
 
 
 def follow_image(led: LedPartition, *, freeable_offset: int = 0) -> None:
-    """Delete what is below the partition's start, and free the disk of what the store has below `freeable_offset`."""
+    """Delete the log's records below the partition's committed start.
+
+    Also delete the records below `freeable_offset` that the image allows to leave the disk, since the store has them.
+    """
     log, freed_offset = led.log, min(deletable_offset(led, may_free=True), freeable_offset)
     offset = max(deletable_offset(led, may_free=False), freed_offset)
     if offset > log.log_start_offset:

@@ -1,11 +1,16 @@
-"""The sweep: the only code that deletes in the store. The controller runs it after a checkpoint that it has written.
+"""The sweep deletes the files that the store does not need.
 
-It judges by the image of that checkpoint, never by a later one or by a clock. Every later image and checkpoint names
-only files that this one names, or files with a higher number, so a sweep may be slow or that of a former controller.
-Invariant (R3): a file stays if one of the last two checkpoints names it, or if it may still be committed. A file of
-another quorum stays also unless a checkpoint shows that it was dropped: a recovered quorum does not know all commits.
+No other code of a node deletes in the store. The controller runs it after each checkpoint that it has written.
 
-The sweep compares what is named with what is there, so it also finds the partitions that have lost a file.
+The sweep decides by the image from which that checkpoint was made, and never by a later image or by a clock. Every
+later image and checkpoint names only files that this image names, or files with a higher number. So a sweep is safe
+even if it is slow, or if its controller has been replaced.
+
+Invariant (R3): a file stays if one of the last two checkpoints names it, or if it may still be committed. A file that
+another quorum wrote also stays, unless a checkpoint shows that the file was dropped, because a recovered quorum does
+not know all commits.
+
+The sweep compares the named files with the listed files, so it also finds the partitions that have lost a file.
 """
 
 from collections import defaultdict
@@ -24,25 +29,30 @@ from broker.steps import Pace, runs
 from metadata.image import Image
 
 RETIRED_AT_ONCE: Final = 10
+"""How many retired checkpoints one sweep reads and deletes. All checkpoints before the last two are retired."""
 DELETED_AT_ONCE: Final = 1_000
 BARRIER_TIMEOUT_S: Final = 5.0
 
 Copies = frozenset[tuple[str, int]]
-"""A partition's manifests in some checkpoints, each with the offset from which it counts."""
+"""The manifests that some checkpoints name for one partition, each with the start offset from which it is needed."""
 
 
 class Swept(NamedTuple):
     deleted_count: int
     foreign_count: int
-    """Files of another quorum that no checkpoint names."""
+    """The number of files that another quorum wrote and that were kept although no checkpoint names them."""
     is_last: bool
-    """No topic has files to delete any more."""
+    """Whether no further sweep is needed, because no topic is stored and no file is left to delete."""
     lacking: list[Key]
-    """The partitions of which a checkpoint names a file that the store does not have."""
+    """The partitions for which one of the last two checkpoints names a file that the store does not have."""
 
 
 class Settled(NamedTuple):
-    """A partition with nothing to delete, until its files or its checkpoints change."""
+    """The result of sweeping one partition.
+
+    The next sweep skips the partition if `fingerprint` shows that its files and its checkpoints are unchanged, unless
+    the partition lacks files.
+    """
 
     fingerprint: int
     foreign_count: int
@@ -50,7 +60,11 @@ class Settled(NamedTuple):
 
 
 class Sweep:
-    """One sweep; raises StoreError, and as `MetadataQuorum.barrier`. `settled` is kept from one sweep to the next."""
+    """One pass over the store after a checkpoint, which deletes the files that are not needed.
+
+    The caller keeps `settled` from one sweep to the next, so that unchanged partitions are skipped. `run` raises
+    StoreError, and as `MetadataQuorum.barrier` does.
+    """
 
     def __init__(
         self, context: RemoteContext, store: Store, checkpoint: Checkpoint, image: Image, settled: dict[Key, Settled]
@@ -63,7 +77,7 @@ class Sweep:
         self._kept: defaultdict[Key, set[tuple[str, int]]] = defaultdict(set)
         self._retired: defaultdict[Key, set[tuple[str, int]]] = defaultdict(set)
         self._topic_ids: set[UUID] = set()
-        """Those that any of these checkpoints has."""
+        """The ids of the topics in any checkpoint that this sweep has read, whether kept or retired."""
         self._deleted_count = 0
         self._is_complete = True
         self._pace = Pace()
@@ -81,6 +95,7 @@ class Sweep:
         self._settled.clear()
         async for key, files in _by_partition(self._store):
             self._settled[key] = await self._sweep_partition(key, files, before.get(key))
+        # Retired checkpoints go last, because they are the evidence for which files of other quorums were dropped.
         await self._store.delete([checkpoint_key(number) for number in retired[:RETIRED_AT_ONCE]])
         has_topics = any(topic.has_records for checkpoint in kept for topic in checkpoint.topics)
         is_last = self._is_complete and not has_topics and len(retired) <= RETIRED_AT_ONCE
@@ -112,6 +127,7 @@ class Sweep:
             return Settled(0, 0, lacks_files=True)
         unnamed = [one for one in files if one.name not in named]
         own_id = self._image.quorum_id
+        # A file with a higher number than the committed manifest may belong to an upload that is still under way.
         garbage = [one for one in unnamed if one.writer_id == own_id and (is_gone or one.number <= number)]
         foreign = [one for one in unnamed if one.writer_id != own_id]
         dropped = await self._dropped(partition, foreign, kept, retired) if foreign else []
@@ -121,8 +137,11 @@ class Sweep:
         return Settled(fingerprint, len(foreign) - len(dropped), lacks_files=len(files) - len(unnamed) < len(named))
 
     async def _is_gone(self, topic_id: UUID) -> bool:
-        """A topic that no checkpoint has may be new. Its files were listed, so a current image has it unless it is
-        deleted; and no later checkpoint has it if none was announced.
+        """Return whether the topic is certainly deleted, so that this quorum's unnamed files of it may all be deleted.
+
+        A topic that neither the sweep's image nor a checkpoint has may just be new. Its files were listed already, so
+        an up-to-date image has the topic unless it is deleted. Even then a later checkpoint could name the topic, so
+        the answer is True only if no later checkpoint was announced.
         """
         if topic_id in self._image.topics:
             return False
@@ -139,7 +158,10 @@ class Sweep:
     async def _dropped(
         self, partition: PartitionFiles, foreign: list[PartitionKey], kept: Copies, retired: Copies
     ) -> list[PartitionKey]:
-        """The files of other quorums that a deletion of their topic, retention or a later manifest has dropped."""
+        """Return the files among `foreign`, which other quorums wrote, that may be deleted.
+
+        These are the files that a deletion of their topic, retention or a later manifest has dropped.
+        """
         if partition.topic_id in self._topic_ids and partition.topic_id not in self._image.topics:
             return foreign
         numbers: dict[UUID, int] = {}
@@ -150,7 +172,11 @@ class Sweep:
         return [one for one in foreign if one.name in once_named or one.number <= numbers.get(one.writer_id, 0)]
 
     async def _names(self, partition: PartitionFiles, copies: Copies, *, is_needed: bool) -> set[str]:
-        """The files of these copies. Unless `is_needed`, an earlier sweep may have deleted some of them."""
+        """Return the names of the manifests, pages and objects of these copies.
+
+        With `is_needed`, a missing or damaged manifest or page raises its error. Otherwise such a file is skipped,
+        because an earlier sweep may have deleted it.
+        """
         names: set[str] = set()
         pages = set()
         for name, start_offset in sorted(copies):
@@ -170,7 +196,11 @@ class Sweep:
         return names
 
     async def _delete(self, partition: PartitionFiles, files: list[PartitionKey]) -> None:
-        """Objects go before the files that name them, so that the next sweep can complete one that is cut short."""
+        """Delete these files: first objects, then pages, then manifests.
+
+        In this order an interrupted sweep leaves the files that name the remaining objects, so the next sweep can
+        finish.
+        """
         for kind in (FileKind.OBJECT, FileKind.PAGE, FileKind.MANIFEST):
             for keys in runs((partition.prefix + one.name for one in files if one.kind is kind), DELETED_AT_ONCE):
                 await self._store.delete(keys)
@@ -182,7 +212,7 @@ def _fingerprint(state: object, files: Iterable[PartitionKey]) -> int:
 
 
 async def _by_partition(store: Store) -> AsyncIterator[tuple[Key, list[PartitionKey]]]:
-    """The store's files, those of one partition at a time."""
+    """List the store, and yield each partition's key together with all of that partition's files."""
     files: list[PartitionKey] = []
     pace = Pace()
     async for key in store.list(TOPICS_PREFIX):

@@ -1,7 +1,9 @@
-"""`kraft restore --take-over`: this cluster adopts the records of a store where they are, and then becomes its owner.
+"""The node's side of `kraft restore --take-over`, by which this cluster becomes the owner of a store.
 
-Each step names a checkpoint, is refused if the store has got a newer one meanwhile, and can be repeated. Nothing in the
-store changes before the last step, which writes that checkpoint again with a token of this cluster.
+There are two steps. `adopt` enters the store's records into the metadata, without copying them. `complete` writes the
+checkpoint again with a token of this cluster, and nothing in the store changes before that step.
+
+Each step names a checkpoint, is refused if the store has got a newer checkpoint meanwhile, and can be repeated.
 """
 
 from collections.abc import Mapping
@@ -28,41 +30,50 @@ from metadata.topic_configs import MIRROR_SOURCE, in_force
 from wire.errors import RefusedError
 
 PRODUCER_ID_STEP: Final = 2**32
-"""Producers of the former cluster may still run, also those that got their id after the checkpoint."""
+"""How many producer ids a take-over skips, so that no id is given out twice.
+
+Producers of the former cluster may still run, including producers that got their id after the checkpoint.
+"""
 TOPICS_AT_ONCE: Final = 8
 FORMER_CLUSTERS_MAX: Final = 16
 RETENTION_LIMITS: Final = ("retention.ms", "retention.bytes")
 
 
 class TopicChoices(NamedTuple):
-    """For the topics that are created."""
+    """The replication factor and the settings that the operator has chosen for the topics that a take-over creates."""
 
     replication_factor: int | None
     configs: Mapping[str, str]
 
 
 class TakeOverPlan(NamedTuple):
-    """What both steps are asked for."""
+    """The arguments that both steps of a take-over get from the command."""
 
     token: CheckpointToken
-    """Of the checkpoint that the cluster goes on from."""
+    """The number and the token of the checkpoint that the cluster takes over."""
     newest_number: int
-    """Of the store's newest checkpoint as the command has seen it; higher if the operator has chosen an earlier one."""
+    """The number of the store's newest checkpoint when the command looked.
+
+    It is above `token.number` if the operator has chosen an earlier checkpoint.
+    """
     is_after_rehearsal: bool
     """Whether the cluster keeps its topics as they are, and takes nothing from the checkpoint."""
 
 
 def marked_topics(image: Image, mark: str) -> list[str]:
-    """The names of the topics that a take-over has left read-only with `TAKE_OVER_MARK` or `DAMAGED_SOURCE`."""
+    """Return the names of the topics whose `mirror.source` begins with `mark`.
+
+    A take-over leaves topics read-only in this way, with the mark `TAKE_OVER_MARK` or `DAMAGED_SOURCE`.
+    """
     return sorted(
         topic.name for topic in image.topics.values() if topic.configs.get(MIRROR_SOURCE, "").startswith(mark)
     )
 
 
 def _left_in_store(copy: TopicCopy, name: str) -> TopicCopy:
-    """A compacted topic with a damaged copy, as a read-only topic that keeps all its records in the store.
+    """Turn a compacted topic with a damaged copy into a read-only topic `name` whose records all stay in the store.
 
-    That way the sweep deletes none of its files, and an operator can still mend them or read what is intact.
+    That way the sweep deletes none of its files, and an operator can still repair them or read what is intact.
     """
     kept = {CLEANUP_POLICY: "delete", **dict.fromkeys(RETENTION_LIMITS, "-1")}
     configs = {**kept, MIRROR_SOURCE: DAMAGED_SOURCE}
@@ -70,7 +81,7 @@ def _left_in_store(copy: TopicCopy, name: str) -> TopicCopy:
 
 
 class TakeOver:
-    """All methods raise StoreError, RefusedError and OutcomeUnknownError."""
+    """Runs the steps of one take-over. All methods raise StoreError, RefusedError and OutcomeUnknownError."""
 
     def __init__(self, context: RemoteContext, ownership: Ownership, plan: TakeOverPlan) -> None:
         self._context = context
@@ -78,7 +89,10 @@ class TakeOver:
         self._plan = plan
 
     async def _checkpoint(self) -> Checkpoint | None:
-        """The plan's checkpoint; None if an interrupted run has made this cluster the owner already."""
+        """Return the plan's checkpoint, or raise StoreConflictError if the store does not match the plan.
+
+        Return None if an interrupted run of the command has already made this cluster the owner.
+        """
         ownership, plan, image = self._ownership, self._plan, self._context.image
         with suppress(DamagedFileError):  # a damaged newest checkpoint is a reason to choose an earlier one
             await ownership.find_newest_checkpoint()
@@ -108,7 +122,11 @@ class TakeOver:
         return checkpoint
 
     def _has_owned(self, checkpoint: Checkpoint) -> bool:
-        """Release 0.2.0 did not record the former owners, but a topic that it has adopted keeps its id."""
+        """Return whether this cluster has owned the store before.
+
+        A topic id that the checkpoint and the cluster share counts as evidence too, because release 0.2.0 did not
+        record the former owners, and an adopted topic keeps its id.
+        """
         image = self._context.image
         is_named = image.cluster_id in (checkpoint.cluster_id, *checkpoint.former_cluster_ids)
         shares_topic = any(topic.topic_id in image.topics for topic in checkpoint.topics)
@@ -122,10 +140,10 @@ class TakeOver:
         damaged: Mapping[str, str],
         validate_only: bool,
     ) -> list[str] | None:
-        """Give this cluster the topics whose records stay in the store; returns their names.
+        """Give this cluster the checkpoint's topics whose records stay in the store, and return their names.
 
-        `damaged` has the compacted topics that can't be copied, each with the name that it gets. Returns None if the
-        cluster owns the store already, and an interrupted command has only its last steps left.
+        `damaged` maps each compacted topic that can't be copied to the name that it gets. Return None if the cluster
+        owns the store already, so that an interrupted command has only its last steps left.
         """
         if (checkpoint := await self._checkpoint()) is None:
             return None
@@ -156,7 +174,10 @@ class TakeOver:
         await adoption_of(self._context, store, copy, partitions, next_producer_id=checkpoint.next_producer_id)
 
     async def _adopt(self, copy: TopicCopy, checkpoint: Checkpoint, choices: TopicChoices) -> None:
-        """The manifests come before the partitions, so that no leader ever serves one of them as empty."""
+        """Enter one topic's manifests into the metadata, and create the topic or its missing partitions.
+
+        The manifests are committed first, so that no leader ever serves a new partition as empty.
+        """
         context, topic = self._context, self._context.image.topics.get(copy.topic_id)
         admin = context.node.admin
         if topic is not None and (changes := self._missed_settings(topic, copy, choices)):
@@ -172,7 +193,11 @@ class TakeOver:
             await admin(more, timeout_s=COMMIT_TIMEOUT_S)
 
     def _missed_settings(self, topic: Topic, copy: TopicCopy, choices: TopicChoices) -> tuple[ConfigChange, ...]:
-        """What older metadata must take from the checkpoint, so that it deletes no record that the store keeps."""
+        """Return the settings that an existing topic must take from the checkpoint.
+
+        These are tiered storage, the cleanup policy and any longer retention. With the settings of older metadata, the
+        cluster could delete records that the store keeps.
+        """
         missed = {} if is_stored(topic.configs) else {STORAGE_ENABLE: "true"}
         for key, kept in copy.retention.items():
             own = in_force(key, topic.configs, self._context.reconciler.topic_defaults)
@@ -215,7 +240,7 @@ class TakeOver:
         ]
         if lacking and not self._plan.is_after_rehearsal:
             raise StoreConflictError(f"the sweep would delete {', '.join(lacking[:10])}: restore these topics first")
-        await ownership.places.confirm()  # a take-over says no less than `kraft cluster confirm`
+        await ownership.places.confirm()  # a take-over includes `kraft cluster confirm`
         await repair_own_copies(context, ownership.store, checkpoint)
         number = self._plan.newest_number + 1
         former_ids = dict.fromkeys((*checkpoint.former_cluster_ids, checkpoint.cluster_id))

@@ -1,7 +1,9 @@
-"""Writes a partition's next manifest: with new objects from its log, and without those that retention lets go.
+"""Writes a partition's next manifest, which adds new objects from the log and leaves out the expired objects.
 
-Nothing here counts before the quorum commits the manifest, so an attempt may end at any point; the sweep deletes what
-it leaves. Invariant (R2): objects have only records below the last stable offset, and follow each other without a gap.
+No file counts before the quorum commits the manifest. So an upload may be interrupted at any point, and the sweep
+deletes the files that it leaves.
+
+Invariant (R2): objects have only records below the last stable offset, and follow each other without a gap.
 """
 
 import asyncio
@@ -32,28 +34,35 @@ from metadata.remote.remote_changes import NewManifest, NewManifestWithCrc
 from metadata.remote.remote_state import UNKNOWN_CRC, StoredPartition
 
 MEMORY_BYTES: Final = 32 << 20
-"""For the objects under way; building one needs its size once more."""
+"""The limit on the total size of the objects that are being uploaded. Building an object takes its size once more."""
 OBJECTS_A_MANIFEST: Final = 16
 LATER_MANIFESTS_TRIED: Final = 10
 
 
 def storable_end(log: PartitionLog) -> int:
-    """Later records may still be truncated, or belong to a transaction whose outcome is open (R2)."""
+    """Return the offset up to which the log may be uploaded, which is its last stable offset (R2).
+
+    Later records may still be truncated, or belong to a transaction that has not ended.
+    """
     return log.readable_end_offset(committed_only=True)
 
 
 def has_gap(led: LedPartition, stored: StoredPartition) -> bool:
-    """Whether the log begins after the store's end, as when the metadata is older than both."""
+    """Return whether some offsets are neither in the known copy nor in the log, because the log begins after the copy.
+
+    That can happen when the metadata is older than both the store and the log.
+    """
     return led.log.config.is_tiered and stored.next_offset < led.log.log_start_offset
 
 
 def is_manifest_due(led: LedPartition, now_ms: int) -> bool:
-    """Whether `Uploads.next_manifest` has work; raises OSError and KAFKA_STORAGE_ERROR."""
+    """Return whether `Uploads.next_manifest` has work to do. Raises OSError and KAFKA_STORAGE_ERROR."""
     log, stored = led.log, led.stored
     if has_gap(led, stored) or _is_object_due(led, max(stored.next_offset, log.log_start_offset)):
         return True
     if stored.manifest is None:
         return False
+    # If the cached first object is still needed, retention has nothing to delete, so the store need not be asked.
     if led.is_retention_due and led.oldest is not None and led.oldest[0] == stored.manifest:
         oldest = led.oldest[1]
         is_needed = oldest.end_offset > stored.start_offset and not _has_expired(led, oldest, stored.size_bytes, now_ms)
@@ -63,7 +72,10 @@ def is_manifest_due(led: LedPartition, now_ms: int) -> bool:
 
 
 def _is_object_due(led: LedPartition, offset: int) -> bool:
-    """An object is written when it is full, or when a closed segment or a checkpoint waits for its records."""
+    """Return whether the records from `offset` on should be uploaded now.
+
+    They should if the stable records fill an object, if they begin in a closed segment, or if a checkpoint waits.
+    """
     log, active = led.log, led.log.segments.active
     if active is None or log.config.remote_log_copy_disable or offset >= (end_offset := storable_end(log)):
         return False
@@ -76,8 +88,11 @@ def _is_object_due(led: LedPartition, offset: int) -> bool:
 
 
 def needs_fresh_copy(led: LedPartition, stored: StoredPartition) -> bool:
-    """Whether a log that is whole on disk is copied from its start: its copy is of another history, may lack a
-    tombstone that the cleaner has removed, has lost a file, or is twice its size.
+    """Return whether the partition's copy must be replaced by a new copy of the whole log.
+
+    That is possible only while the disk has all records of the partition. It is needed if the copy has another history
+    than the log, has lost a file, may lack a tombstone that the cleaner has removed, or is more than twice as large as
+    the compacted log.
     """
     log = led.log
     is_whole = not log.config.is_tiered or log.log_start_offset <= stored.start_offset
@@ -87,12 +102,13 @@ def needs_fresh_copy(led: LedPartition, stored: StoredPartition) -> bool:
         return False
     if stored.manifest == led.broken_manifest or not led.continues_store():
         return True
+    # If the cleaner has passed the copy's end, it may have removed a tombstone for a key that the copy still has.
     is_passed = log.compaction.clean_end_offset > max(stored.end_offset, led.copied_clean_end)
     return is_passed or (log.config.compacts and stored.size_bytes > 2 * log.size_bytes)
 
 
 def _has_expired(led: LedPartition, entry: Entry, stored_bytes: int, now_ms: int) -> bool:
-    """Whether retention lets the first object go; the partition has `stored_bytes` in the store."""
+    """Return whether retention may delete `entry`, the partition's first object. `stored_bytes` is the copy's size."""
     config = led.log.config
     age_ms, size_bytes = config.total_retention if config.is_tiered else KEEP_ALL
     if age_ms >= 0 and now_ms - _newest_ms(entry, config, now_ms) > age_ms:
@@ -101,29 +117,37 @@ def _has_expired(led: LedPartition, entry: Entry, stored_bytes: int, now_ms: int
 
 
 def _newest_ms(entry: Entry, config: LogConfig, now_ms: int) -> int:
-    """As for a segment (S20): the time of the upload replaces a timestamp that is missing or far ahead."""
+    """Return the time from which retention counts the object's age.
+
+    That is the object's newest timestamp. If the timestamp is missing or far ahead, the time of the upload replaces it,
+    as for a segment (S20).
+    """
     is_credible = 0 <= entry.newest_ms <= max(now_ms, entry.stored_ms) + config.message_timestamp_after_max_ms
     return entry.newest_ms if is_credible else entry.stored_ms
 
 
 def _last_crc(led: LedPartition, end_offset: int) -> int:
-    """The CRC of the batch that ends at this offset, if it is one that every replica has in the same form."""
+    """Return the CRC of the log's batch that ends at `end_offset`, or UNKNOWN_CRC if there is no such batch.
+
+    A batch that the cleaner has changed gives UNKNOWN_CRC too, because its CRC may differ between the replicas.
+    """
     led.check_current()
     batch = last_batch(led.log, end_offset) if end_offset > led.log.log_start_offset else None
     return batch.crc if batch is not None and batch.next_offset == end_offset and is_as_written(batch) else UNKNOWN_CRC
 
 
 def with_crc(change: NewManifest, last_crc: int, image: Image) -> NewManifest:
-    """The change with the CRC of its last batch, if that is known and every node can read it."""
+    """Return the change with the CRC of its last batch, if the CRC is known and every node can read that field."""
     if last_crc == UNKNOWN_CRC or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
         return change
     return NewManifestWithCrc(**asdict(change), last_crc=last_crc)
 
 
 async def later_manifest(files: PartitionFiles, log: PartitionLog, number: int) -> Manifest | None:
-    """A manifest after the one with this number that reaches the log.
+    """Search the store for a manifest with a number above `number` that the log continues without a gap.
 
-    Metadata that was put back from a backup has forgotten its commit. Raises StoreError and KAFKA_STORAGE_ERROR.
+    Such a manifest can exist if the metadata was put back from a backup, and has forgotten the manifest's commit.
+    Return None if there is none. Raises StoreError and KAFKA_STORAGE_ERROR.
     """
     keys = [key async for name in files.store.list(files.prefix) if (key := parse_key(name)) is not None]
     names = [key.name for key in keys if key.number > number and key.name.endswith(FileKind.MANIFEST)]
@@ -153,10 +177,10 @@ class Uploads:
         return Writer(quorum_id, lambda bits: self._context.node.machine.new_id().int % (1 << bits))
 
     async def next_manifest(self, led: LedPartition, mended: Manifest | None = None) -> NewManifest | None:
-        """Write the files, and return the change that makes them count; None if nothing has changed.
+        """Upload the partition's new objects and its next manifest, and return the change for the quorum to commit.
 
-        `mended` is a draft that a repair has made in place of the stored manifest. Raises StoreError, RefusedError and
-        OSError.
+        Return None if nothing has changed. `mended` is a draft from a repair, to continue in place of the stored
+        manifest. Raises StoreError, RefusedError and OSError.
         """
         log, stored, files = led.log, led.stored, self._index.files(led.log.key)
         writer = self.writer()
@@ -193,13 +217,15 @@ class Uploads:
             end_offset=draft.end_offset,
             last_leader_epoch=draft.last_leader_epoch,
             size_bytes=draft.size_bytes,
-            is_fresh_copy=is_fresh and not log.config.is_tiered,  # whose start stays: a trim may have moved it
+            # This flag resets the partition's start. A tiered log keeps its start, because a trim may have moved it.
+            is_fresh_copy=is_fresh and not log.config.is_tiered,
         )
         return with_crc(change, draft.last_crc, self._context.image)
 
     async def _first_draft(
         self, led: LedPartition, files: PartitionFiles, stored: StoredPartition, *, is_fresh: bool
     ) -> Manifest:
+        """Return the draft to begin with: a forgotten later manifest, the committed manifest, or an empty manifest."""
         if not is_fresh and has_gap(led, stored) and (later := await later_manifest(files, led.log, stored.number)):
             return files.next_manifest(later)
         if stored.manifest is not None and stored.has_records and not is_fresh:
@@ -208,7 +234,7 @@ class Uploads:
         return files.empty_manifest(number=stored.number + 1, offset=offset)
 
     async def _retain(self, led: LedPartition, files: PartitionFiles, draft: Manifest) -> Manifest:
-        """The draft without the objects that have expired, if a check is due."""
+        """Return the draft without its expired objects if a check of retention is due, and else unchanged."""
         if not led.is_retention_due:
             return draft
         led.is_retention_due = False
@@ -231,7 +257,11 @@ class Uploads:
     async def _add_objects(
         self, led: LedPartition, files: PartitionFiles, draft: Manifest, writer: Writer, *, is_fresh: bool
     ) -> Manifest:
-        """A fresh copy is committed only when it is complete, since it replaces the one before."""
+        """Upload the objects that are due, and return the draft with them.
+
+        Usually it adds at most `OBJECTS_A_MANIFEST` objects. A fresh copy gets all stable records at once, because its
+        commit replaces the previous copy.
+        """
         fresh_end, count = storable_end(led.log) if is_fresh else 0, 0
         while draft.end_offset < fresh_end or (count < OBJECTS_A_MANIFEST and _is_object_due(led, draft.end_offset)):
             size_bytes = min(max(led.bytes_from(draft.end_offset), BLOCK_BYTES), objects.OBJECT_BYTES)
@@ -255,7 +285,11 @@ class Uploads:
     async def object_again(
         self, led: LedPartition, base_offset: int, end_offset: int, size_bytes: int | None
     ) -> AsyncIterator[StoredObject]:
-        """An object for stored offsets from `base_offset` on; it has all up to `end_offset` if their size is known."""
+        """Build an object from the log again, to replace a lost object that begins at `base_offset`.
+
+        `size_bytes` is the lost object's size. With it, the new object reaches `end_offset`. If it is None, the new
+        object has at most the usual size and may end earlier. The object's memory is reserved until the block ends.
+        """
         size_bytes = objects.OBJECT_BYTES if size_bytes is None else size_bytes + BLOCK_BYTES
         await self._memory.take(size_bytes)
         try:
@@ -269,7 +303,7 @@ class Uploads:
     async def _build(
         self, led: LedPartition, base_offset: int, max_bytes: int, upper_offset: int = MAX_INT64
     ) -> StoredObject | None:
-        """The next object; None if no whole batch is stable."""
+        """Build an object from the log's stable batches from `base_offset` on. Return None if there are none."""
         led.check_current()
         log, offset, end_offset = led.log, base_offset, min(storable_end(led.log), upper_offset)
         parts: list[bytes | memoryview] = []
@@ -284,7 +318,8 @@ class Uploads:
         if offset == base_offset:
             return None
         if base_offset < log.log_start_offset:
-            return None  # a trim may have deleted the index of their aborts
+            # A trim has passed these records during the reads, and may have deleted the index of their aborts.
+            return None
         build = partial(
             build_object,
             parts,
