@@ -3,16 +3,23 @@
 from typing import Final
 
 SPANS_MAX: Final = 2_000
-"""How many separate runs of offsets are locked in one turn of the loop. Each costs as much as a run of new records."""
+"""The most separate ranges of offsets that a request locks in one turn of the event loop.
+
+The limit is on ranges and not on records, because a single retried record costs as much as a range of new records.
+"""
 
 
 class Budget:
-    """What one answer may still take, from all its partitions."""
+    """The number of records and bytes that one answer to a worker may still take, over all its partitions."""
 
     __slots__ = ("has_records", "is_busy", "is_plain", "last_delivery_waits", "records", "size_bytes", "spans")
 
     def __init__(self, records: int, size_bytes: int, *, is_plain: bool = False, is_busy: bool = False) -> None:
-        """`is_plain`: no compressed batches. `is_busy`: no record at its last delivery."""
+        """Begin an answer of at most `records` records and `size_bytes` bytes.
+
+        With `is_plain`, the worker takes no compressed batches. With `is_busy`, the worker runs other jobs, and so
+        takes no record that is at its last delivery.
+        """
         self.records = records
         self.size_bytes = size_bytes
         self.spans = SPANS_MAX
@@ -20,8 +27,8 @@ class Budget:
         self.is_busy = is_busy
         self.has_records = False
         self.last_delivery_waits = False
-        """Whether a record was left because the worker is busy."""
+        """Whether a record at its last delivery was left out of the answer because the worker is busy."""
 
     def after_pause(self) -> None:
-        """Allow further runs of offsets, since other requests have had their turn."""
+        """Allow `SPANS_MAX` further ranges of offsets, after a pause in which other requests have had their turn."""
         self.spans = SPANS_MAX

@@ -1,7 +1,8 @@
-"""What the leaders of partitions, the coordinators of share groups and the nodes of HTTP workers ask of each other.
+"""The calls between brokers that share groups use.
 
-The names of the classes and of their fields are sent to other brokers. Calls with records, and those that wait for
-them, go over the record link.
+They run between the leaders of partitions, the coordinators of share groups, and the nodes that serve HTTP workers. The
+names of the classes and of their fields are sent to other brokers. Calls that carry records or wait for records go over
+the record link.
 """
 
 from enum import IntEnum
@@ -17,15 +18,16 @@ from broker.groups.share.state import HttpUse, Opened, SavedShare, SharedPartiti
 SAVE_WAIT_S: Final = 10.0
 """How long a request waits for its state to be stored: enough for the election of another coordinator."""
 OPEN_WAIT_S: Final = 2.0
-"""How long a call waits for a leader to open a state."""
+"""How long a call waits for the leader to open a queue, which means to get its stored state from the coordinator."""
 
 # ---- to the coordinator
 
 
 class OpenShare(BrokerCall[Opened], frozen=True):
-    """Answered when the state has a new epoch in the log, which fences every former leader.
+    """A leader asks the coordinator for a share group's stored state in one partition.
 
-    GROUP_ID_NOT_FOUND: there is no such share group, or it does not read the topic.
+    The answer comes when the coordinator's log has the state with a new epoch, which fences every former leader. The
+    call is refused with GROUP_ID_NOT_FOUND if there is no such share group, or if the group does not read the topic.
     """
 
     group_id: str
@@ -35,17 +37,22 @@ class OpenShare(BrokerCall[Opened], frozen=True):
 
 
 class SaveShares(BrokerCall[list[bool]], frozen=True):
-    """Answered when the states are in the log, with False for each that is fenced."""
+    """A leader asks the coordinator to store a share group's states in some partitions.
+
+    The answer comes when the states are in the coordinator's log. It has a bool for each state, which is False if the
+    state was not stored because the leader is fenced.
+    """
 
     group_id: str
     shares: list[SavedShare]
 
 
 class EnlistWorkers(BrokerCall[Presets | None], frozen=True):
-    """Let the group read these topics; answered with its presets.
+    """Ask the coordinator to let a share group read these topics.
 
-    A group that has no presets yet gets those of the call. If the call has none, nothing changes then.
-    So a call with neither topics nor presets only reads the presets.
+    The answer is the group's presets. A group that has no presets yet gets the call's `presets`. If the call has none
+    either, nothing changes and the answer is None. So a call with neither topics nor presets only reads the group's
+    presets.
     """
 
     group_id: str
@@ -64,7 +71,7 @@ class HttpWorker(NamedTuple):
     name: WorkerName
     acquired_count: int
     idle_ms: int
-    """The time since its last acquire or renewal."""
+    """The time since the worker last asked for records or renewed a lock."""
 
 
 class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
@@ -72,12 +79,12 @@ class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
 
     start_offset: int
     end_offset: int
-    """The high watermark."""
+    """The partition's high watermark."""
     lag: int
     acquired_count: int
     delayed_count: int
     dying_count: int
-    """Records that wait to be copied to the dead letters."""
+    """The number of rejected or exhausted records that wait to be copied to the dead letters."""
     dead_count: int
     dropped_count: int
     expired_count: int
@@ -86,7 +93,10 @@ class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
     copy_failure: str | None
     http_use: HttpUse
     expired_count_min: int = 0
-    """A leader of release 0.2.0 does not send it, nor the following ones."""
+    """The lower bound of the number of expired jobs, of which `expired_count` is the upper bound.
+
+    A leader of release 0.2.0 sends neither this field nor the following fields.
+    """
     cleared_count: int = 0
     http_workers: list[HttpWorker] = []
 
@@ -95,21 +105,22 @@ class InspectedShare(NamedTuple):
     group_id: str
     partition: SharedPartition
     epoch: int
-    """A leader whose copy has a lower one opens the state again."""
+    """The epoch of the state at the coordinator. A leader that holds a lower epoch must open the state again."""
     presets: Presets | None
 
 
 class InspectShares(BrokerCall[list[ShareProgress | None]], frozen=True):
-    """Open these states, so that their locks end and their dead letters are copied also without a worker.
+    """The coordinator asks a leader for the progress of share groups in these partitions.
 
-    None stands for a state that is not open in time.
+    The leader opens each queue for that, so locks end and dead letters are copied even while no worker runs. The answer
+    has None for each queue that the leader could not open in time.
     """
 
     shares: list[InspectedShare]
 
 
 class DropShares(BrokerCall[None], frozen=True):
-    """Forget the copies of deleted states that are older than `epoch`."""
+    """The coordinator asks a leader to close the queues whose states were deleted, if their epoch is below `epoch`."""
 
     group_id: str
     partitions: list[SharedPartition]
@@ -120,10 +131,13 @@ class DropShares(BrokerCall[None], frozen=True):
 
 
 class AwaitJobs(BrokerCall[bool | int], frozen=True, array_like=True):
-    """Answered with True when a partition may have records to acquire or has another leader; False at the timeout.
+    """Ask a leader to wait until one of these partitions may have records to acquire.
 
-    From metadata version 5 on, the answer is the number of partitions with records if there are any at once.
-    GROUP_ID_NOT_FOUND: `EnlistWorkers` must come first; the repeated call has the presets of its answer.
+    The answer is True when a partition may have records or has another leader, and False at the timeout. From metadata
+    version 5 on, an answer that needs no wait is the number of partitions that have records.
+
+    A refusal with GROUP_ID_NOT_FOUND means that the caller must send `EnlistWorkers` first, and then repeat this call
+    with the presets from that answer.
     """
 
     group_id: str
@@ -135,12 +149,12 @@ class AwaitJobs(BrokerCall[bool | int], frozen=True, array_like=True):
 
 
 class AcquiredJobs(Struct, frozen=True, array_like=True):
-    """The records of one partition under one lock, without compression."""
+    """The records of one partition that an HTTP worker has acquired under one lock, in uncompressed batches."""
 
     partition: SharedPartition
     lock_id: tuple[int, int]
     spans: list[tuple[int, int, int]]
-    """First offset, end and delivery count."""
+    """The locked ranges of offsets, each as (first offset, offset after the last, delivery count)."""
     batches: bytes
     lock_ms: int
     deliveries_max: int
@@ -152,7 +166,10 @@ class Acquisition(NamedTuple):
 
 
 class AcquireJobs(BrokerCall[Acquisition], frozen=True, array_like=True):
-    """Acquire from one partition after the other, without waiting for records. Refused as `AwaitJobs` is."""
+    """Ask a leader to lock records for an HTTP worker, in one partition after the other.
+
+    The leader does not wait for new records. It refuses the call in the same cases as `AwaitJobs`.
+    """
 
     group_id: str
     partitions: list[SharedPartition]
@@ -161,14 +178,14 @@ class AcquireJobs(BrokerCall[Acquisition], frozen=True, array_like=True):
     max_bytes: int
     lock_ms: int | None
     has_records: bool
-    """Whether the worker's answer has records from another leader."""
+    """Whether the answer to the worker already has records from another leader."""
     is_busy: bool
     """Whether the worker runs other jobs, and so takes no record at its last delivery."""
     worker: WorkerName | None = None
 
 
 class Settlement(NamedTuple):
-    """A verdict on offsets under one lock."""
+    """A worker's verdict on the offsets [first, end), which the worker holds under the lock `lock_id`."""
 
     partition: SharedPartition
     lock_id: tuple[int, int]
@@ -178,7 +195,11 @@ class Settlement(NamedTuple):
 
 
 class Unsettled(NamedTuple):
-    """Offsets of the settlement with this index that failed; INVALID_RECORD_STATE if their lock has ended."""
+    """The offsets [first, end) for which a verdict has failed.
+
+    `settlement` is the verdict's index in the call. `code` is INVALID_RECORD_STATE if the lock of these offsets has
+    ended.
+    """
 
     settlement: int
     first: int
@@ -188,7 +209,7 @@ class Unsettled(NamedTuple):
 
 
 class SettleJobs(BrokerCall[list[Unsettled]], frozen=True, array_like=True):
-    """Answered when the verdicts are stored."""
+    """Ask a leader to apply an HTTP worker's verdicts. The answer comes once they are stored, and lists failures."""
 
     group_id: str
     settlements: list[Settlement]
@@ -199,7 +220,7 @@ class SettleJobs(BrokerCall[list[Unsettled]], frozen=True, array_like=True):
 
 
 class GiveBackJobs(BrokerCall[None], frozen=True, array_like=True):
-    """End a lock whose records no worker got; this is no delivery."""
+    """Ask a leader to end a lock whose records never reached the worker. This does not count as a delivery."""
 
     group_id: str
     partition: SharedPartition
@@ -207,7 +228,7 @@ class GiveBackJobs(BrokerCall[None], frozen=True, array_like=True):
 
 
 class AppendDeadLetters(BrokerCall[None], frozen=True, array_like=True):
-    """Append a batch with acks=all, whatever the topic's limits of size and time are."""
+    """Ask a leader to append a batch of dead letters with acks=all, ignoring the topic's limits on size and time."""
 
     partition: SharedPartition
     batch: bytearray
@@ -236,13 +257,13 @@ class LetterPage(NamedTuple):
 
 
 class ReadDeadLetters(BrokerCall[LetterPage], frozen=True, array_like=True):
-    """Read the next letters of a group, at the leader of a partition of its topic of dead letters."""
+    """Ask a leader of the topic of dead letters for the next page of a group's letters, from `offset` on."""
 
     group_id: str
     partition: SharedPartition
     offset: int
     end_offset: int | None
-    """None for the high watermark."""
+    """The offset before which to stop reading, or None to read up to the high watermark."""
 
 
 class LetterAction(IntEnum):
@@ -252,38 +273,48 @@ class LetterAction(IntEnum):
 
 
 class LetterFate(IntEnum):
+    """The result of looking at, retrying or discarding one dead letter."""
+
     WAITING = 1
-    """It could be tried again, and the call only looks."""
+    """The letter waits and could be retried. This is the result of a call that only looks."""
     CLEARED = 2
-    """The call has made its record a job again, or has discarded it."""
+    """This call has made the letter's record a job again, or has discarded the letter."""
     CLEARED_BEFORE = 3
-    """It no longer waits, or is a second copy that never did."""
+    """The letter was retried or discarded earlier, or it is a duplicate that never waited."""
     GONE = 4
+    """The log does not have the job's record any more."""
     UNKNOWN = 5
+    """The letter has no valid seal, and the group counts no waiting letters without a seal."""
     UNSEALED = 6
+    """The letter has no valid seal, and is accepted only if an operator names it."""
     NO_SPACE = 7
+    """The job can't be retried now, because its partition is at the limit of unfinished jobs."""
     SCATTERED = 8
+    """Clearing the letter would divide the waiting letters into too many ranges."""
 
 
 class LetterClaim(NamedTuple):
     offset: int
-    """That of the job."""
+    """The offset of the failed job in its own partition, and not the offset of the letter."""
     seal: str | None
 
 
 class ReviewLetters(BrokerCall[list[LetterFate]], frozen=True, array_like=True):
-    """Judge letters at the leader of their jobs' partition; answered when what it has changed is stored."""
+    """Ask the leader of the jobs' partition to check dead letters, and to look at, retry or discard them.
+
+    The answer has the fate of each letter, and comes when the changes are stored.
+    """
 
     group_id: str
     partition: SharedPartition
     action: LetterAction
     claims: list[LetterClaim]
     is_chosen: bool
-    """Whether a person has named each letter."""
+    """Whether an operator has named each of these letters. Only then can a letter without a valid seal be accepted."""
 
 
 class DiscardLetters(BrokerCall[int], frozen=True, array_like=True):
-    """Discard all letters of the jobs of a partition; answered with their number."""
+    """Ask a partition's leader to discard all dead letters of that partition's jobs. The answer is their number."""
 
     group_id: str
     partition: SharedPartition

@@ -9,7 +9,10 @@ from wire.errors import ErrorCode, RefusedError
 
 
 class ShareContext:
-    """One for each broker. `Shares` closes its tasks after the queues, whose end may start a last one."""
+    """Gives the parts of share groups on one broker their node, their tasks and their calls to other brokers.
+
+    `Shares` closes the tasks only after the queues, because closing a queue may start a last task.
+    """
 
     def __init__(self, node: NodeContext, groups: GroupHost, calls: BrokerCalls) -> None:
         self.node = node
@@ -27,7 +30,7 @@ class ShareContext:
         return await self.calls.call(self.groups.coordinator_of(group_id).broker_id, call)
 
     async def ask_leader(self, broker_id: int, call: BrokerCall[Answer], timeout_s: float) -> Answer:
-        """As `ask_coordinator`, over the record link to a broker."""
+        """Send a call to a broker over the record link and return the answer. Raises as `ask_coordinator` does."""
         if (broker := self.node.image.brokers.get(broker_id)) is None:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"broker {broker_id} has been removed")
         return await self.calls.records.call(broker, call, timeout_s=timeout_s)

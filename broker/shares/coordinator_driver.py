@@ -1,8 +1,8 @@
-"""The share groups that this broker coordinates: what leaders, members and operators ask of them.
+"""Serves the requests of leaders, members and operators to the share groups that this broker coordinates.
 
-It drives `ShareCoordinator`, and asks the leaders of all partitions for their progress every few seconds. That also
-opens the states at new leaders, so that locks end and dead letters are copied while no worker runs.
-Methods raise RefusedError or OutcomeUnknownError.
+It drives `ShareCoordinator`, and every few seconds asks the leaders of all partitions for their progress. That question
+also makes new leaders open their queues, so that locks end and dead letters are copied while no worker runs. Methods
+raise RefusedError or OutcomeUnknownError.
 """
 
 import asyncio
@@ -45,18 +45,18 @@ from wire.messages.share_group_heartbeat import ShareGroupHeartbeatResponse
 WATCH_S: Final = 5.0
 WATCH_PAUSE_FACTOR: Final = 20
 LEADER_S: Final = 3.0
-"""How long an answer waits for a leader; without it, its partitions have only their stored state."""
+"""How long the coordinator waits for a leader's answer. Without it, only the partitions' stored states are known."""
 FORMER_SEGMENT_BYTES: Final = str(100 * 2**20)
 """The size that earlier releases gave the segments of the offsets topic."""
 
 
 class PartitionView(NamedTuple):
-    """A share group in one partition."""
+    """The coordinator's view of a share group in one partition: the stored state, and the leader's latest progress."""
 
     partition: SharedPartition
     state: ShareState
     progress: ShareProgress | None
-    """None if its leader does not answer."""
+    """The progress that the partition's leader has reported, or None if it was not asked or did not answer."""
 
     @property
     def named(self) -> TopicPartition:
@@ -80,18 +80,21 @@ Change = Callable[[ShareCoordinator, Now], Result]
 
 
 class ShareCoordinatorDriver:
-    """Runs requests in the `ShareCoordinator` of the group's shard, and awaits their commit. On the node's loop."""
+    """Runs requests in the `ShareCoordinator` of the group's shard, and awaits their commit.
+
+    Used on the node's loop.
+    """
 
     def __init__(self, context: ShareContext) -> None:
         self.watched: list[tuple[GroupShard, ShareGroup, list[PartitionView]]] = []
-        """What the last round has found, for metrics."""
+        """Each share group with the views of its partitions, as of the last round of `watch`. The metrics read it."""
         self._context = context
         self._groups = context.groups
         self._starting: set[str] = set()
         context.tasks.start(self._watch_regularly(), "watch of share groups")
 
     def group(self, group_id: str) -> ShareGroup:
-        """The group; raises GROUP_ID_NOT_FOUND, and as `GroupHost.shard`."""
+        """Return the share group. Raises GROUP_ID_NOT_FOUND if there is none, and as `GroupHost.shard` does."""
         return self._groups.shard(group_id).core.shares.require(group_id)
 
     def _ask(self, group_id: str, change: Change[Result]) -> NowOrLater[ShareAnswer[Result]]:
@@ -107,12 +110,13 @@ class ShareCoordinatorDriver:
         return answer
 
     def _position(self, group_id: str) -> int:
+        """Return the end offset of the coordinator's log, from which new epochs are taken so that none repeats."""
         return self._groups.shard(group_id).replica.log.log_end_offset
 
     # ---- members
 
     def heartbeat(self, heartbeat: Heartbeat) -> NowOrLater[ShareGroupHeartbeatResponse]:
-        """The answer has the error code."""
+        """Handle a member's heartbeat. A refusal is returned as the error code of the response, and is not raised."""
         request = heartbeat.request
         try:
             if self._groups.shard(request.group_id).core.shares.would_get_presets(request):
@@ -126,7 +130,10 @@ class ShareCoordinatorDriver:
         return then(answer, _heartbeat_response)
 
     async def _begin_with_presets(self, heartbeat: Heartbeat) -> ShareGroupHeartbeatResponse:
-        """Create the topic of dead letters first, so that a crash can't leave the group without that topic."""
+        """Handle the heartbeat that gives a group its presets, after creating the group's topic of dead letters.
+
+        The topic comes first, so that a crash can't leave the group without that topic.
+        """
         try:
             await make_dead_letter_topic(self._context.node, heartbeat.request.group_id)
             return await result_of(self._pass_heartbeat(heartbeat))
@@ -160,7 +167,10 @@ class ShareCoordinatorDriver:
     # ---- operators
 
     async def inspect(self, group_id: str) -> list[PartitionView]:
-        """The group's partitions in topics that exist, by topic and partition."""
+        """Ask the leaders for the group's progress, and return a view of each partition whose topic exists.
+
+        The views are ordered by topic and partition.
+        """
         (views,) = await self._inspect([(self._groups.shard(group_id), self.group(group_id))])
         return views
 
@@ -172,7 +182,7 @@ class ShareCoordinatorDriver:
         shard.core.shares.check_unused(group_id, shard.now())
 
     async def reset(self, group_id: str, offsets: Mapping[SharedPartition, int], requester: Identity | None) -> None:
-        """Let the group start again at these offsets; it is made if there is none."""
+        """Make the group start again at these offsets. The group is created if it does not exist."""
         image, states = self._context.node.image, {}
         for partition, offset in offsets.items():
             topic = image.topics.get(partition.topic_id)
@@ -187,7 +197,11 @@ class ShareCoordinatorDriver:
         guesses: Collection[SharedPartition],
         requester: Identity | None,
     ) -> dict[SharedPartition, PresentOffset]:
-        """Take a mirror's start offsets by the rules of `mirrored_offsets.py`; returns where the group is then."""
+        """Set the group's start offsets to the offsets that a mirror has copied, by the rules of `mirrored_offsets.py`.
+
+        The offset of a partition in `guesses` is used only if the group has no offset there yet. Return the group's
+        offsets afterwards.
+        """
 
         def is_kept(group: ShareGroup, partition: SharedPartition) -> bool:
             return not takes_copy(_present_start(group, partition), offsets[partition], is_guess=partition in guesses)
@@ -211,8 +225,10 @@ class ShareCoordinatorDriver:
         only_forward: bool = False,
         is_kept: Callable[[ShareGroup, SharedPartition], bool] = lambda _group, _partition: False,
     ) -> None:
-        """See `ShareCoordinator.reset`. `only_forward`: leave out the states that the group has reached (M4), and those
-        of the partitions for which `is_kept` holds.
+        """Replace the group's states in these partitions, as `ShareCoordinator.reset` describes.
+
+        With `only_forward`, a partition keeps its state if the group has already reached the new start offset (M4), or
+        if `is_kept` returns True for it.
         """
         topics = self._context.node.image.topics
         named = {
@@ -235,11 +251,12 @@ class ShareCoordinatorDriver:
         await self._change(
             group_id, reset, lambda code: self._groups.audit.commit(code, commit, requester, series=series)
         )
-        with suppress(RefusedError):  # the next coordinator does it
+        # Have the leaders open the new states. If this broker has stopped coordinating, its successor does that.
+        with suppress(RefusedError):
             await self.inspect(group_id)
 
     async def delete_topics(self, group_id: str, topic_ids: Collection[UUID], requester: Identity | None) -> None:
-        """Let the group forget topics."""
+        """Delete the group's states in these topics, and have the leaders close those queues."""
         views = [one for one in self.group(group_id).partitions() if one[0].topic_id in topic_ids]
         named = [TopicPartition(state.topic_name, partition.partition) for partition, state in views]
         await self._change(
@@ -261,18 +278,25 @@ class ShareCoordinatorDriver:
     async def _change(
         self, group_id: str, change: Change[None], audit: Callable[[NowOrLater[ErrorCode]], None]
     ) -> None:
-        with suppress(RefusedError):  # the core checks again, with what the leaders have reported now
+        """Run and audit an operator's change, which the core refuses while the group has members or HTTP workers."""
+        # This call only gets the leaders' latest reports of HTTP workers. The core checks again, and refuses.
+        with suppress(RefusedError):
             await self.check_unused(group_id)
         shard, position = self._groups.shard(group_id), self._position(group_id)
         answer = self._ask(group_id, change)
         has_written = shard.replica.log.log_end_offset > position
         audit(then(answer, _code_of))
         await _result(answer)
-        if not has_written:  # S23: a successor may have the state that this change is meant for
+        # Without a write, nothing proves that this broker still coordinates the group. A successor may have the state
+        # that the change was meant for (S23).
+        if not has_written:
             await shard.confirm()
 
     async def _drop(self, group_id: str, partitions: list[SharedPartition]) -> None:
-        """Have leaders forget deleted states at once; one that misses the call is fenced at its next write."""
+        """Ask the leaders to close the queues of deleted states.
+
+        A leader that misses the call is fenced when it writes.
+        """
         with suppress(RefusedError):
             epoch, by_leader = self._position(group_id), dict[int, list[SharedPartition]]()
             for partition in partitions:
@@ -290,7 +314,7 @@ class ShareCoordinatorDriver:
         return None if leader is None else leader.broker_id
 
     async def _call(self, broker_id: int, call: BrokerCall[Answer]) -> Answer | None:
-        """The leader's answer; None if there is none in time."""
+        """Send a call to a leader and return its answer, or None if the call fails or takes longer than `LEADER_S`."""
         with suppress(RefusedError, OutcomeUnknownError, TimeoutError):
             async with asyncio.timeout(LEADER_S):
                 return await self._context.calls.call(broker_id, call)
@@ -299,10 +323,15 @@ class ShareCoordinatorDriver:
     async def _inspect(
         self, groups: list[tuple[GroupShard, ShareGroup]], is_wanted: Callable[[ShareState], bool] = lambda _: True
     ) -> list[list[PartitionView]]:
-        """Ask each leader once. A group that has had no worker has no presets yet, which say where it starts."""
+        """Return the views of each group's partitions, after asking every leader for its progress in one call.
+
+        Only partitions whose state passes `is_wanted` are asked about.
+        """
         pace, by_leader = Pace(), dict[int, list[InspectedShare]]()
         for _, group in groups:
             for partition, state in group.partitions():
+                # Opening a queue chooses where the group starts, which depends on the presets. So a partition without a
+                # start stays unopened until the group's first worker has brought the presets.
                 may_open = group.presets is not None or state.next_offset != NOT_STARTED
                 if may_open and is_wanted(state) and (leader_id := self._leader_of(partition)) is not None:
                     share = InspectedShare(group.group_id, partition, state.epoch, group.presets)
@@ -334,10 +363,11 @@ class ShareCoordinatorDriver:
         while True:
             began_s = now_s()
             await self.watch()
+            # A slow round lengthens the pause, to at most twice WATCH_S.
             await asyncio.sleep(WATCH_S + WATCH_PAUSE_FACTOR * min(now_s() - began_s, WATCH_S / WATCH_PAUSE_FACTOR))
 
     async def watch(self) -> None:
-        """One round over all share groups of this broker."""
+        """Update every coordinated share group for deleted topics and new partitions, and collect its progress."""
         shards, pace = self._groups.loaded_shards(), Pace()
         groups = [(shard, group) for shard in shards for group in shard.core.shares.groups.values()]
         for shard, group in groups:
@@ -350,7 +380,10 @@ class ShareCoordinatorDriver:
             await self._shorten_segments()
 
     async def _shorten_segments(self) -> None:
-        """Give the offsets topic of an upgraded cluster the segments of a new one: only closed ones are compacted."""
+        """Change the offsets topic's `segment.bytes` from the value of earlier releases to the configured value.
+
+        Smaller segments let compaction begin sooner, because only closed segments are compacted.
+        """
         topic, wanted = self._context.node.image.topic(OFFSETS_TOPIC), str(self._groups.settings.topic_segment_bytes)
         if topic is not None and topic.configs.get("segment.bytes") == FORMER_SEGMENT_BYTES != wanted:
             change = ConfigChange(name="segment.bytes", value=wanted)
@@ -361,7 +394,10 @@ class ShareCoordinatorDriver:
 
 
 def _present_start(group: ShareGroup, partition: SharedPartition) -> PresentOffset | None:
-    """Where the group is, for a mirror. Once a worker has come here, all its offsets count as its own."""
+    """Return the group's start offset in the partition as a mirror needs it, or None if the group has no start.
+
+    Once the group has had a worker in this cluster, all its offsets count as its own, so the mirror leaves them alone.
+    """
     state = group.state_of(partition)
     if state is None or state.start_offset == NOT_STARTED:
         return None

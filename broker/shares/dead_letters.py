@@ -1,7 +1,9 @@
 """Copies the records that a share group has given up to its topic of dead letters (KIP-1191).
 
-A copy has the record's own headers, and after them those that say where it comes from. It is repeated until it
-succeeds, so a failure of a broker may leave two. Invariant (Q2): a record is finished only when its copy is committed.
+A copy has the record's own headers, followed by headers that say where the record comes from. The write is repeated
+until it succeeds, so a failure of a broker may leave two copies.
+
+Invariant (Q2): a record is finished only when its copy is committed.
 """
 
 from contextlib import suppress
@@ -25,7 +27,7 @@ from wire.records import TIMESTAMP_MAX, Record, TooManyHeadersError, encode_head
 
 HEADER_PREFIX: Final = "__dlq.errors."
 OWN_HEADER_PREFIX: Final = b"__dlq.original."
-"""Replaces `HEADER_PREFIX` in a record's own headers, so that no producer can forge those of the broker."""
+"""The prefix that replaces `HEADER_PREFIX` in a record's own headers, so that no producer can forge the broker's."""
 APPEND_TIMEOUT_MS: Final = 5_000
 GRACE_S: Final = 1.0
 REASON_LENGTH_MAX: Final = 500
@@ -50,24 +52,24 @@ class Letter(NamedTuple):
     fields: bytes
     """The encoded key, value and headers."""
     number: int | None = None
-    """That of its seal."""
+    """The number in the letter's seal, or None if the letter has no seal."""
 
 
 class Facts(NamedTuple):
-    """What a letter says about its job."""
+    """The details of a failed job that go into the headers of its dead letter."""
 
     offset: int
     delivery_count: int
     state: RecordState
     reason: str | None
     seal: tuple[int, str] | None
-    """The letter's number, and the text of its header."""
+    """The letter's number and the text of its seal header, or None if the letter gets no seal."""
 
 
 def letter_of(record: tuple[int, bytes], origin: Origin, facts: Facts, *, copies_record: bool) -> Letter:
-    """The copy of a record of `JobBatch.record`.
+    """Build the dead letter for a record, which is given as `JobBatch.record` returns it.
 
-    Raises RefusedError(INVALID_RECORD).
+    The letter has the record's key and value only if `copies_record` is set. Raises RefusedError(INVALID_RECORD).
     """
     timestamp_ms, fields = record
     offset, delivery_count, state, reason, seal = facts
@@ -92,12 +94,13 @@ def letter_of(record: tuple[int, bytes], origin: Origin, facts: Facts, *, copies
         added = {"seal": seal[1], **added}
     headers = encode_headers([(HEADER_PREFIX + name, str(value).encode()) for name, value in added.items()])
     content = fields[:value_end] if copies_record else _NO_KEY_AND_VALUE
+    # The two lists of headers get one common count, so the count that `encode_headers` wrote is cut off.
     pieces = (content, varint(count + len(added)), _renamed(fields[at:], count), headers[len(varint(len(added))) :])
     return Letter(max(-1, min(timestamp_ms, TIMESTAMP_MAX)), b"".join(pieces), None if seal is None else seal[0])
 
 
 def _renamed(headers: bytes, count: int) -> bytes:
-    """Return `count` encoded headers with `OWN_HEADER_PREFIX` in the names that look like the broker's."""
+    """Return the `count` encoded headers, with `HEADER_PREFIX` replaced by `OWN_HEADER_PREFIX` in their names."""
     reserved = HEADER_PREFIX.encode()
     if reserved not in headers:
         return headers
@@ -128,7 +131,10 @@ def _batch_of(letters: list[Letter]) -> bytearray:
 
 
 async def send_letters(context: ShareContext, settings: ShareSettings, origin: Origin, letters: list[Letter]) -> None:
-    """Return when the copies are committed. Raises RefusedError or OutcomeUnknownError, which say what helps."""
+    """Write the letters to the group's topic of dead letters, and return when they are committed.
+
+    Raises RefusedError or OutcomeUnknownError, with a message that says what an operator can do.
+    """
     image, name = context.node.image, settings.dead_letter_topic
     topic = image.topic(name)
     if topic is None:
@@ -146,9 +152,10 @@ async def send_letters(context: ShareContext, settings: ShareSettings, origin: O
 
 
 async def append_letters(replica: Replica, batch: bytearray, *, now_ms: int) -> None:
-    """Append copies as the leader of the topic of dead letters.
+    """Append a batch of dead letters with acks=all, as a leader of the topic of dead letters.
 
-    They keep the times of their records, unless the topic deletes by age: an old job would be gone at once.
+    The letters keep the timestamps of their records, unless the topic deletes by age. There they get the current time,
+    because retention would delete the letter of an old job at once.
     """
     config = replica.log.config
     unlimited = replace(config, max_message_bytes=MAX_INT32, message_timestamp_type=TimestampType.LOG_APPEND_TIME)
@@ -160,7 +167,7 @@ async def append_letters(replica: Replica, batch: bytearray, *, now_ms: int) -> 
 
 
 async def read_letters(replica: Replica, call: ReadDeadLetters) -> LetterPage:
-    """Read some letters of a group as the leader of the topic of dead letters, and pass over all other records."""
+    """Return the next page of a group's dead letters, as a leader of their topic. All other records are skipped."""
     high_watermark = replica.latest_offset(committed_only=False)
     first = max(call.offset, replica.earliest_offset)
     end_offset = high_watermark if call.end_offset is None else min(call.end_offset, high_watermark)
@@ -186,7 +193,7 @@ async def read_letters(replica: Replica, call: ReadDeadLetters) -> LetterPage:
 
 
 def _parse_letter(record: Record, call: ReadDeadLetters) -> FoundLetter | None:
-    """None unless the record claims to be a letter of the group."""
+    """Return what the record's headers say about its job, or None if it does not claim to be a letter of the group."""
     facts = {
         name.removeprefix(HEADER_PREFIX): content.decode(errors="replace")
         for name, content in record.headers

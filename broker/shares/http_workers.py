@@ -1,6 +1,7 @@
-"""The HTTP workers that a leader has seen in one partition, for operators. They have no session and are no members.
+"""Tracks the HTTP workers that a leader has seen in one partition, so that operators can list them.
 
-Pure. Nothing here is stored: a new leader learns of a worker from its next acquire or renewal.
+HTTP workers have no session and are not members of the group. This module is pure, and nothing in it is stored: a new
+leader learns of a worker from the worker's next acquire or renewal.
 """
 
 from collections import Counter
@@ -17,7 +18,7 @@ class HttpWorkers:
     def __init__(self) -> None:
         self._seen_ms: dict[WorkerName, float] = {}
         self._holders: dict[tuple[int, int], WorkerName] = {}
-        """By the epoch and the number of a lock; locks that have ended stay until `forget_ended`."""
+        """The worker that holds each lock, by the lock's epoch and number. Ended locks stay until `forget_ended`."""
 
     def note(self, worker: WorkerName | None, now_ms: float, lock_id: tuple[int, int] | None = None) -> None:
         """Note a request of a worker, which may have taken or renewed a lock."""
@@ -27,7 +28,7 @@ class HttpWorkers:
                 self._holders[lock_id] = worker
 
     def forget_ended(self, locks: Iterable[tuple[tuple[int, int], range]], now_ms: float) -> list[HttpWorker]:
-        """Keep and return the workers that hold one of the `locks`, or have asked for records of late."""
+        """Return the workers that hold one of the `locks` or have asked for records recently, and forget all others."""
         holders, acquired = {}, Counter[WorkerName]()
         for lock_id, offsets in locks if self._holders else ():
             if (worker := self._holders.get(lock_id)) is not None:

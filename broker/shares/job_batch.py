@@ -1,7 +1,7 @@
-"""One record batch as jobs: which of its offsets have records, and batches with only some of them.
+"""Splits a record batch into jobs: finds the offsets that have records, and builds batches with only some records.
 
-Pure. A batch is decompressed and searched once, and only if a part of it is needed. A part keeps the offsets of its
-batch, as after compaction. Malformed records raise RefusedError(INVALID_RECORD).
+This module is pure. A batch is decompressed and indexed at most once, and only if a part of it is needed. A part keeps
+the offset range of its batch, as a compacted batch does. Malformed records raise RefusedError(INVALID_RECORD).
 """
 
 from bisect import bisect_left, bisect_right
@@ -22,20 +22,23 @@ class JobBatch:
         self.first = header.base_offset
         self.end = header.next_offset
         self.is_dense = header.record_count == self.end - self.first
-        """Whether every offset has a record."""
+        """Whether every offset of the batch has a record."""
         self._plain = b""
         self._positions = _NOT_SEARCHED
-        """Where each record begins, and the last one ends."""
+        """The position of each record in `_plain`, followed by the end of the last record. `_search` fills it."""
         self._offsets = _NOT_SEARCHED
-        """Those of the records, unless the batch is dense."""
+        """The offset of each record. `_search` fills it only if the batch is not dense."""
 
     @property
     def plain_bytes(self) -> int:
-        """The memory of the decompressed records."""
+        """The size of the decompressed records that this object keeps, which is 0 until they are first needed."""
         return len(self._plain)
 
     def records_from(self, offset: int, end_max: int) -> tuple[int, int]:
-        """The first consecutive offsets with records from `offset` on; they are empty if none is below `end_max`."""
+        """Return (first, end) of the first range of consecutive offsets with records at or after `offset`.
+
+        The range ends at `end_max` at the latest. It is empty if the batch has no such record below `end_max`.
+        """
         end_max = min(end_max, self.end)
         if self.is_dense:
             return min(max(offset, self.first), end_max), end_max
@@ -48,9 +51,10 @@ class JobBatch:
         return first, end
 
     def fit(self, first: int, end: int, bytes_max: int, *, is_plain: bool) -> tuple[int, int]:
-        """Return the end of the records from `first` on that fit into `bytes_max`, at least one, and their size.
+        """Find how many of the records [first, end) fit into `bytes_max`.
 
-        `is_plain`: the reader takes no compressed batch.
+        The first record is taken even if too large. Return the offset after the last record that is taken, and the size
+        of a batch with these records. `is_plain` means that the reader takes no compressed batch.
         """
         if self._is_sent_as_stored(first, end, is_plain=is_plain) and self.header.size_bytes <= bytes_max:
             return end, self.header.size_bytes
@@ -60,7 +64,7 @@ class JobBatch:
         return first + last - index, HEADER_BYTES + positions[last] - positions[index]
 
     def part(self, spans: list[tuple[int, int]], *, is_plain: bool) -> Buffer:
-        """A batch with the records of these offsets, which are in order."""
+        """Return a batch with only the records in `spans`, which are (first, end) ranges in rising order."""
         header = self.header
         if self._is_sent_as_stored(spans[0][0], spans[0][1], is_plain=is_plain):
             return header.buffer
@@ -99,6 +103,7 @@ class JobBatch:
         return offset - self.first if self.is_dense else bisect_left(self._offsets, offset)
 
     def _search(self) -> list[int]:
+        """Decompress and index the records if that was not done yet, and return `_positions`."""
         if self._positions is _NOT_SEARCHED:
             plain = self.header.plain_records()
             try:
@@ -119,6 +124,7 @@ def _record_positions(plain: bytes, count: int) -> list[int]:
     position, positions = 0, [0]
     for _ in range(count):
         length = plain[position]
+        # A length is a zigzag varint. The usual lengths of one or two bytes are decoded here, without a call.
         if length <= 0x7F:
             position += 1 + (length >> 1)
         elif (high := plain[position + 1]) <= 0x7F:

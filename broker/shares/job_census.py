@@ -1,8 +1,10 @@
-"""Which offsets ahead of a queue are jobs, noted while the log still has them.
+"""Notes which offsets ahead of a queue are jobs, while the log still has them, so that expired jobs can be counted.
 
 Once retention or a trim has deleted offsets, nothing says which of them were markers or aborted records. So a queue
-with a backlog looks ahead, a little at each sweep and before a trim. A log without transactions and without compaction
-needs no read for that. Invariant (Q2): a count has the true number of jobs between its bounds.
+with a backlog reads ahead, a little at each of the leader's sweeps and before a trim. A log without transactions and
+without compaction needs no read for that.
+
+Invariant (Q2): the true number of jobs lies between the two bounds of a count.
 """
 
 from bisect import bisect_right
@@ -16,7 +18,7 @@ from wire.record_batch import iterate_batches
 
 READ_BYTES: Final = 256 * 1024
 GAPS_MAX: Final = 10_000
-"""Bounds the memory. The census goes on when the workers have passed some gaps."""
+"""The most gaps that a census keeps, which bounds its memory. It reads on when the workers have passed some gaps."""
 
 
 class _Gap(NamedTuple):
@@ -25,11 +27,11 @@ class _Gap(NamedTuple):
     first: int
     end: int
     may_be_jobs: bool
-    """True where compaction has removed records, False for markers and aborted records."""
+    """True if compaction has removed records here, which may have been jobs. False for markers and aborted records."""
 
 
 class JobCensus:
-    """What one leader has seen of the offsets that its queue has not given out yet."""
+    """Records which of the offsets that a queue has not given out yet are jobs, as far as this leader has read them."""
 
     def __init__(self, replica: Replica, *, committed_only: bool) -> None:
         self._replica = replica
@@ -39,7 +41,10 @@ class JobCensus:
         self._gaps: list[_Gap] = []
 
     def look_ahead(self, next_offset: int) -> bool:
-        """Forget what lies before `next_offset`, and read once; returns whether another call would get further."""
+        """Forget the offsets before `next_offset`, and extend the census by one read of the log.
+
+        Return whether another call would extend it further.
+        """
         log = self._replica.log
         if self._extend_without_reading():
             return False
@@ -52,7 +57,7 @@ class JobCensus:
         if self._end >= end_offset or len(self._gaps) >= GAPS_MAX:
             return False
         try:
-            # Not by `Replica.fetch_now`, since this is no fetch for the metrics.
+            # Read the log directly, because `Replica.fetch_now` would count this read as a fetch in the metrics.
             read = log.read(self._end, max_bytes=READ_BYTES, upper_offset=end_offset)
             aborted = log.aborted_transactions(self._end, read.next_offset) if self._committed_only else ()
         except RefusedError:  # the queue deals with damage when it gets there
@@ -71,7 +76,10 @@ class JobCensus:
         return former_end < self._end < end_offset
 
     def _extend_without_reading(self) -> bool:
-        """Cover the whole log if each of its offsets is a job; returns whether that is so."""
+        """Extend the census to the high watermark if every offset of the log must be a job.
+
+        Return whether that is so.
+        """
         log = self._replica.log
         if log.producers.has_transactions or log.may_have_holes or log.config.mirror_source or self._gaps:
             return False
@@ -87,7 +95,10 @@ class JobCensus:
             self._end = end
 
     def count(self, first: int, end: int) -> JobCount:
-        """How many of the offsets from `first` to below `end` are or were jobs."""
+        """Return the bounds for how many of the offsets [first, end) are or were jobs.
+
+        An offset that the census has not covered counts only for the upper bound.
+        """
         if first >= end:
             return JobCount(0, 0)
         self._extend_without_reading()

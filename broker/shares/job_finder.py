@@ -1,7 +1,9 @@
-"""Joins the core of a share partition with its log: finds the records of the offsets that the core wants to give out.
+"""Joins a queue's core with its log: finds the records at the offsets that the core wants to give out.
 
-On the way it finishes the offsets that have no record for workers, and counts those that have left the log (Q2).
-Invariants: an answer has no more records than its budget, and a record at its last delivery is the only one in it.
+On the way it finishes the offsets that have no record for workers, and counts the jobs that have left the log (Q2).
+
+Invariants: an answer has no more records than its budget allows. A record at its last delivery is alone in its answer,
+so that a job that crashes its worker does not take other jobs with it to the dead letters.
 """
 
 from typing import Final, NamedTuple
@@ -17,12 +19,12 @@ from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import Buffer
 
 READS_MAX: Final = 8
-"""How often one step reads from the disk, since it may find nothing but aborted records."""
+"""The most reads of the log in one step. A limit is needed because the reads may find nothing but aborted records."""
 NO_JOBS: Final = JobCount(0, 0)
 
 
 class Acquired(NamedTuple):
-    """Records under one lock; the batches have no others."""
+    """The records that one acquisition has locked. `batches` has exactly the records of `spans`."""
 
     lock: Lock
     spans: list[Span]
@@ -30,7 +32,7 @@ class Acquired(NamedTuple):
 
 
 class Found(NamedTuple):
-    """Records with consecutive offsets in one batch."""
+    """The records at the consecutive offsets [first, end), which all lie in `batch`."""
 
     batch: JobBatch
     first: int
@@ -45,12 +47,12 @@ class JobFinder:
         self.log = log
         self.has_changed = False
         self.failure: RefusedError | None = None
-        """Why the last step could not read the log."""
+        """The error with which a read of the log failed in the last step, or None."""
         self._replica = replica
         self._oldest: tuple[int, int] | None = None
 
     def has_work(self) -> bool:
-        """Whether `acquire` may find a record, or gets further."""
+        """Return whether `acquire` may find a record, or can at least pass over offsets that have no record."""
         span = self.core.next_span()
         return span is not None and span.first < self.log.end_offset
 
@@ -74,6 +76,7 @@ class JobFinder:
             found = self.find(span.first, min(span.end, span.first + (1 if is_last else budget.records)), wall_ms)
             if found is None:
                 continue
+            # A record at its last delivery must run alone, so it waits for an empty answer to a worker that is idle.
             if is_last and (budget.has_records or budget.is_busy):
                 budget.last_delivery_waits = budget.is_busy
                 break
@@ -88,7 +91,7 @@ class JobFinder:
         return Acquired(lock, spans, [batch.part(taken, is_plain=budget.is_plain) for batch, taken in parts.items()])
 
     def _take(self, found: Found, budget: Budget, lock: Lock) -> int:
-        """Lock as many of the records as fit; returns their end."""
+        """Lock as many of the found records as fit into the budget. Return the offset after the last locked record."""
         batch, first, end = found
         plain_bytes = batch.plain_bytes
         try:
@@ -108,7 +111,10 @@ class JobFinder:
         return fitting
 
     def _begin(self, wall_ms: int) -> int:
-        """Count what has left the log; returns the `read_count` at which this step ends."""
+        """Begin a step, by finishing the offsets that have left the log.
+
+        Return the `read_count` at which it must end.
+        """
         self.failure = None
         self.count_lost(wall_ms)
         return self.log.read_count + READS_MAX
@@ -120,22 +126,27 @@ class JobFinder:
             self._lose(core.start_offset, earliest, wall_ms)
 
     def _lose(self, first: int, end: int, wall_ms: int) -> None:
-        """Finish offsets that can't be read any more."""
+        """Finish the offsets [first, end), which can't be read any more, and count their jobs as expired."""
         new_jobs = self.log.census.count(self.core.next_offset, end)
         self.has_changed |= self.core.pass_over(first, end, new_jobs, wall_ms)
 
     def note_whole_offsets(self) -> None:
-        """Note, once, that each offset from the log's end on will have a record. A copy brings holes, so it waits."""
+        """Set `whole_from_offset` to the log's end, unless it is set already.
+
+        Every later offset gets a record, so a hole there shows that compaction has removed a record. It is not set
+        while a mirror or a restore fills the topic, because these copy the holes of their source.
+        """
         if self.core.whole_from_offset < 0 and not self._replica.log.config.mirror_source:
             self.core.whole_from_offset = self._replica.log.log_end_offset
 
     def _compacted_jobs(self, gap_end: int) -> JobCount:
-        """The jobs that compaction has removed before their first delivery, in a gap that ends at `gap_end`."""
+        """Return how many jobs compaction removed before their first delivery, between `next_offset` and `gap_end`."""
         log, census, first = self._replica.log, self.log.census, self.core.next_offset
         if first >= gap_end or not log.may_have_holes or log.config.mirror_source:
             return NO_JOBS
         self.note_whole_offsets()
-        # A hole among the offsets that are older than the group was its job only if the census has seen a record there.
+        # A hole below `whole_from_offset` may be older than the group. It counts as a lost job only if the census has
+        # seen a record there.
         whole_from = min(max(first, self.core.whole_from_offset), gap_end)
         older_count, hole_count = census.count(first, whole_from).at_least, gap_end - whole_from
         later = JobCount(hole_count, hole_count)
@@ -146,9 +157,10 @@ class JobFinder:
         return JobCount(older_count + later.at_least, older_count + later.at_most)
 
     def find(self, first: int, end: int, wall_ms: int) -> Found | None:
-        """The records from exactly `first` on, up to `end`; the offsets have no lock.
+        """Return the consecutive records that begin exactly at `first` and end at `end` at the latest.
 
-        None if `first` has no record: then it is finished, or `failure` is set.
+        The offsets must have no lock. Return None if no record can be read at `first`. In that case, either the offsets
+        without a record have been finished, or `failure` says why the log can't be read now.
         """
         core = self.core
         is_new = first == core.next_offset
@@ -180,13 +192,16 @@ class JobFinder:
         return None
 
     def drop(self, first: int, end: int, unreadable: RefusedError) -> None:
-        """Finish records that this node can't read, since they are malformed or too large; health reports them."""
+        """Finish and count as dropped the records [first, end), which are malformed or too large for this node to read.
+
+        Health reports the dropped jobs.
+        """
         logger().error("jobs dropped", log=self._replica.name, offset=first, end_offset=end, reason=unreadable.message)
         self.core.drop(first, end)
         self.has_changed = True
 
     def pass_gaps(self, wall_ms: int) -> None:
-        """Finish the offsets before the next record that may be given out, so that they are no lag."""
+        """Finish the offsets without a job before the next available record, so that they do not count as lag."""
         reads_max = self._begin(wall_ms)
         while self.log.read_count < reads_max and self.failure is None and self.has_work():
             span = self.core.next_span()
@@ -218,6 +233,9 @@ def _add(spans: list[Span], span: Span) -> None:
 
 
 def _add_part(parts: dict[JobBatch, list[tuple[int, int]]], batch: JobBatch, first: int, end: int) -> None:
-    """Add offsets to those of their batch, which may have been read a second time meanwhile."""
+    """Add the offsets [first, end) to the ranges that the answer takes from `batch`.
+
+    Batches are compared by their first offset, because the same batch may have been read a second time meanwhile.
+    """
     last = next(reversed(parts), None)
     parts.setdefault(last if last is not None and last.first == batch.first else batch, []).append((first, end))

@@ -1,7 +1,7 @@
-"""A partition's log as one share group reads it: the batches that workers may get, with the last reads kept.
+"""A partition's log as one share group reads it: only the batches that workers may get, with a cache of recent reads.
 
-Workers take a few records at a time, so a batch that is kept is read and decompressed once. Markers are left out, and
-with `committed_only` so are the records of open and aborted transactions (Q4).
+Workers take a few records at a time, and the cache lets a batch be read and decompressed only once for them. Markers
+are left out. With `committed_only`, the records of open and aborted transactions are left out too (Q4).
 """
 
 from bisect import bisect_left, bisect_right
@@ -17,15 +17,15 @@ from wire.record_batch import iterate_batches
 
 READ_BYTES: Final = 128 * 1024
 KEPT_READS: Final = 4
-"""For each log: new records are read at one place, and those that come again at others."""
+"""How many reads each `JobLog` caches. It needs several, because new and retried records lie at different places."""
 KEPT_BYTES_MAX: Final = 64 * 2**20
-"""For all logs of a broker."""
+"""The limit on the memory of the cached reads of all queues on a broker."""
 BATCH_BYTES: Final = 400
-"""The memory of the objects of one batch."""
+"""The estimated memory of the Python objects for one cached batch, without its data."""
 
 
 class _Read:
-    """The batches of the offsets from `first` to below `end`."""
+    """One cached read, which covers the offsets [first, end). `batches` has the batches that workers may get."""
 
     __slots__ = ("batches", "data", "end", "ends", "first", "hidden")
 
@@ -36,18 +36,18 @@ class _Read:
         self.batches = [JobBatch(header) for header in visible_batches(fetched)]
         self.ends = [batch.end for batch in self.batches]
         self.hidden: list[tuple[int, int]] | None = None
-        """First offset and end of the other batches of `data`, once `hidden_count` has needed them."""
+        """The (first offset, end) of each marker and aborted batch in `data`. None until `hidden_count` needs it."""
 
 
 class KeptReads:
-    """The memory that the logs of one broker keep; above the limit, the log that read longest ago loses its reads."""
+    """Limits the memory of the cached reads on one broker, by emptying the cache of the log that read longest ago."""
 
     def __init__(self) -> None:
         self._sizes: dict[JobLog, int] = {}
         self._size_bytes = 0
 
     def count(self, log: "JobLog", size_bytes: int) -> None:
-        """Set the size of what a log keeps."""
+        """Note that `log` caches `size_bytes` in total. Empty the caches of other logs while the limit is exceeded."""
         self._size_bytes += size_bytes - self._sizes.pop(log, 0)
         while size_bytes and self._size_bytes > KEPT_BYTES_MAX and self._sizes:
             next(iter(self._sizes)).forget()
@@ -56,11 +56,11 @@ class KeptReads:
 
 
 class JobLog:
-    """Used on the node's loop, while the replica leads."""
+    """Reads and caches a partition's batches for one queue. Used on the node's loop, while the replica leads."""
 
     def __init__(self, replica: Replica, kept: KeptReads) -> None:
         self.read_count = 0
-        """Rises with each read from the disk."""
+        """The number of reads that missed the cache so far. Callers use it to limit the work of one step."""
         self.census = JobCensus(replica, committed_only=False)
         self._replica = replica
         self._kept = kept
@@ -76,14 +76,15 @@ class JobLog:
 
     @property
     def end_offset(self) -> int:
-        """The end of what may be given out."""
+        """The offset up to which records may be given out: the last stable offset or the high watermark."""
         log = self._replica.log
         return log.last_stable_offset if self._committed_only else log.high_watermark
 
     def batch_from(self, offset: int, max_offsets: int = ALL_OFFSETS) -> JobBatch | int:
-        """The first batch that ends after `offset`, or else an offset up to which there is none.
+        """Return the first batch for workers that ends after `offset`, which must be below `end_offset`.
 
-        `offset` is below `end_offset`. Raises as `Replica.fetch_now`.
+        If the read has no such batch, return the offset at which the read ended instead. Raises as `Replica.fetch_now`
+        does.
         """
         for read in self._reads:
             if read.first <= offset < read.end:
@@ -94,7 +95,10 @@ class JobLog:
         return read.batches[index] if index < len(read.batches) else read.end
 
     def hidden_count(self, first: int, end: int) -> int:
-        """How many of these offsets belong to markers or aborted batches; `batch_from` has just found no job there."""
+        """Return how many of the offsets [first, end) belong to markers or aborted batches.
+
+        It looks only at a cached read, so call it right after `batch_from` has found no job at these offsets.
+        """
         read = next((read for read in self._reads if read.first <= first < read.end), None)
         if read is None:
             return 0
@@ -108,7 +112,7 @@ class JobLog:
         return sum(min(end, batch_end) - max(first, batch_first) for batch_first, batch_end in read.hidden[begin:stop])
 
     def count_plain(self, size_bytes: int) -> None:
-        """Count the records of a kept batch that have been decompressed."""
+        """Add `size_bytes` to the size of the cache, because the records of a cached batch have been decompressed."""
         self._kept_bytes += size_bytes
         self._kept.count(self, self._kept_bytes)
 

@@ -1,7 +1,8 @@
-"""The queues of all share groups in the partitions that this broker leads, and the calls that reach them.
+"""Keeps the queues of all share groups in the partitions that this broker leads, and serves the calls to them.
 
-A queue is opened by its first request, and closed when the leadership ends or its state is fenced. The members of
-Kafka's protocol use queues directly; HTTP workers come by calls from the node that has their request.
+A queue is opened by its first request, and closed when the leadership ends or its state is fenced. Members that use
+Kafka's protocol reach the queues directly. The requests of an HTTP worker arrive as calls from the node that the worker
+is connected to.
 """
 
 import asyncio
@@ -51,11 +52,12 @@ if TYPE_CHECKING:
 
 SWEEP_S: Final = 2.0
 SWEEP_READS_MAX: Final = 4
-"""How often the census of a queue reads at a sweep, and `TRIM_READS_MAX` before a trim."""
+"""The most reads of the log that the census of one queue makes at each sweep."""
 TRIM_READS_MAX: Final = 64
+"""The number of reads that the censuses of a partition's queues share before a trim."""
 REASON_SHOWN_MAX: Final = 1_000
 UNUSED_MS: Final = 120_000
-"""A queue that no worker and no coordinator has asked for so long belongs to a deleted group."""
+"""A queue is closed if no worker or coordinator has used it for this time, because its group must have been deleted."""
 EXPIRY_SHOWN_MS: Final = 3_600_000
 """How long health warns of records that left the log unfinished, or were dropped."""
 LOCK_ENDED: Final = "its lock has ended: the record is given out again, or has been"
@@ -70,18 +72,21 @@ class _Group:
 
 
 class ShareLeader:
-    """Used on the node's loop."""
+    """Opens and closes this broker's queues, and serves the calls that reach them. Used on the node's loop."""
 
     def __init__(self, context: ShareContext) -> None:
         self.troubles: tuple[QueueTrouble, ...] = ()
-        """For health, as of the last sweep."""
+        """The problems of queues that the last sweep has found, for health to report."""
         self._context = context
         self._groups: dict[str, _Group] = {}
         self._kept = KeptReads()
         context.tasks.start(self._sweep_regularly(), "sweep of queues")
 
     def queue(self, group_id: str, partition: SharedPartition) -> Queue:
-        """The queue, which may still be opening. Raises RefusedError unless this broker leads the partition."""
+        """Return the group's queue in the partition, creating it if needed.
+
+        The queue may still be opening. Raises RefusedError unless this broker leads the partition.
+        """
         context, group = self._context, self._groups.get(group_id)
         queue = None if group is None else group.queues.get(partition)
         if queue is None or queue.error is not None or not queue.leads:
@@ -100,7 +105,7 @@ class ShareLeader:
         return queue
 
     def _queues_of(self, group_id: str, partitions: Iterable[SharedPartition]) -> list[Queue]:
-        """The queues that exist, whether open or not."""
+        """Return the group's existing queues in these partitions, whether open or not. No queue is created."""
         group = self._groups.get(group_id)
         return [] if group is None else [group.queues[one] for one in partitions if one in group.queues]
 
@@ -109,7 +114,11 @@ class ShareLeader:
     async def _queues_for_http(
         self, group_id: str, partitions: list[SharedPartition], presets: Presets | None, worker: WorkerName | None
     ) -> list[Queue]:
-        """The open queues; raises RefusedError if there is none, or if the group must be enlisted."""
+        """Return the queues for an HTTP worker's request, after waiting a short time for them to open.
+
+        Some of them may not be open. Raises RefusedError if none is open, and with GROUP_ID_NOT_FOUND if the caller
+        must send `EnlistWorkers` first.
+        """
         queues, refusal = [], None
         for partition in partitions:
             try:
@@ -159,6 +168,7 @@ class ShareLeader:
                     await asyncio.sleep(0)  # scattered retries are locked in steps, so that others are served
                     budget.after_pause()
             if taken:
+                # All queues of a group share one writer, so this waits for the changes of them all.
                 await taken[0][0].writer.wait_until_saved()
         except asyncio.CancelledError:
             for queue, one, _ in taken:
@@ -197,7 +207,9 @@ class ShareLeader:
                 if verdict == Verdict.RENEW or (call.reason and verdict != Verdict.ACCEPT):
                     _note_worker(queue, call, Settlement(partition, lock_id, verdict, first, end), now_ms)
                 ended.append(queue.core.settle_by_lock((first, end), lock_id, Verdict(verdict), now_ms, call.delay_ms))
-                sequences[queue] = queue.changed()  # also for a refusal: the lock may be that of a later leader
+                # Write even if the verdict has failed. The lock may come from a later leader, and only a write shows
+                # whether this leader is fenced.
+                sequences[queue] = queue.changed()
             else:
                 ended.append([])
         if sequences:
@@ -273,13 +285,13 @@ class ShareLeader:
                 queue.apply_settings()
 
     def skip_time(self, skipped_ms: int) -> None:
-        """See `Queue.skip_time`."""
+        """Advance the locks and delays of all queues as if `skipped_ms` had passed. Only tests use this."""
         for group in self._groups.values():
             for queue in group.queues.values():
                 queue.skip_time(skipped_ms)
 
     async def before_trim(self, partition: SharedPartition) -> None:
-        """Let the partition's queues note which offsets are jobs, so that they can count those that they lose."""
+        """Let the partition's queues note which offsets are jobs, so that they can count the jobs lost to a trim."""
         queues = [group.queues[partition] for group in self._groups.values() if partition in group.queues]
         await _look_ahead(queues, max(1, TRIM_READS_MAX // max(1, len(queues))), Pace())
 
@@ -289,7 +301,7 @@ class ShareLeader:
             await self.sweep()
 
     async def sweep(self) -> None:
-        """Forget the queues that are closed or unused, and find the troubles of the others."""
+        """Forget the closed and the unused queues. Collect the other queues' troubles, and extend their censuses."""
         pace, troubles = Pace(), []
         for group_id, group in list(self._groups.items()):
             now_ms = self._context.node.clock.monotonic_ms()
@@ -315,7 +327,10 @@ class ShareLeader:
 
 
 def _note_worker(queue: Queue, call: SettleJobs, settlement: Settlement, now_ms: float) -> None:
-    """Note who renews a lock, or why its jobs have failed; a lock that has ended says nothing (Q3)."""
+    """Note which worker renews a lock, or the reason that the worker gives for its failed jobs.
+
+    Offsets that do not have the settlement's lock any more are ignored (Q3).
+    """
     for lock_id, offsets in queue.core.http_locks(settlement.first, settlement.end):
         if lock_id != settlement.lock_id:
             continue
@@ -326,7 +341,10 @@ def _note_worker(queue: Queue, call: SettleJobs, settlement: Settlement, now_ms:
 
 
 def _troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
-    """The first partition of a group whose dead letters wait, and the first that have lost or dropped jobs of late."""
+    """Return up to three troubles of one group's queues, each for the first partition that has it.
+
+    The troubles are dead letters that can't be written, recently expired jobs, and recently dropped jobs.
+    """
     waiting = (
         QueueTrouble(one.group_id[:NAME_SHOWN_MAX], one.name, one.copy_failure[:REASON_SHOWN_MAX])
         for one in queues
@@ -364,7 +382,10 @@ async def _wait_until_open(queues: list[Queue]) -> None:
 
 
 class _HttpWaiter:
-    """Waits for records without acquiring them, since its worker waits at other leaders too."""
+    """Waits until a queue has records for an HTTP worker.
+
+    It does not acquire them, because the worker's request waits at other leaders too.
+    """
 
     __slots__ = ("_max_records", "_queues", "future")
 

@@ -1,12 +1,12 @@
-"""What a share group knows of its dead letters in one partition: which still wait, and why its jobs have failed.
+"""What a share group knows of its dead letters in one partition: which letters still wait, and why jobs have failed.
 
-Pure. The letters themselves are records of a topic that clients may write too, so the group trusts only those that it
-has sealed. A seal has the letter's number, a digest of the job's record, and a signature over both and the job's
-offset, made with a key that only the group's state has. The state also has the numbers of the letters that wait.
-They are consecutive, so a million letters take one range (Q5).
+This module is pure. The letters themselves are records in a topic that clients may write too, so the group trusts only
+the letters that it has sealed. A seal has the letter's number, a digest of the job's record, and a signature over these
+two and the job's offset. Only the group's state has the key for that signature. The state also has the numbers of the
+letters that wait. The numbers are consecutive, so a million letters take one range (Q5).
 
-Invariant (Q6): a number leaves the book in the same stored state in which its record becomes a job again. So no
-interruption loses a letter, and no letter is tried twice.
+Invariant (Q6): one write of the state both removes a letter's number and makes its record a job again. So no
+interruption loses a letter, and no letter is retried twice.
 """
 
 import hashlib
@@ -20,11 +20,17 @@ from msgspec import structs
 from broker.groups.share.state import ShareState, StoredReason, WaitingLetters
 
 RANGES_MAX: Final = 1_000
-"""Letters that are taken from the middle of a range divide it, and every write of the state has all ranges."""
+"""The number of ranges of waiting letters from which on no range may be split.
+
+Clearing a letter in the middle of a range splits the range, and every write of the state has all ranges.
+"""
 STORED_REASONS_BYTES_MAX: Final = 16 * 1024
-"""Reasons beyond this size are kept in the leader's memory alone, because they too are in every write."""
+"""The most bytes of failure reasons to store, because every write has them all. Further reasons stay in memory."""
 CLEARED_UNSEALED_MAX: Final = 1_000
-"""As many as one request may name. They too are in every write, until the last letter without a seal is cleared."""
+"""How many cleared letters without a seal the book remembers, which is as many as one request may name.
+
+Their offsets are in every write of the state, until the last letter without a seal is cleared.
+"""
 _SIGNATURE_BYTES: Final = 10
 
 
@@ -34,11 +40,11 @@ class Seal(NamedTuple):
 
 
 class LetterBook:
-    """The book that one leader has opened."""
+    """Seals the dead letters of one queue, and tracks which letters wait and why their jobs have failed."""
 
     def __init__(self, stored: ShareState) -> None:
         self.key = stored.seal_key
-        """0 until the first letter."""
+        """The secret key that signs the seals. It is 0 until the queue writes its first sealed letter."""
         self.cleared_count = stored.cleared_count
         self._waiting = list(stored.waiting_letters)
         self._cleared_unsealed = dict.fromkeys(stored.cleared_unsealed_offsets)
@@ -62,10 +68,11 @@ class LetterBook:
     # ---- seals
 
     def begin_sealing(self, random_key: int, random_number: int) -> bool:
-        """Choose the key and this leader's first number, where they are missing; returns whether the key is new.
+        """Choose the key and this leader's first letter number, unless they are chosen.
 
-        A leader begins at a random number, because the topic may have letters that the stored state does not know:
-        those of a leader that failed after its copy, or those that are newer than a restored state.
+        Return whether the key is new. A leader begins at a random number, because the topic may have letters that the
+        stored state does not know. These come from a leader that failed after it wrote them, or are newer than a
+        restored state.
         """
         if self._next_number is None:
             self._next_number = random_number
@@ -73,7 +80,10 @@ class LetterBook:
         return not had_key
 
     def new_seal(self, offset: int, fields: bytes) -> tuple[int, str] | None:
-        """The number and the seal of a new letter, which waits only after `add`; None before `begin_sealing`."""
+        """Return the number and the seal for a new letter, or None before `begin_sealing`.
+
+        `fields` are the encoded key, value and headers of the job at `offset`. The letter waits only after `add`.
+        """
         if (number := self._next_number) is None:
             return None
         self._next_number = number + 1
@@ -85,7 +95,10 @@ class LetterBook:
         return self._sign(fields, b"record")
 
     def read_seal(self, offset: int, text: str) -> Seal | None:
-        """None unless this book has made the seal for the job at `offset`."""
+        """Check the seal `text` and return its content.
+
+        Return None unless this book made it for the job at `offset`.
+        """
         signed, _, signature = text.rpartition(".")
         expected = self._sign(f"{offset}.{signed}".encode(), b"seal")
         if not self.key or not hmac.compare_digest(signature.encode(), expected.encode()):
@@ -104,7 +117,7 @@ class LetterBook:
         return sum(letters.count for letters in self._waiting)
 
     def add(self, number: int, offset: int) -> None:
-        """Let a letter wait, whose copy is committed."""
+        """Note that letter `number`, for the job at `offset`, is committed and waits for an operator."""
         self._reasons.pop(offset, None)
         if (index := self._index_of(number - 1)) is None:
             self._waiting.insert(self._count_up_to(number), WaitingLetters(number, 1, offset))
@@ -117,7 +130,7 @@ class LetterBook:
         return self._index_of(number) is not None
 
     def remove(self, number: int) -> bool:
-        """End the wait of a letter; False if that would make too many ranges."""
+        """Remove a waiting letter. Return False, and change nothing, if that would make too many ranges."""
         index = self._index_of(number)
         assert index is not None, number
         letters = self._waiting[index]
@@ -133,9 +146,10 @@ class LetterBook:
         self._cleared_unsealed.clear()
 
     def note_cleared_unsealed(self, offset: int, *, is_last: bool) -> None:
-        """Remember the job of a cleared letter that has no number. `is_last`: no other such letter waits.
+        """Remember that the unsealed letter of the job at `offset` was cleared, so that it is not cleared twice.
 
-        Such letters are only counted, so clearing one of them twice would take another out of the count.
+        Unsealed letters are only counted, so clearing a letter twice would take another letter out of the count.
+        `is_last` means that no other unsealed letter waits, and then all these offsets are forgotten.
         """
         self._cleared_unsealed[offset] = None
         if is_last:
@@ -147,7 +161,7 @@ class LetterBook:
         return offset in self._cleared_unsealed
 
     def _count_up_to(self, number: int) -> int:
-        """How many ranges begin at or before the number."""
+        """Return how many ranges of waiting letters begin at or before `number`."""
         return bisect_right(self._waiting, number, key=lambda letters: letters.first_number)
 
     def _index_of(self, number: int) -> int | None:
@@ -158,7 +172,7 @@ class LetterBook:
     # ---- the stored form
 
     def stored_in(self, state: ShareState) -> ShareState:
-        """The state with this book."""
+        """Return `state` with this book's key, waiting letters and reasons filled in."""
         if not (self.key or self.cleared_count or self._reasons or state.reasons):
             return state
         offsets_by_text: dict[str, list[int]] = {}

@@ -1,8 +1,8 @@
-"""Judges dead letters at the leader of their jobs' partition, and makes those jobs available again.
+"""Checks dead letters at the leader of their jobs' partition, and retries or discards them.
 
-A letter is only a claim that a record has failed. The job is always the original record, and only if the group has
-sealed the letter, the letter still waits, and the log still has that very record (Q6). No lock is touched, so workers
-may run meanwhile.
+A letter is only a claim that a record has failed, so a retry always runs the original record and never the copy. It
+does so only if the group has sealed the letter, the letter still waits, and the log still has that very record (Q6). No
+lock is touched, so workers may run meanwhile.
 """
 
 from broker.replication.fetched import visible_batches
@@ -15,7 +15,10 @@ from wire.errors import ErrorCode, RefusedError
 
 
 async def review_letters(queue: Queue, call: ReviewLetters) -> list[LetterFate]:
-    """Return the fate of each letter when it is stored. Raises RefusedError; some letters may be cleared then."""
+    """Apply the call's action to each letter, and return the letters' fates once the changes are stored.
+
+    If this raises RefusedError, some of the letters may have been cleared all the same.
+    """
     review, pace, fates = _Review(queue, call), Pace(), []
     for claim in call.claims:
         fates.append(await review.judge(claim))
@@ -26,7 +29,7 @@ async def review_letters(queue: Queue, call: ReviewLetters) -> list[LetterFate]:
 
 
 async def discard_all(queue: Queue) -> int:
-    """End the wait of all letters, also of those that have left their topic; returns their number."""
+    """Discard all waiting letters of the queue, even letters that have left their topic, and return their number."""
     count, queue.core.dead_count = queue.core.dead_count, 0
     queue.letters.remove_all()
     queue.letters.cleared_count += count
@@ -35,7 +38,10 @@ async def discard_all(queue: Queue) -> int:
 
 
 async def _wait_until_stored(queue: Queue) -> None:
-    """It writes even if nothing has changed: only a write proves that no later leader has opened the state."""
+    """Write the queue's state and wait until it is stored, or raise RefusedError.
+
+    It writes even if nothing has changed, because only a write proves that no later leader has opened the state.
+    """
     sequence = queue.changed()
     await queue.writer.wait_until_saved()
     if not queue.is_saved(sequence):
@@ -48,7 +54,7 @@ class _Review:
         self._action = call.action
         self._is_chosen = call.is_chosen
         self._batch: JobBatch | None = None
-        """The last one that was read, since letters of one batch often follow each other."""
+        """The batch that was read last. It is kept because consecutive letters often name jobs of the same batch."""
 
     async def judge(self, claim: LetterClaim) -> LetterFate:
         queue, offset = self._queue, claim.offset
@@ -59,17 +65,18 @@ class _Review:
             self._action is LetterAction.LOOK
             and queue.replica.earliest_offset <= offset < queue.replica.log.log_start_offset
         ):
-            return LetterFate.WAITING  # a list is not worth a download from the store
+            return LetterFate.WAITING  # only the store has the record, and a listing is not worth a download
         if self._action is not LetterAction.DISCARD:
             fields = await self._read(offset)
             if fields is None or (seal is not None and seal.digest != queue.letters.digest(fields)):
                 return LetterFate.GONE
         if self._action is LetterAction.LOOK:
             return LetterFate.WAITING
-        # Another request may have cleared the letter during the read. Nothing waits from here on.
+        # Check again, because another request may have cleared the letter during the read. No await follows.
         return self._refusal(claim) or self._clear(offset, None if seal is None else seal.number)
 
     def _refusal(self, claim: LetterClaim) -> LetterFate | None:
+        """Return the fate of a letter that may not be cleared, or None if the letter may be cleared."""
         queue = self._queue
         if not queue.is_open:
             raise queue.unavailable_error()
@@ -79,10 +86,12 @@ class _Review:
             return LetterFate.UNKNOWN
         if queue.letters.has_cleared_unsealed(claim.offset):
             return LetterFate.CLEARED_BEFORE
-        # The group counts letters that it can't recognise. A person may vouch for one, as a reset would.
+        # The group has waiting letters that it can't recognise by a seal. An operator may vouch for such a letter by
+        # naming it, just as an operator could run its job again with a reset.
         return None if self._is_chosen else LetterFate.UNSEALED
 
     def _clear(self, offset: int, number: int | None) -> LetterFate:
+        """Retry or discard the letter of the job at `offset`. `number` is None for a letter without a seal."""
         queue, core = self._queue, self._queue.core
         # After a reset or a truncation the record may be a job already, or lie ahead of the group.
         revives = self._action is LetterAction.RETRY and offset < core.next_offset and not core.is_unfinished(offset)
@@ -102,7 +111,7 @@ class _Review:
         return LetterFate.CLEARED
 
     async def _read(self, offset: int) -> bytes | None:
-        """The encoded key, value and headers of the record; None if workers can't get one at this offset."""
+        """Return the encoded key, value and headers of the job at `offset`, or None if the log has no job there."""
         replica, batch = self._queue.replica, self._batch
         if not replica.earliest_offset <= offset < replica.log.log_end_offset:
             return None
@@ -119,7 +128,11 @@ class _Review:
             raise
 
     async def _fetch(self, offset: int) -> JobBatch | None:
-        """The first batch from `offset` on, unless workers do not see it. This waits for a download from the store."""
+        """Read the batch at or after `offset`.
+
+        Return None if workers can't see it, as with a marker or an aborted batch. If only the store has the batch, this
+        waits for its download.
+        """
         replica, committed_only = self._queue.replica, self._queue.settings.committed_only
         fetched = await replica.fetch(offset, max_bytes=1, committed_only=committed_only, max_offsets=1)
         if fetched.slice.next_offset <= offset:  # a new leader's high watermark may lag

@@ -1,11 +1,13 @@
-"""The records of one partition in one share group, as a pure core: which are given out, to whom, and until when.
+"""The pure core of a queue: which records of one partition a share group has given out, to whom, and until when.
 
-It knows offsets only, and keeps the unfinished ones as runs of equal records. Its driver (`queue.py`) says which
-offsets have records. Time is an argument, in milliseconds of a monotonic clock (S20); only the stored form
-has wall times. Invariants:
-- Q1: a record that is accepted or rejected is never available again, unless an operator tries its dead letter;
-- Q2: a record ends by an accept, or is counted as dead, dropped or expired;
-- Q3: a record has at most one lock, and only that lock changes it;
+The core knows only offsets, and keeps the unfinished offsets as runs of records in the same state. Its driver
+(`queue.py`) says which offsets have records. Time is an argument, in milliseconds of a monotonic clock (S20). Only the
+stored form has wall times.
+
+Invariants:
+- Q1: an accepted or rejected record is never available again, unless an operator retries its dead letter.
+- Q2: a record ends by an accept, or is counted as dead, dropped or expired.
+- Q3: a record has at most one lock, and only the holder of that lock changes the record.
 - Q5: a delayed record is not available before its time, and there are never more runs than unfinished records.
 """
 
@@ -32,17 +34,17 @@ class Limits(NamedTuple):
     deliveries_max: int
     unfinished_max: int
     delays_ms: tuple[int, ...]
-    """The wait after the first release of a record, after the second, and so on; the last one repeats."""
+    """The delay after a record's first delivery is released, after its second, and so on. The last delay repeats."""
     has_dead_letters: bool
 
 
 class Lock(NamedTuple):
-    """The lock on the records of one answer. Epoch and number name it among all that the partition ever has."""
+    """The lock on the records of one answer. No other lock of the queue ever has the same `epoch` and `number`."""
 
     epoch: int
     number: int
     member_id: str | None
-    """None: the lock of an HTTP worker."""
+    """The member of the share group that holds the lock, or None if an HTTP worker holds it."""
     duration_ms: int
 
 
@@ -55,7 +57,10 @@ class Span(NamedTuple):
 
 
 class JobCount(NamedTuple):
-    """The bounds of a number of jobs. They differ if some offsets may have been markers or aborted records."""
+    """A lower and an upper bound for a number of jobs.
+
+    They differ if some offsets may have been markers or aborted records.
+    """
 
     at_least: int
     at_most: int
@@ -73,16 +78,23 @@ class Run:
         self.state = AVAILABLE
         self.lock: Lock | None = None
         self.due_ms = NEVER_MS
-        """The end of the lock or of the delay."""
+        """The time at which the run's lock or delay ends, or NEVER_MS if no such time is set."""
         self.is_stored = False
-        """Whether the lock outlives this leader."""
+        """Whether the lock is stored, and so survives a change of leader. Only renewed HTTP locks are stored."""
 
 
 class SharePartition:
-    """The state that one leader has opened."""
+    """The delivery state of one share group in one partition, in the memory of the leader that has opened it.
+
+    Offsets from `next_offset` on were never given out. Each lower offset is either in a run, or finished.
+    """
 
     def __init__(self, stored: ShareState, limits: Limits, now_ms: float, wall_ms: int = 0) -> None:
-        """Stored locks begin again at `now_ms`, and delays go on. `wall_ms` is the same moment on the wall clock."""
+        """Load the stored state.
+
+        Stored locks get their full duration again from `now_ms`, and delays go on. `wall_ms` is the same moment as
+        `now_ms`, on the wall clock.
+        """
         self.limits = limits
         self.epoch = stored.epoch
         self.reset_epoch = stored.reset_epoch
@@ -95,14 +107,15 @@ class SharePartition:
         self.whole_from_offset = stored.whole_from_offset
         self.unfinished_count = 0
         self.counts = [0] * len(RecordState)
-        """The unfinished records by state."""
+        """The number of unfinished records in each state, indexed by `RecordState`."""
         self.due_ms = NEVER_MS
-        """No lock or delay ends before this time, which may be too early."""
+        """The time at which to call `expire`. No lock or delay ends before it, but the first may end later."""
         self._stored = stored
         self._runs: list[Run] = []
         self._firsts: list[int] = []
+        """The first offset of each run in `_runs`, in the same rising order, for binary searches."""
         self._available_from = 0
-        """No available run begins below this offset, so the search for one need not pass the same runs again."""
+        """The offset at which `next_span` begins its search, because no available run begins below it."""
         self._lock_number = 0
         for one in stored.ranges:
             run = self._add(one.first_offset, one.first_offset + one.count, one.delivery_count)
@@ -123,7 +136,11 @@ class SharePartition:
         return Lock(self.epoch, self._lock_number, member_id, duration_ms)
 
     def next_span(self) -> Span | None:
-        """The lowest offsets that may be acquired, whether or not the log has them; None at the limit of locks."""
+        """Return the lowest range of offsets that may be acquired, whether or not the log has them yet.
+
+        Records that are available again come before new offsets. Return None if there are no such records and the limit
+        of unfinished records allows no new offsets.
+        """
         if self.counts[AVAILABLE]:
             index = bisect_left(self._firsts, self._available_from)
             while (run := self._runs[index]).state is not AVAILABLE:
@@ -134,7 +151,10 @@ class SharePartition:
         return Span(self.next_offset, self.next_offset + free, 0) if free > 0 else None
 
     def acquire(self, first: int, end: int, lock: Lock) -> None:
-        """Lock the beginning of `next_span`. The lock does not end before `start_lock`."""
+        """Lock the offsets [first, end), which must be the beginning of `next_span`, and count a delivery for them.
+
+        The lock can't expire until `start_lock` starts its time.
+        """
         if first == self.next_offset:
             self.next_offset = end
             last = self._runs[-1] if self._runs else None
@@ -152,23 +172,26 @@ class SharePartition:
         run.delivery_count += 1
 
     def start_lock(self, first: int, end: int, lock: Lock, now_ms: float) -> None:
-        """Let the time of the lock begin, since its records are sent now."""
+        """Start the time of the lock on the offsets [first, end), because their records are sent to the worker now."""
         for run in self._cut(first, end):
             if run.lock is lock:
                 self._set_due(run, now_ms + lock.duration_ms)
 
     def give_back(self, first: int, end: int, lock: Lock) -> None:
-        """Undo `acquire` for records that no worker got: this was no delivery."""
+        """Undo `acquire` for records that never reached the worker, so that this does not count as a delivery."""
         for run in self._cut(first, end):
             if run.lock is lock:
                 run.delivery_count -= 1
                 self._set(run, AVAILABLE, NEVER_MS)
 
     def pass_over(self, first: int, end: int, new_jobs: JobCount, wall_ms: int) -> bool:
-        """Finish offsets at which the log has no record for workers; returns whether any of them was unfinished.
+        """Finish the offsets [first, end), at which the log has no record for workers.
 
-        Those that were given out before are counted as expired, and so are `new_jobs` of those from `next_offset` on.
-        `first` is at most `next_offset`. Locks stay, since their workers have the records.
+        Return whether any offset was finished by this call. `first` must be at most `next_offset`. Locked offsets stay
+        unfinished, because their workers have the records.
+
+        Offsets that were given out before are counted as expired. For the offsets from `next_offset` on, `new_jobs`
+        says how many were jobs, and those are counted as expired too.
         """
         new_count = max(0, end - self.next_offset)
         known_count = self._finish_unlocked(first, end) - new_count
@@ -179,16 +202,17 @@ class SharePartition:
         return known_count + new_count > 0
 
     def drop(self, first: int, end: int) -> None:
-        """As `pass_over`, for records that can't be read."""
+        """Finish the offsets [first, end) and count them as dropped. Locked offsets stay unfinished."""
         self.dropped_count += self._finish_unlocked(first, end)
 
     def truncate(self, end: int) -> None:
-        """Forget all offsets from `end` on, which the log gives to other records."""
+        """Forget all offsets from `end` on, because the log was cut there and gives these offsets to other records."""
         if end < self.next_offset:
             self._remove(self._cut(end, self.next_offset))
             self.next_offset = end
 
     def _finish_unlocked(self, first: int, end: int) -> int:
+        """Finish the offsets [first, end) that have no lock, including new offsets, and return their number."""
         assert first <= self.next_offset, (first, self.next_offset)
         count = self._remove([run for run in self._cut(first, end) if run.state is not ACQUIRED])
         if end > self.next_offset:
@@ -199,7 +223,7 @@ class SharePartition:
     # ---- verdicts
 
     def is_held_by(self, member_id: str, first: int, end: int) -> bool:
-        """Whether the member has the locks of all these offsets, apart from those below the first unfinished one."""
+        """Return whether the member has locked all offsets [first, end). Offsets below `start_offset` are ignored."""
         at = max(first, self.start_offset)
         index = bisect_right(self._firsts, at) - 1
         while at < end:
@@ -210,7 +234,7 @@ class SharePartition:
         return True
 
     def settle(self, member_id: str, spans: list[tuple[int, int]], verdict: Verdict, now_ms: float) -> None:
-        """Apply a member's verdict to those of the offsets whose locks it has. The spans must not overlap."""
+        """Apply a member's verdict to the offsets in `spans` that the member has locked. Spans must not overlap."""
         held = [
             run
             for first, end in spans
@@ -222,12 +246,14 @@ class SharePartition:
     def settle_by_lock(
         self, span: tuple[int, int], lock_id: tuple[int, int], verdict: Verdict, now_ms: float, delay_ms: int | None
     ) -> list[tuple[int, int]]:
-        """Apply an HTTP worker's verdict to the offsets that have its lock; returns the spans of those that fail.
+        """Apply an HTTP worker's verdict to the offsets in `span` that have the lock `lock_id` (epoch and number).
 
-        `lock_id`: epoch and number. `delay_ms` replaces the delay of a release. A finished record is no failure unless
-        it is renewed, so that a request can be repeated.
+        Return the ranges of offsets for which the verdict fails. `delay_ms`, if given, replaces the group's delay for a
+        release. A verdict on a finished record does not fail, so that a worker can repeat its request. Only the renewal
+        of a finished record fails.
         """
         first, end = span
+        # A lock from before the group's last reset is void, and offsets from `next_offset` on have no lock.
         if lock_id[0] < self.reset_epoch or first >= self.next_offset:
             return [span]
         held: list[Run] = []
@@ -240,6 +266,7 @@ class SharePartition:
             at, lock = run.end, run.lock
             if lock is not None and lock.member_id is None and (lock.epoch, lock.number) == lock_id:
                 held.append(run)
+            # A rejected or exhausted record only waits for its dead letter, so for the worker it is finished.
             elif is_renewal or run.state < REJECTED:
                 failed.append((run.first, run.end))
         if is_renewal and at < end:
@@ -248,19 +275,19 @@ class SharePartition:
         return failed
 
     def give_back_by_lock(self, lock_id: tuple[int, int]) -> None:
-        """As `give_back`, for all records of an HTTP worker's lock."""
+        """Make all records under an HTTP worker's lock available again, without counting a delivery."""
         for run in list(self._runs):
             if (lock := run.lock) is not None and lock.member_id is None and (lock.epoch, lock.number) == lock_id:
                 self.give_back(run.first, run.end, lock)
 
     def set_lock_duration(self, member_id: str, span: tuple[int, int], duration_ms: int) -> None:
-        """Let the member's locks on these offsets last so long from their next renewal."""
+        """Set the duration that the member's locks on the offsets in `span` get at their next renewal."""
         for run in self._cut(*span):
             if run.lock is not None and run.lock.member_id == member_id and run.lock.duration_ms != duration_ms:
                 run.lock = run.lock._replace(duration_ms=duration_ms)
 
     def release_all(self, member_id: str, now_ms: float) -> bool:
-        """Release the member's records without a delay; returns whether it had any."""
+        """Release all records that the member has locked, without a delay. Return whether it had any."""
         runs = [run for run in self._runs if run.lock is not None and run.lock.member_id == member_id]
         self._release(runs, now_ms, 0)
         return bool(runs)
@@ -275,10 +302,15 @@ class SharePartition:
         else:
             for run in runs:
                 assert run.lock is not None
+                # A renewal. From now on an HTTP worker's lock is stored, so that it survives a change of leader.
                 run.is_stored = run.lock.member_id is None
                 self._set_due(run, now_ms + run.lock.duration_ms)
 
     def _release(self, runs: list[Run], now_ms: float, delay_ms: int | None) -> None:
+        """Make the runs available again after their delay, or give them up if they have used all their deliveries.
+
+        If `delay_ms` is None, the group's delay for the run's delivery count applies.
+        """
         delays_ms, exhausted = self.limits.delays_ms, []
         for run in runs:
             if run.delivery_count >= self.limits.deliveries_max:
@@ -291,6 +323,7 @@ class SharePartition:
         self._give_up(exhausted, EXHAUSTED)
 
     def _give_up(self, runs: list[Run], state: RecordState) -> None:
+        """Let the runs wait for their dead letters in `state`, or drop them if the group has no dead letters."""
         if self.limits.has_dead_letters:
             for run in runs:
                 self._set(run, state, NEVER_MS)
@@ -318,12 +351,12 @@ class SharePartition:
         return has_ended
 
     def skip_time(self, skipped_ms: int) -> None:
-        """Let all locks and delays end so much earlier."""
+        """Move the ends of all locks and delays `skipped_ms` earlier, as if that time had passed."""
         for run in self._runs:
             self._set_due(run, run.due_ms - skipped_ms)
 
     def http_locks_end_ms(self, now_ms: float) -> float:
-        """When the last lock of an HTTP worker ends, unless it is renewed; `now_ms` if there is none."""
+        """Return the time at which the last lock of an HTTP worker ends unless renewed, or `now_ms` without locks."""
         end_ms = now_ms
         for run in self._runs:
             if run.lock is not None and run.lock.member_id is None:
@@ -331,7 +364,7 @@ class SharePartition:
         return end_ms
 
     def http_locks(self, first: int, end: int) -> Iterator[tuple[tuple[int, int], range]]:
-        """The epoch and number of each HTTP worker's lock among these offsets, with the offsets that have it."""
+        """Yield the lock's (epoch, number) and the offsets of each run in [first, end) that an HTTP worker holds."""
         for index in range(max(0, bisect_right(self._firsts, first) - 1), bisect_right(self._firsts, end - 1)):
             run = self._runs[index]
             if run.lock is not None and run.lock.member_id is None:
@@ -340,32 +373,35 @@ class SharePartition:
     # ---- dead letters
 
     def is_unfinished(self, offset: int) -> bool:
-        """Whether an offset below `next_offset` is still a job."""
+        """Return whether the record at `offset` is still unfinished. `offset` must be below `next_offset`."""
         index = bisect_right(self._firsts, offset)
         return index > 0 and offset < self._runs[index - 1].end
 
     def revive(self, offset: int) -> None:
-        """Make a finished record available again, with all its deliveries."""
+        """Make a finished record available again, with a delivery count of 0."""
         assert offset < self.next_offset, (offset, self.next_offset)
         assert not self.is_unfinished(offset), offset
         index = bisect_right(self._firsts, offset)
         self._add(offset, offset + 1, 0)
+        # `_add` has appended the run, so move it to its place in the order of offsets.
         self._runs.insert(index, self._runs.pop())
         self._firsts.insert(index, self._firsts.pop())
 
     def dead_letters(self) -> list[tuple[Span, RecordState]]:
-        """The records that wait to be copied."""
+        """Return the rejected and the exhausted records, which wait to be copied to the topic of dead letters."""
         runs = (run for run in self._runs if run.state >= REJECTED)
         return [(Span(run.first, run.end, run.delivery_count), run.state) for run in runs]
 
     def finish_dead_letters(self, first: int, end: int) -> None:
-        """Finish records that have been copied."""
+        """Finish the records in [first, end) whose dead letters have been written, and count them as dead."""
         self.dead_count += self._remove([run for run in self._cut(first, end) if run.state >= REJECTED])
 
     # ---- the stored form
 
     def stored(self, now_ms: float, *, sequence: int, log_epoch: int, wall_ms: int | None = None) -> ShareState:
-        """The state for the next leader. A delivery whose lock ends with this leader does not count there.
+        """Return the state to store at the coordinator, from which the next leader would go on.
+
+        A record whose lock ends with this leader is stored as available, and that delivery is not counted.
 
         `wall_ms` is None before metadata version 5. The state then has none of the fields of that version.
         """
@@ -407,7 +443,7 @@ class SharePartition:
     # ---- runs
 
     def _add(self, first: int, end: int, delivery_count: int) -> Run:
-        """Add available records above all others."""
+        """Append a run of available records after all other runs, and return it."""
         run = Run(first, end, delivery_count)
         self._runs.append(run)
         self._firsts.append(first)
@@ -418,7 +454,7 @@ class SharePartition:
         return run
 
     def _set(self, run: Run, state: RecordState, due_ms: float) -> None:
-        """Change the state; the run has no lock afterwards."""
+        """Put the run into `state` until `due_ms`, remove its lock, and update the counts."""
         self.counts[run.state] -= run.end - run.first
         self.counts[state] += run.end - run.first
         run.state, run.lock, run.is_stored = state, None, False
@@ -431,14 +467,14 @@ class SharePartition:
         self.due_ms = min(self.due_ms, due_ms)
 
     def _cut(self, first: int, end: int) -> list[Run]:
-        """Return the runs of these offsets, after dividing those that reach beyond them."""
+        """Return the runs within the offsets [first, end), after splitting the runs that cross either bound."""
         if first >= end:
             return []
         index = self._divide_at(first)
         return self._runs[index : self._divide_at(end)]
 
     def _divide_at(self, offset: int) -> int:
-        """Let no run cross `offset`; returns the index of the first run from there on."""
+        """Split the run that crosses `offset`, if any. Return the index of the first run at or after `offset`."""
         index = bisect_right(self._firsts, offset)
         if not index:
             return 0

@@ -1,4 +1,4 @@
-"""What a share group's presets need outside of its coordinator: the topic of dead letters, and a way to read them."""
+"""Creates the topic of dead letters that a share group's presets name, and reads a group's presets from any node."""
 
 import asyncio
 from contextlib import suppress
@@ -31,9 +31,10 @@ _WITHOUT_CONTROLLER: Final = (ErrorCode.BROKER_NOT_AVAILABLE, ErrorCode.NOT_CONT
 
 
 def dead_letter_creation(image: Image, group_id: str) -> CreateTopicRequest | None:
-    """Return the request that creates `dlq.GROUP`; None if the group's own setting names another topic, or none.
+    """Return the request that creates the group's topic of dead letters, `dlq.GROUP`.
 
-    Raises RefusedError(INVALID_GROUP_ID) if no topic can have that name.
+    Return None if the group's own setting names another topic, or switches dead letters off. Raises
+    RefusedError(INVALID_GROUP_ID) if `dlq.GROUP` is not a valid topic name.
     """
     name = safe_presets(group_id)[DEAD_LETTER_TOPIC]
     if image.group_configs.get(group_id, {}).get(DEAD_LETTER_TOPIC, name) != name:
@@ -51,9 +52,10 @@ def dead_letter_creation(image: Image, group_id: str) -> CreateTopicRequest | No
 
 
 async def make_dead_letter_topic(node: NodeContext, group_id: str) -> None:
-    """Create `dlq.GROUP` for a group that a Kafka client begins; raises RefusedError with a code for its heartbeat.
+    """Create the topic `dlq.GROUP` for a share group that a Kafka client begins.
 
-    The client needs no right for this, because it is the operator who has asked for the topic.
+    The client needs no right for this, because it is the operator who has asked for such topics. Raises RefusedError
+    with an error code that suits the client's heartbeat.
     """
     creation = dead_letter_creation(node.image, group_id)
     if creation is None or node.image.topic(creation.name) is not None:
@@ -70,7 +72,7 @@ async def make_dead_letter_topic(node: NodeContext, group_id: str) -> None:
 
 
 async def read_presets(context: ShareContext, group_id: str, timeout_s: float) -> Presets:
-    """Return the presets that the group has, or that it will get whichever worker comes first.
+    """Return the group's presets, or the presets that it will get whichever kind of worker comes first.
 
     Raises RefusedError(COORDINATOR_NOT_AVAILABLE) if the group's coordinator does not answer in time.
     """

@@ -1,11 +1,13 @@
-"""One share group in one partition that this broker leads, for one leader epoch: the driver of `SharePartition`.
+"""The driver of `SharePartition`: one share group in one partition that this broker leads, for one leader epoch.
 
-It opens the stored state, keeps the timer of locks and delays, wakes the workers that wait, and has dead letters
-copied. Every change gets a sequence number, and a request is answered when its number is stored at the coordinator.
+A queue opens the stored state, keeps the timer for locks and delays, wakes the workers that wait, and has dead letters
+copied. Every change gets a sequence number, and a request is answered when the coordinator has stored the state with
+that number.
+
 Invariants:
-- Q1, Q3: neither records nor the success of a verdict leave before the state with them is stored. So a leader that has
-  been replaced, or whose group was reset, gives out nothing;
-- a record is copied to the dead letters only after the state that gives it up is stored.
+- Q1, Q3: a worker gets records, or the success of a verdict, only after the state with that change is stored. So a
+  leader that has been replaced, or whose group was reset, gives out nothing.
+- A record is copied to the dead letters only after the state that gives it up is stored.
 """
 
 import asyncio
@@ -33,24 +35,27 @@ from wire.errors import ErrorCode, RefusedError
 from wire.schema import NO_UUID
 
 READ_PAUSE_S: Final = 0.2
-"""After a read has failed."""
+"""How long a queue gives out no records after a read of its log has failed."""
 OFFER_S: Final = 0.05
-"""How long records are left to the HTTP workers that were woken for them, before all others are woken too."""
+"""How long a queue waits for the HTTP workers that it has woken to take the records, before it wakes all others."""
 TIMER_MS_MIN: Final = 5.0
 COPY_PAUSE_S: Final = 1.0
 LETTERS_MAX: Final = 500
 LETTER_BYTES_MAX: Final = 512 * 1024
-"""Of one batch of dead letters, unless its first record is larger."""
+"""The size at which a batch of dead letters takes no further letter. Its last letter may take it beyond this size."""
 _turns: Final = itertools.count(1)
 
 
 class Waiter(Protocol):
     def on_work(self) -> int:
-        """A queue has records, or is closed. Returns how many records the worker will ask for soon."""
+        """Wake the waiter, because a queue has records or was closed.
+
+        Return how many records its worker will ask for soon. A waiter that acquires within this call returns 0.
+        """
 
 
 class Queue:
-    """Used on the node's loop."""
+    """Gives out the records of one partition to the workers of one share group. Used on the node's loop."""
 
     def __init__(
         self, context: ShareContext, group_id: str, replica: Replica, writer: StateWriter, kept: KeptReads
@@ -64,13 +69,13 @@ class Queue:
         self.presets: Presets | None = None
         self.is_open = False
         self.error: RefusedError | None = None
-        """Why it is closed."""
+        """The error that requests get once the queue is closed. It is None until then."""
         self.sequence = 0
-        """The number of the last change."""
+        """The sequence number of the latest change of the queue's state, which may not be stored yet."""
         self.turn = 0
-        """Rises above that of all other queues when this one gives out records; see `in_turn`."""
+        """A number that orders all queues by when they last gave out records. `in_turn` serves the lowest first."""
         self.waiters: dict[Waiter, None] = {}
-        """In the order of their arrival. A waiter removes itself."""
+        """The requests that wait for records, in the order of their arrival. Each waiter removes itself."""
         self.used_ms = context.node.clock.monotonic_ms()
         self.http_used_ms: float | None = None
         self.copy_failure: str | None = None
@@ -83,7 +88,7 @@ class Queue:
         self._clock = context.node.clock
         self._saved_sequence = 0
         self._failure: str | None = "its state is being read"
-        """Why the coordinator has not answered the last call."""
+        """Why the queue can't read or store its state at the coordinator now, or None if the last call succeeded."""
         self._log = JobLog(replica, kept)
         self.settings = self._settings()
         self.core = SharePartition(ShareState(), self._limits(), self.used_ms)
@@ -100,6 +105,7 @@ class Queue:
     # ---- opening and closing
 
     async def _open(self) -> None:
+        """Get the stored state from the coordinator and load it. Retry until the queue is open or closed."""
         backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX, alarm=self._context.node.leader_changes)
         quorum_id = self._context.node.image.quorum_id or NO_UUID
         call = OpenShare(self.group_id, self.partition, self.leader_epoch, quorum_id)
@@ -122,7 +128,11 @@ class Queue:
             await backoff.pause()
 
     def _load(self, state: ShareState, start_offset: int | None) -> None:
-        """Raises RefusedError if this replica does not lead."""
+        """Build the core from the stored state, and open the queue.
+
+        Raises RefusedError if this replica does not lead. `start_offset` is given only if the group has not started in
+        this partition yet.
+        """
         replica = self.replica
         self.apply_settings()
         core = SharePartition(state, self._limits(), self._clock.monotonic_ms(), self._clock.wall_ms())
@@ -135,7 +145,7 @@ class Queue:
         if state.log_epoch >= 0 and (topic := self._context.node.image.topics.get(topic_id)) is not None:
             end_offset = topic.before_forks(index, state.log_epoch, end_offset)
         core.truncate(end_offset)
-        if not state.sequence:  # where the group begins, no record has expired
+        if not state.sequence:  # the group begins here, so records that are gone already do not count as expired
             core.next_offset = max(core.next_offset, replica.earliest_offset)
         self.core, self._finder = core, JobFinder(core, replica, self._log)
         self._finder.note_whole_offsets()
@@ -150,7 +160,10 @@ class Queue:
         self._copy_dead_letters()
 
     async def _start_offset(self) -> int:
-        """Raises RefusedError while the log can't say where the group starts."""
+        """Return the offset at which the group's settings make it start in a partition that it has not read yet.
+
+        Raises RefusedError while the log can't answer that.
+        """
         age_ms, committed_only = self.settings.start_age_ms, self.settings.committed_only
         if age_ms is None:
             return self.replica.earliest_offset
@@ -168,7 +181,10 @@ class Queue:
         return self.replica.leader_epoch == self.leader_epoch
 
     def close(self, error: RefusedError) -> None:
-        """Take no more requests. Changes that are not stored yet are still sent, so that fewer jobs run twice."""
+        """Close the queue, so that it refuses requests with `error`, and wake its waiters.
+
+        Changes that are not stored yet are still sent to the coordinator, so that fewer jobs run twice.
+        """
         if self.error is not None:
             return
         self.error, self.is_open = error, False
@@ -185,14 +201,14 @@ class Queue:
         self.close(RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason))
 
     def unavailable_error(self) -> RefusedError:
-        """Why the queue is not open, or has not stored a change."""
+        """Return the error for a request that fails because the queue is not open, or could not store a change."""
         reason = f"share group {self.group_id!r} can't store its state of {self.replica.name} now: {self._failure}"
         return self.error or RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)
 
     # ---- settings
 
     def set_presets(self, presets: Presets | None) -> None:
-        """Take the presets that the group has got since the state was opened; they never change after that."""
+        """Take the group's presets if the queue has none yet. A group's presets never change once it has them."""
         if self.presets is None and presets is not None:
             self.presets = presets
             self.apply_settings()
@@ -215,7 +231,7 @@ class Queue:
     # ---- storing
 
     def changed(self) -> int:
-        """Store the core's state soon; returns the number to wait for."""
+        """Note a change of the state and schedule its write. Return the change's sequence number, for `is_saved`."""
         self.sequence += 1
         self.writer.add(self)
         self._on_progress()
@@ -259,11 +275,14 @@ class Queue:
     # ---- giving records out
 
     def has_work(self) -> bool:
-        """Whether `acquire` is worth a call. Nothing is given out while no state can be stored."""
+        """Return whether `acquire` may find records. It is False while the queue can't store its state."""
         return self.is_open and self._failure is None and not self._is_paused and self._finder.has_work()
 
     def acquire(self, member_id: str | None, lock_ms: int, budget: Budget) -> Acquired | None:
-        """Lock records. Wait until `sequence` is stored, and then call `deliver` or `give_back`."""
+        """Lock the next available records within the budget, or return None if there are none.
+
+        The caller must then wait until `sequence` is stored, and call `deliver` or `give_back`.
+        """
         if not self.has_work():
             return None
         acquired = self._finder.acquire(member_id, lock_ms, budget, self._clock.wall_ms())
@@ -280,7 +299,7 @@ class Queue:
         self._on_progress()
 
     def deliver(self, acquired: Acquired) -> None:
-        """Start the lock of records that are sent now."""
+        """Start the time of the lock on acquired records, which the caller sends to the worker now."""
         now_ms = self._clock.monotonic_ms()
         for first, end, _ in acquired.spans:
             self.core.start_lock(first, end, acquired.lock, now_ms)
@@ -288,43 +307,50 @@ class Queue:
         self._arm()
 
     def give_back(self, acquired: Acquired) -> None:
-        """Make records available that were not sent; the stored state has them so already."""
+        """Make acquired records available again that were never sent to the worker.
+
+        This needs no write, because the stored state already has them as available.
+        """
         for first, end, _ in acquired.spans:
             self.core.give_back(first, end, acquired.lock)
         self._on_progress()
 
     def release_all(self, member_id: str) -> None:
-        """End the member's locks, since its session has ended."""
+        """Release all records that the member has locked, because its share session has ended."""
         if self.is_open and self.core.release_all(member_id, self._clock.monotonic_ms()):
             self.changed()
 
     def end_due_locks(self) -> float:
-        """End the locks whose timer is late, before a verdict is judged; returns the time."""
+        """End the locks and delays whose time is over, and return the current monotonic time.
+
+        Call this before a verdict is applied, because the timer may be late.
+        """
         now_ms = self._clock.monotonic_ms()
         if self.core.expire(now_ms):
             self.changed()
         return now_ms
 
     def skip_time(self, skipped_ms: int) -> None:
-        """Let locks and delays behave as if so much time had passed. Only tests that move the clock call this."""
+        """Advance all locks and delays as if `skipped_ms` had passed. Only tests that move the clock call this."""
         if self.is_open:
             self.core.skip_time(skipped_ms)
             self.end_due_locks()
             self._arm()
 
     def look_ahead(self) -> bool:
-        """Let the census of jobs read once; returns whether another call would get further."""
+        """Extend the census of jobs by one read of the log. Return whether another call would extend it further."""
         return self.is_open and self.leads and self._log.census.look_ahead(self.core.next_offset)
 
     # ---- waiting
 
     def add_waiter(self, waiter: Waiter) -> None:
         self.waiters[waiter] = None
-        if self.has_work():  # its last step has ended among offsets without records
+        # The waiter's last attempt may have stopped among offsets without records, with more offsets left to read.
+        if self.has_work():
             self._wake_soon()
 
     def _on_log_change(self) -> None:
-        self._is_paused = False  # also the end of a download is announced so
+        self._is_paused = False  # the end of a download from the store is announced as a change of the log too
         self._wake_soon()
 
     def _wake_soon(self) -> None:
@@ -337,7 +363,7 @@ class Queue:
             self._wake_soon()
 
     def _wake_waiters(self, *, wakes_all: bool = False) -> None:
-        """Wake the first waiters, as many as there are records for."""
+        """Wake waiters in the order of their arrival, but only as many as there are records for, unless `wakes_all`."""
         self._wake = None
         if not self.leads:
             self.close_as_follower()
@@ -353,6 +379,7 @@ class Queue:
                 return
 
     def _end_offer(self) -> None:
+        """Wake the other waiters too, in case the HTTP workers that were woken first have not taken the records."""
         self._offer = None
         if self._wake is not None:
             self._wake.cancel()
@@ -364,6 +391,7 @@ class Queue:
         return core.counts[AVAILABLE] + max(0, new_count)
 
     def _arm(self) -> None:
+        """Set the timer to the end of the next lock or delay, if that is earlier than the timer's present time."""
         if self.core.due_ms < self._timer_ms and self.is_open:
             if self._timer is not None:
                 self._timer.cancel()
@@ -384,7 +412,10 @@ class Queue:
 
     @property
     def unsealed_count(self) -> int:
-        """The letters that wait, but are older than metadata version 5 or come from a backup without their key."""
+        """The number of waiting dead letters that have no seal that this queue can check.
+
+        Such letters are older than metadata version 5, or come from a backup without their key.
+        """
         return max(0, self.core.dead_count - self.letters.waiting_count)
 
     def _copy_dead_letters(self) -> None:
@@ -402,8 +433,10 @@ class Queue:
         self._copying = self.copy_failure = None
 
     async def _copy_some(self) -> None:
+        """Copy one batch of the rejected and exhausted records to the dead letters, and then finish these records."""
         if self._context.has_version_5 and self.letters.begin_sealing(self._random_number(), self._random_number()):
             self.changed()  # the key is stored before a letter has its seal
+        # Take the list before the wait, so that only records are copied whose failure is in the stored state.
         sequence, dying = self.sequence, self.core.dead_letters()
         await self.writer.wait_until_saved()
         if not self.is_saved(sequence):
@@ -427,11 +460,11 @@ class Queue:
             raise self._finder.failure
 
     def _random_number(self) -> int:
-        """A positive number of 61 bits: the low ones of a UUID, which are all random."""
+        """Return a random positive number, made of the low 61 bits of a new UUID, which are all random."""
         return self._context.node.machine.new_id().int % 2**61 + 1
 
     def _read_letters(self, origin: Origin, dying: list[tuple[int, int, int, RecordState]]) -> dict[int, Letter]:
-        """The copies of the first records, by offset."""
+        """Read the first of the `dying` records, as many as fit into one batch, and return their letters by offset."""
         jobs, wall_ms, copies_record = self._finder, self._clock.wall_ms(), self.settings.copies_record
         jobs.failure, reads_max = None, self._log.read_count + READS_MAX
         jobs.count_lost(wall_ms)
@@ -456,7 +489,10 @@ class Queue:
     # ---- for operators
 
     def progress(self) -> ShareProgress:
-        """How far the group is, after finishing the offsets that have left the log or never had a job."""
+        """Return how far the group is in this partition.
+
+        First finish the offsets that have left the log or never had a job, so that they do not count as lag.
+        """
         core, jobs = self.core, self._finder
         jobs.pass_gaps(self._clock.wall_ms())
         self._store_if_changed()
@@ -483,13 +519,16 @@ class Queue:
         )
 
     def current_http_workers(self) -> list[HttpWorker]:
-        """The HTTP workers that hold locks or have asked of late; the others are forgotten."""
+        """Return the HTTP workers that hold locks or have asked for records recently, and forget all other workers."""
         locks = self.core.http_locks(0, self.core.next_offset)
         return self.http_workers.forget_ended(locks, self._clock.monotonic_ms())
 
     @property
     def expired_count_min(self) -> int | UnsetType:
-        """For the report to the controller, which has this field only from metadata version 5 on."""
+        """The lower bound of the number of expired jobs, for the report to the controller.
+
+        It is UNSET before metadata version 5, because the report has this field only from that version on.
+        """
         return self.core.expired_count_min if self._context.has_version_5 else UNSET
 
     def _http_use(self, now_ms: float) -> HttpUse:
@@ -498,9 +537,10 @@ class Queue:
 
 
 def in_turn(queues: list[Queue]) -> list[Queue]:
-    """The queues that have work, beginning with the one that has waited longest since it gave out records.
+    """Return the queues that have work, beginning with the queue that gave out records longest ago.
 
-    A rotation over all partitions would not be fair: the empty ones would pass their turns to the same neighbour.
+    A rotation over all partitions would be unfair, because the empty partitions would all pass their turns to the same
+    neighbour.
     """
     ready = [queue for queue in queues if queue.has_work()]
     if len(ready) > 1:

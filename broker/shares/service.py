@@ -1,4 +1,4 @@
-"""Share groups on one broker. Its two parts are imported and started by their first use."""
+"""The entry to share groups on one broker. The leader's and the coordinator's part each start at their first use."""
 
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Final
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from broker.shares.leader import ShareLeader
 
 PRESETS_WAIT_S: Final = 5.0
-"""How long a view of a group's settings waits for the group's coordinator."""
+"""How long a request that shows a group's settings waits for the group's coordinator."""
 
 
 class Shares:
@@ -69,9 +69,10 @@ class Shares:
         return self.running_coordinator
 
     async def presets_of(self, group_id: str, names: Collection[str], *, timeout_s: float = PRESETS_WAIT_S) -> Presets:
-        """Return a group's presets for a view of these settings, or of all if there are no `names`.
+        """Return a group's presets, for a request that shows the settings `names`, or all settings if that is empty.
 
-        Raises RefusedError(COORDINATOR_NOT_AVAILABLE), because the defaults alone could be a wrong answer.
+        If the coordinator does not answer, raise RefusedError(COORDINATOR_NOT_AVAILABLE), because the defaults alone
+        could be a wrong answer.
         """
         if names and safe_presets(group_id).keys().isdisjoint(names):
             return {}
@@ -82,7 +83,8 @@ class Shares:
     async def _enlist(self, call: calls.EnlistWorkers) -> Presets | None:
         if call.topic_ids or call.presets is not None:
             return await self.coordinator.enlist(call)
-        # Views of the settings of any group ask this, which must not start the coordinator's watch.
+        # This call only reads the presets, and comes whenever the settings of any group are shown. It must not start
+        # the coordinator's driver, with its regular watch, unless the group is a share group.
         groups = self.context.groups
         return self.coordinator.group(call.group_id).presets if groups.is_share_group(call.group_id) else None
 
@@ -91,7 +93,7 @@ class Shares:
         return () if self.running_leader is None else self.running_leader.troubles
 
     async def before_trim(self, topic_id: UUID, partition: int) -> None:
-        """See `ShareLeader.before_trim`."""
+        """Let the partition's queues note which offsets are jobs, so that they can count the jobs lost to a trim."""
         if self.running_leader is not None:
             await self.running_leader.before_trim(SharedPartition(topic_id, partition))
 

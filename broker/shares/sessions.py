@@ -1,7 +1,9 @@
 """Share sessions (KIP-932): the partitions that a member fetches from this broker, and where it may hold locks.
 
-ShareFetch and ShareAcknowledge count one epoch together. Invariant: when a session is closed or its connection is lost,
-the member's records are released at once, and those that it has not been sent are no deliveries.
+ShareFetch and ShareAcknowledge requests advance the same session epoch.
+
+Invariant: when a session is closed or its connection is lost, the member's records are released at once. Records that
+were acquired but not yet sent to the member do not count as delivered.
 """
 
 from typing import TYPE_CHECKING, Final, Protocol
@@ -19,10 +21,10 @@ CLOSE_EPOCH: Final = -1
 
 class SessionFetch(Protocol):
     def stop_waiting(self) -> None:
-        """Answer as soon as possible."""
+        """Stop waiting for records, and answer the fetch as soon as possible."""
 
     def give_back(self) -> None:
-        """As `stop_waiting`, without records."""
+        """Give back the records that the fetch has acquired, and answer it without records as soon as possible."""
 
 
 class ShareSession:
@@ -34,15 +36,15 @@ class ShareSession:
         self.connection = connection
         self.epoch = 1
         self.partitions: dict[SharedPartition, Queue | None] = {}
-        """With the queue of the last fetch."""
+        """The session's partitions, each with the queue that its last fetch used, or None before that."""
         self.locked: dict[SharedPartition, Queue] = {}
-        """The queues from which the member has acquired."""
+        """The queues from which the member has acquired records, and in which it may therefore hold locks."""
         self.fetches: dict[SessionFetch, None] = {}
-        """Those that are not answered yet."""
+        """The session's fetches that are not answered yet."""
 
 
 class ShareSessions:
-    """Used on the node's loop."""
+    """All share sessions of one broker, by group and member, and by connection. Used on the node's loop."""
 
     def __init__(self, count_max: int) -> None:
         self._count_max = count_max
@@ -54,7 +56,7 @@ class ShareSessions:
         return len(self._sessions)
 
     def open(self, group_id: str, member_id: str, connection: object) -> ShareSession:
-        """Begin a session without partitions; the member keeps the locks of an earlier one."""
+        """Begin a session without partitions. If the member has an earlier session, it keeps that session's locks."""
         session = self._sessions.get((group_id, member_id))
         if session is None:
             if len(self._sessions) >= self._count_max:
@@ -67,7 +69,10 @@ class ShareSessions:
         return session
 
     def resume(self, group_id: str, member_id: str, epoch: int, connection: object) -> ShareSession:
-        """The session for its next request; the caller closes it after one with `CLOSE_EPOCH`. Raises RefusedError."""
+        """Check the epoch of a member's next request, advance the session's epoch, and return the session.
+
+        After a request with `CLOSE_EPOCH`, the caller must close the session. Raises RefusedError.
+        """
         session = self._sessions.get((group_id, member_id))
         if session is None:
             reason = "this broker has no share session of the member: fetch with epoch 0"
@@ -80,7 +85,10 @@ class ShareSessions:
         return session
 
     def _take_over(self, session: ShareSession, connection: object) -> None:
-        """Answers leave in order, so a fetch that waits would delay the new request."""
+        """Bind the session to the connection of a new request, and end the waiting of the session's earlier fetches.
+
+        Answers leave in order, so a fetch that still waited would delay the answer to the new request.
+        """
         if session.connection is not connection:
             self._unbind(session)
             session.connection = connection
@@ -99,7 +107,8 @@ class ShareSessions:
         self._unbind(session)
         for fetch in list(session.fetches):
             fetch.give_back()
-        if not self._is_draining:  # else the locks end with this leader, which costs no delivery
+        # A release counts as a delivery. If the node is stopping, the locks end with this leader, which does not.
+        if not self._is_draining:
             for queue in session.locked.values():
                 queue.release_all(session.member_id)
 
@@ -108,7 +117,7 @@ class ShareSessions:
             self.close(session)
 
     def drain(self) -> None:
-        """Answer all fetches that wait, since the node stops."""
+        """Answer all fetches that wait, because the node is stopping."""
         self._is_draining = True
         for fetch in [fetch for session in self._sessions.values() for fetch in session.fetches]:
             fetch.stop_waiting()

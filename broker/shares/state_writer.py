@@ -1,7 +1,7 @@
-"""Stores the states of one share group on this broker at the group's coordinator.
+"""Sends the states of one share group's queues on this broker to the group's coordinator, which stores them.
 
-One write is under way at a time, and the next one has all changes that have come meanwhile. A write that fails is
-repeated with the latest states until it succeeds or is fenced, so nothing is ever undone.
+One write is under way at a time, and the next write has all changes that have come meanwhile. A write that fails is
+repeated with the latest states until it succeeds or is fenced, so no change is ever undone.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ PAUSE_S_MAX: Final = 0.25
 
 
 class Saved(Protocol):
-    """The state of one partition."""
+    """What `StateWriter` needs of a queue: its state to store, and callbacks for the outcome of the write."""
 
     @property
     def is_closed(self) -> bool: ...
@@ -35,7 +35,7 @@ class Saved(Protocol):
 
 
 class StateWriter:
-    """Used on the node's loop."""
+    """Joins the changes of one share group's queues into writes to the coordinator. Used on the node's loop."""
 
     def __init__(
         self,
@@ -54,17 +54,23 @@ class StateWriter:
         self._is_writing = False
 
     def add(self, changed: Saved) -> None:
-        """Store this state soon."""
+        """Include this queue's state in the next write, and start that write if no write is under way."""
         self._changed[changed] = None
         self._start()
 
     def call_when_saved(self, callback: Callable[[], None]) -> None:
-        """Call back when all changes until now are stored or fenced, or when that has failed for `SAVE_WAIT_S`."""
+        """Call `callback` when all changes so far are stored or fenced, or when writes have failed for `SAVE_WAIT_S`.
+
+        The callback gets no outcome, so it must ask `Queue.is_saved`.
+        """
         self._waiting.append((self._loop.time() + SAVE_WAIT_S, callback))
         self._start()
 
     async def wait_until_saved(self) -> None:
-        """As `call_when_saved`."""
+        """Wait until all changes so far are stored or fenced, or until writes have failed for `SAVE_WAIT_S`.
+
+        It raises no error in the last two cases, so the caller must ask `Queue.is_saved`.
+        """
         future: asyncio.Future[None] = self._loop.create_future()
         self.call_when_saved(lambda: None if future.done() else future.set_result(None))
         await future
@@ -84,6 +90,7 @@ class StateWriter:
                 now_s, waiting = self._loop.time(), [*served, *self._waiting]
                 self._waiting = [one for one in waiting if one[0] > now_s]
                 served = [one for one in waiting if one[0] <= now_s]
+                # Write the failed states again, but give up a closed queue's state once no request waits.
                 self._changed |= dict.fromkeys(one for one in changed if self._waiting or not one.is_closed)
             for _, callback in served:
                 callback()
@@ -94,6 +101,7 @@ class StateWriter:
         self._is_writing = False
 
     async def _write(self, changed: list[Saved]) -> bool:
+        """Send the states and pass each outcome to its queue. Return False if the call itself has failed."""
         shares = [one.to_save() for one in changed]
         try:
             outcomes = await self._save(SaveShares(self._group_id, shares))
