@@ -91,8 +91,9 @@ class ClusterKeeping:
                     await self._soon.wait()
 
     def _may_keep(self, now_ms: float) -> bool:
-        is_upgraded = self._image().cluster_metadata_version >= OPERATIONS_METADATA_VERSION
-        return is_upgraded and not self._controller.hold.broker_ids(int(now_ms))
+        image, controller = self._image(), self._controller
+        must_wait = controller.hold.broker_ids(int(now_ms)) or controller.awaited_brokers(image, int(now_ms))
+        return image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION and not must_wait
 
     async def _take_steps(self, keeper: RedundancyKeeper, *, may_change_voters: bool) -> None:
         status = self._quorum.status()

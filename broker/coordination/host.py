@@ -157,10 +157,12 @@ class CoordinatorHost(ABC, Generic[ShardType]):
 
     def shards(self) -> list[ShardType]:
         """All shards of this broker; raises RefusedError(COORDINATOR_LOAD_IN_PROGRESS) while any is loading."""
-        leading = [shard for shard in self._shards.values() if shard.leads]
-        if self._due or not all(shard.is_loaded for shard in leading):
+        leading = {partition: shard for partition, shard in self._shards.items() if shard.leads}
+        # Every change of a broker makes all partitions due. Only those that this broker has gained lack a shard.
+        is_starting = any(map(self._leads_by_image, self._due - leading.keys()))
+        if is_starting or not all(shard.is_loaded for shard in leading.values()):
             raise _loading_error()
-        return leading
+        return list(leading.values())
 
     def loaded_shards(self) -> list[ShardType]:
         """The shards that can answer now."""

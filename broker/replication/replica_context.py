@@ -90,7 +90,7 @@ class ReplicaContext:
     on_set_aside: Callable[[], None] = lambda: None
     """Records were set aside for good (S21)."""
     dating_ms: Callable[[], int] | None = None
-    """The date for cut tails, which expire by it (`ClockCheck.dating_ms`); None: the wall time."""
+    """The date for cut tails and `LogAppendTime`, by which they expire (`ClockCheck.dating_ms`); None: wall time."""
     disk_speeds: Callable[[], DiskSpeeds] = no_slow_disks
     store: StoredRecords | None = None
     """Needed for the replicas of tiered logs."""

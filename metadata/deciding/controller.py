@@ -1,8 +1,9 @@
 """The active controller: registers and fences brokers, elects leaders, and turns admin requests into commands.
 
 It owns the brokers' sessions, in memory only. A new controller starts without sessions: it places replicas only on
-brokers that have sent it a heartbeat, and fences a broker that sends none within the session timeout. Every other state
-is in the image, changed through the log.
+brokers that have sent it a heartbeat, and fences a broker that sends none within the session timeout. So it places
+nothing until the first heartbeats have had time to arrive, or it would take living brokers for absent. Every other
+state is in the image, changed through the log.
 
 A broker with the sign of death (`kraft/peers/deaths.py`) is fenced early, without the timeout. Since the sign can lie,
 only a minority of the brokers is fenced so, and such a broker keeps its node id for the whole session (S24).
@@ -12,6 +13,7 @@ Every proposal has preconditions, so it is harmless when repeated, late, or made
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
+from typing import Final
 from uuid import UUID
 
 from msgspec import structs
@@ -49,10 +51,27 @@ from metadata.image import (
     Image,
 )
 from metadata.keeping import KeepingSettings, growing_factor, keeping_settings
-from metadata.requests import DecidedRequest, Heartbeat, RegistrationRequest
+from metadata.requests import (
+    CreatePartitionsRequest,
+    CreateTopicRequest,
+    DecidedRequest,
+    ElectLeadersRequest,
+    Heartbeat,
+    ReassignPartitionsRequest,
+    RegistrationRequest,
+)
 from metadata.verdicts import Verdict
 from metadata.versions import check_command, raise_version, supported_version
 from wire.errors import ErrorCode, RefusedError
+
+FIRST_HEARTBEATS_MS: Final = 2_000
+"""How long a new controller waits for a broker's first heartbeat before it places replicas without that broker.
+
+Nodes repeat a request that is refused meanwhile for a longer time (`controller_link.HEARTBEATS_DUE_S`), so their
+clients see only a delay.
+"""
+PLACING_REQUESTS: Final = (CreateTopicRequest, CreatePartitionsRequest, ReassignPartitionsRequest, ElectLeadersRequest)
+"""The requests whose outcome depends on which brokers are usable."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -273,6 +292,11 @@ class Controller:
         if first is not None:
             return first
         self.hold.check(now_ms)
+        if isinstance(request, PLACING_REQUESTS) and (awaited := self.awaited_brokers(image, now_ms)):
+            raise RefusedError(
+                ErrorCode.BROKER_NOT_AVAILABLE,
+                f"the controller has just changed, and has no heartbeat of the brokers {awaited} yet",
+            )
         decision = decide(request, self.context(image, now_ms, new_id=new_id))
         if not isinstance(decision, Command):
             return decision
@@ -302,6 +326,20 @@ class Controller:
     def usable_brokers(self, image: Image, now_ms: int) -> tuple[int, ...]:
         """The brokers that may get new partitions: in service, with a live session."""
         return tuple(sorted(b.broker_id for b in image.brokers.values() if b.in_service and self._is_alive(b, now_ms)))
+
+    def awaited_brokers(self, image: Image, now_ms: int) -> list[int]:
+        """The brokers in service whose first heartbeat may still be on its way to this new controller.
+
+        A broker with the sign of death is not awaited, so a crash of the last controller causes no such wait.
+        """
+        return sorted(
+            broker.broker_id
+            for broker in image.brokers.values()
+            if broker.in_service
+            and self._session(broker) is None
+            and broker.broker_id not in self._dead_since_ms
+            and now_ms - self._last_heartbeat_ms(broker, None) < FIRST_HEARTBEATS_MS
+        )
 
     def _full_brokers(self) -> set[int]:
         """The brokers whose last heartbeat reported a full disk."""

@@ -154,7 +154,7 @@ def one_compared_node(tmp_path, monkeypatch):
 
 async def append_now(node, topic):
     batch = bytearray(build_batch([(None, b"x" * 5000, (), node.clock.wall_ms())]))
-    await node.replica(topic.topic_id, 0).append(batch, acks=-1, timeout_ms=30_000)
+    return await node.replica(topic.topic_id, 0).append(batch, acks=-1, timeout_ms=30_000)
 
 
 async def test_cut_tails_and_parts_of_segments_on_a_full_disk_go_only_by_a_clock_that_is_right(tmp_path, monkeypatch):
@@ -189,6 +189,16 @@ async def test_a_node_that_is_behind_dates_cut_tails_by_the_majority(tmp_path, m
         replica.resign()
         folder = replica.truncate_fully_and_start_at(5, keeps_as_tail=True)
         assert earliest < folder[folder.index(CUT_TAILS) :]
+
+
+async def test_a_leader_that_is_behind_takes_the_time_of_an_append_from_the_majority(tmp_path, monkeypatch):
+    async with one_compared_node(tmp_path, monkeypatch) as cluster:
+        topic = await cluster.create(message_timestamp_type="LogAppendTime")
+        (node,) = cluster.running_nodes
+        earliest_ms = node.clock.wall_ms() - 1000
+        node.clock_check.on_answer(answer(node.clock.wall_ms()))
+        node.clock.ahead_ms = -MONTH_MS
+        assert earliest_ms < (await append_now(node, topic)).timestamp_ms
 
 
 @pytest.mark.parametrize(("error_ms", "dated_ms"), [(-MONTH_MS, 0), (-1000, -1000), (MONTH_MS, MONTH_MS)])

@@ -3,14 +3,20 @@
 import pytest
 from msgspec import structs
 
+from broker.controller.controller_link import HEARTBEATS_DUE_S
 from metadata.answers import Done, PartitionsChanged, RegistrationAnswer
 from metadata.commands import ChangePartitions, FenceBroker, PartitionChange, RegisterBroker, UnfenceBroker
+from metadata.deciding.controller import FIRST_HEARTBEATS_MS
 from metadata.image import Endpoint
 from metadata.requests import (
     ConfigChange,
+    CreatePartitionsRequest,
     CreateTopicRequest,
+    ElectLeadersRequest,
     Heartbeat,
     LostReplicasRequest,
+    PartitionReassignment,
+    ReassignPartitionsRequest,
     UnregisterBrokerRequest,
 )
 from tests.metadata.world import CLUSTER_ID, SESSION_MS, World, an_id, outcome
@@ -138,9 +144,41 @@ def test_a_broker_that_led_the_quorum_before_and_lives_goes_on_with_its_first_he
 
 def test_a_new_controller_places_only_on_brokers_that_sent_it_a_heartbeat(world):
     world.new_controller()
-    world.beat(2)
+    world.pass_time(FIRST_HEARTBEATS_MS, alive=(2,))
     world.ask(CreateTopicRequest(name="t", partitions_count=4))
     assert [2, 2, 2, 2] == world.leaders("t")
+
+
+@pytest.mark.parametrize(
+    "placing",
+    [
+        CreateTopicRequest(name="new", partitions_count=3),
+        CreateTopicRequest(name="new", replicas_assignments=((3,),)),
+        CreatePartitionsRequest(name="t", partitions_count=4),
+        ReassignPartitionsRequest(assignments=(PartitionReassignment(name="t", partition=0, replicas=(1, 3)),)),
+        ElectLeadersRequest(),
+    ],
+)
+def test_a_new_controller_places_nothing_until_the_first_heartbeats_have_arrived(world, placing):
+    """Nodes repeat a request after this refusal, so a client only waits."""
+    assert FIRST_HEARTBEATS_MS < 1000 * HEARTBEATS_DUE_S
+    world.create("t", (1, 2))
+    world.new_controller()
+    world.beat(1)
+    with pytest.raises(RefusedError, match=r"no heartbeat of the brokers \[2, 3\] yet") as refused:
+        world.ask(placing)
+    assert ErrorCode.BROKER_NOT_AVAILABLE == refused.value.code
+    world.beat(2)
+    world.beat(3)
+    assert ErrorCode.NONE == outcome(world.ask(placing))
+
+
+def test_a_new_controller_does_not_wait_for_a_broker_that_is_dead_or_has_long_been_silent(world):
+    world.new_controller(silent_since_ms={2: world.now_ms - FIRST_HEARTBEATS_MS})
+    world.controller.on_deaths([3], now_ms=world.now_ms)
+    world.beat(1)
+    world.ask(CreateTopicRequest(name="t", partitions_count=3))
+    assert [1, 1, 1] == world.leaders("t")
 
 
 def test_a_fenced_or_silent_broker_gets_no_new_partitions(world):

@@ -1,5 +1,7 @@
 """The lags of all groups on all topics, now and in the last hour, asked at any of three real nodes."""
 
+import asyncio
+
 import pytest
 import pytest_asyncio
 
@@ -7,6 +9,7 @@ from api.http.groups import lag_history, topic_lags
 from api.http.groups.lag_history import LAG_HISTORY, PERIOD_MS
 from api.http.routing.context import now_ms
 from broker.traffic_history import HOUR_MS
+from metadata.delta import Delta
 from tests.api.http.real_groups import C, group_cluster
 from tests.waiting import until
 
@@ -91,13 +94,21 @@ async def test_beyond_the_bounds_the_largest_lags_have_a_history_and_all_their_l
     assert [(30, True), (before, False)] == [(one["lag"], bool(one["samples"])) for one in found]
 
 
+async def test_a_coordinator_that_gains_no_partition_lists_its_groups_while_it_learns_of_a_changed_broker(
+    api, monkeypatch
+):
+    roles_are_applied = asyncio.Event()
+    for node in api.cluster.running_nodes:
+        monkeypatch.setattr(node, "wait_for_roles", roles_are_applied.wait)
+        node.groups.on_image_change(node.image, Delta(changed_brokers=frozenset({3})))
+    answer = await lags(api, "topic=t")
+    roles_are_applied.set()
+    assert (set(GROUPS), True) == ({group for group, _, _ in lines(answer)}, answer["is_complete"])
+
+
 async def test_what_a_stopped_node_knew_is_not_guessed(api):
     stopped = next(api.coordinator(group) for group in GROUPS if api.coordinator(group) != 1)
     others = {group for group in GROUPS if api.coordinator(group) != stopped}
     await api.cluster.nodes[stopped - 1].stop()
-    for _ in range(2_000):  # while the cluster replaces the node, the groups of a living one can be missing too
-        answer = await lags(api, "topic=t")
-        assert not answer["is_complete"]
-        if len(set(lines(answer))) >= len(others):
-            break
+    answer = await lags(api, "topic=t")
     assert ({(group, "t", None) for group in others}, False) == (set(lines(answer)), answer["is_complete"])

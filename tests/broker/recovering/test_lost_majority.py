@@ -21,11 +21,6 @@ async def create(node: Node, name: str, *replicas: int) -> uuid.UUID:
     return (await node.admin(CreateTopicRequest(name=name, replicas_assignments=(replicas,)), timeout_s=30)).topic_id
 
 
-def usable_brokers(node: Node) -> tuple[int, ...]:
-    active = node._controller
-    return active._controller.usable_brokers(node.image, int(node.clock.monotonic_ms())) if active.is_active else ()
-
-
 async def start_again(three: Three, node_id: int) -> None:
     """Do what the node's process does when the quorum has a new generation."""
     node = three.cluster.members[node_id].node
@@ -50,8 +45,6 @@ async def test_v11_what_only_the_lost_nodes_had_is_set_aside(tmp_path: Path, mon
         origin = three.nodes[1].quorum.status().origin
         await three.stop(1)
         await three.send(pay, b"without the first")
-        # Node 1 may have been the controller. Its successor places a topic on a broker only after its heartbeat.
-        await until(lambda: any(2 in usable_brokers(three.nodes[node_id]) for node_id in (2, 3)))
         await three.send(await create(three.nodes[2], "late", 2), b"late")
         await three.close()
 
