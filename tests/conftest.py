@@ -4,19 +4,29 @@ import gc
 import os
 import signal
 from collections import defaultdict
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
+import structlog
 from hypothesis import HealthCheck, settings
 
+from tests import shared_routers
 from tests.simulation import summary
 
 # How long an example takes says something of the machine. Under CI=true hypothesis would ignore the seed of
 # scripts/test, unless derandomize is said to be off.
 settings.register_profile("kraft", deadline=None, derandomize=False, suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("kraft")
+settings.register_profile("fast", settings.get_profile("kraft"), max_examples=30)
+
+# If Rich is installed, structlog formats tracebacks with it, which takes some tenths of a second for each.
+structlog.configure(
+    processors=[
+        *structlog.get_config()["processors"][:-1],
+        structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback),
+    ]
+)
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # a shell without job control ignores Ctrl-C for what it runs in the background, and every program that a test
@@ -28,6 +38,17 @@ LONG_TIMEOUT_S = 900
 SLOW_FOLDERS = ("simulation", "packaging", "machines", "faults")
 SHARING_FOLDERS = ("browser", "released", "testing")
 """Their tests share real processes, which only one worker should start."""
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """A test that names no number of examples gets hypothesis' 100, but fewer among the fast tests."""
+    settings.load_profile("fast" if config.option.markexpr == "not long" else "kraft")
+
+
+@pytest.fixture(autouse=True, scope="session")
+def nodes_share_routers() -> Iterator[None]:
+    with shared_routers.installed():
+        yield
 
 
 class Folder(pytest.Package):
@@ -52,7 +73,7 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.freeze()
-        gc.set_threshold(20_000)
+        gc.set_threshold(100_000)
         gc.enable()
 
 

@@ -201,6 +201,8 @@ def test_a_typo_is_refused_with_the_right_name(node: NodeProcess) -> None:
     assert "did you mean num.partitions?" in line
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_port_in_use_is_refused_in_one_line_that_names_it(node: NodeProcess) -> None:
     with socket.create_server(("127.0.0.1", node.http_port)):
         code, line = node.refused("--format-directory")
@@ -217,6 +219,8 @@ def test_a_port_in_use_is_refused_in_one_line_that_names_it(node: NodeProcess) -
     assert f"can't open the Kafka listener {kafka}" in line
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_another_nodes_directory_is_refused(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
     node.stop()
@@ -247,6 +251,8 @@ def test_a_new_cluster_never_begins_on_the_records_of_another(node: NodeProcess)
     assert (2, line) == node.refused("--format-directory")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_metadata_of_another_version_is_refused_in_one_line_that_says_what_to_do(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
     assert 201 == node.ask("POST", TOPICS, {"topic_name": "pay"})[0]
@@ -278,6 +284,8 @@ def written_by_another_version(metadata: Path) -> None:
     disk.close()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_listener_beyond_this_machine_needs_the_word_for_it(node: NodeProcess) -> None:
     beyond = (f"http.listeners=http://0.0.0.0:{node.http_port}",)
     code, line = node.refused("--format-directory", settings=beyond)
@@ -290,6 +298,8 @@ def test_a_listener_beyond_this_machine_needs_the_word_for_it(node: NodeProcess)
     assert 1 <= len(warnings)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_log_directory_of_another_cluster_is_refused_in_one_line(node: NodeProcess, tmp_path: Path) -> None:
     node.start("--format-directory").ready()
     node.stop()

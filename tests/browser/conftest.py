@@ -13,17 +13,16 @@ from tests.faults.harness import Cluster
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
 QUIET = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-first-run"]
 WAIT_MS = 20_000
-FAST = ("test_one_opens_a_topic_and_a_record_and_shares_its_address", "test_whatever_a_record_holds_is_shown_as_text")
 
 expect.set_options(timeout=WAIT_MS)
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
-    """A page costs seconds of CPU, so only two tests are fast ones. CI runs all that are not marked as long."""
+    """A page costs seconds of CPU, so no test here is a fast one. CI runs all that are not marked as long."""
     for item in items:
         is_here = item.path.is_relative_to(Path(__file__).parent)
-        if is_here and item.originalname not in FAST and not item.get_closest_marker("long"):
+        if is_here and not item.get_closest_marker("long"):
             item.add_marker(pytest.mark.long)
             item.add_marker(pytest.mark.ci)
 

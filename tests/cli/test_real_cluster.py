@@ -115,6 +115,8 @@ def test_a_reader_that_leaves_ends_the_command_without_a_message(cluster):
         assert b"" == consumer.stderr.read()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_quorum_and_the_log_on_disk_are_shown(cluster):
     cluster.run("topic", "create", "kept")
     cluster.run("produce", "kept", stdin=b"a\nb\n")
@@ -142,6 +144,8 @@ def test_the_dump_of_a_log_does_not_command_the_terminal(cluster):
     assert b"payload: \\x1b[31mred\r\n" in screen
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_topic_from_creation_to_deletion(cluster):
     cluster.run("topic", "create", "short", "-p", "2", "-c", "retention.ms=1000")
     cluster.run("topic", "create", "short", expected=4)

@@ -39,7 +39,6 @@ def use_every_node(cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.ci
 def test_nodes_of_both_releases_forward_requests(form: Form, older: Release, monkeypatch: pytest.MonkeyPatch):
     with monkeypatch.context() as of_older:
         of_older.setenv("PYTHONPATH", older.path)

@@ -23,7 +23,6 @@ def assert_upgrade_is_refused(node: Node, version: int) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.ci
 def test_both_releases_share_a_cluster_until_it_is_upgraded(
     form: Form, chance: random.Random, older: Release, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ):

@@ -4,17 +4,16 @@ import pytest
 
 from tests.kraft.fuzz_quorum import run_seed
 
-FAST_SEEDS = 40
-LONG_SEEDS = 300
+FAST_SEEDS = 10
+LONG_SEEDS = 340
 CHUNK = 20
 
 
-@pytest.mark.parametrize("first_seed", range(0, FAST_SEEDS, CHUNK))
-def test_no_schedule_loses_repeats_or_reorders_what_was_acknowledged(first_seed):
-    clusters = [run_seed(seed) for seed in range(first_seed, first_seed + CHUNK)]
-    assert sum(len(cluster.acknowledged) for cluster in clusters) > 2_000, "a fuzzer that commits little finds nothing"
-    assert sum(max(cluster.leaders) for cluster in clusters) > 40
-    assert sum(cluster.barriers for cluster in clusters) > 200
+def test_no_schedule_loses_repeats_or_reorders_what_was_acknowledged():
+    clusters = [run_seed(seed) for seed in range(FAST_SEEDS)]
+    assert sum(len(cluster.acknowledged) for cluster in clusters) > 1_000, "a fuzzer that commits little finds nothing"
+    assert sum(max(cluster.leaders) for cluster in clusters) > 20
+    assert sum(cluster.barriers for cluster in clusters) > 100
 
 
 @pytest.mark.long

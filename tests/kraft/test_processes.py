@@ -156,6 +156,7 @@ async def kill_some(voters: Voters, whom: str) -> None:
     await voters.kill(*victims)
 
 
+@pytest.mark.long
 async def test_a_few_kills_lose_nothing_that_was_acknowledged(voters):
     await voters.start_all()
     for whom in ("leader", "follower", "all"):

@@ -96,6 +96,11 @@ class SimulatedDirectory:
 Node = SimulatedFile | SimulatedDirectory
 
 
+def _used_bytes(directory: SimulatedDirectory) -> int:
+    nodes = directory.live.values()
+    return sum(_used_bytes(node) if isinstance(node, SimulatedDirectory) else len(node.live) for node in nodes)
+
+
 class SimulatedStorage:
     """Implements `logstore.storage.Storage`; paths begin at a root that exists."""
 
@@ -308,7 +313,7 @@ class SimulatedStorage:
         directory.change(lambda names: names.pop(name, None))
 
     def free_bytes(self, path: str) -> int:
-        return max(0, self.capacity_bytes - sum(len(self.file(name).live) for name in self.paths()))
+        return max(0, self.capacity_bytes - _used_bytes(self.root))
 
     def total_bytes(self, path: str) -> int:
         return self.capacity_bytes

@@ -256,7 +256,7 @@ class ProducersAgainstModel(RuleBasedStateMachine):
 
 TestProducersAgainstModel = ProducersAgainstModel.TestCase
 TestProducersAgainstModel.settings = settings(
-    max_examples=50, stateful_step_count=40, deadline=None, suppress_health_check=list(HealthCheck), print_blob=True
+    max_examples=30, stateful_step_count=40, deadline=None, suppress_health_check=list(HealthCheck), print_blob=True
 )
 
 

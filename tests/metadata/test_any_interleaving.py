@@ -388,5 +388,5 @@ class MetadataMachine(RuleBasedStateMachine):
         assert exact.changed_brokers <= merged.changed_brokers
 
 
-MetadataMachine.TestCase.settings = settings(max_examples=60, stateful_step_count=60, deadline=None)
+MetadataMachine.TestCase.settings = settings(stateful_step_count=60, deadline=None)
 test_any_interleaving_keeps_the_invariants = MetadataMachine.TestCase

@@ -28,7 +28,7 @@ from tests.metadata.any_value import values_of
 from tests.metadata.world import World, an_id
 from wire.errors import ErrorCode, RefusedError
 
-quick = settings(max_examples=100, deadline=None)
+quick = settings(deadline=None)
 
 
 @quick
@@ -49,7 +49,7 @@ def test_every_answer_survives_its_bytes(answer):
     assert answer == codec.decode_answer(codec.encode_answer(answer))
 
 
-@settings(max_examples=100, deadline=None)
+@settings(deadline=None)
 @given(
     st.lists(values_of(Topic), unique_by=(lambda t: t.topic_id, lambda t: t.name.replace(".", "_")), max_size=3),
     st.lists(values_of(Broker), unique_by=lambda b: b.broker_id, max_size=3),

@@ -49,6 +49,7 @@ def test_tls_works_on_the_python_of_the_image(tmp_path):
     run(found, "-m", "venv", tmp_path / "venv", cwd=tmp_path)
     python = tmp_path / "venv/bin/python"
     development = tomllib.loads((PROJECT / "pyproject.toml").read_text())["dependency-groups"]["dev"]
-    run(python, "-m", "pip", "install", "--quiet", "-e", PROJECT, *filter(NEEDED.match, development), cwd=tmp_path)
+    options = ["--quiet", "--no-compile"]  # the tests import few of the installed modules
+    run(python, "-m", "pip", "install", *options, "-e", PROJECT, *filter(NEEDED.match, development), cwd=tmp_path)
     options = ["-q", "-m", "not long", "-p", "no:cacheprovider", f"--basetemp={tmp_path / 'tests'}"]
     run(python, "-m", "pytest", *options, *TLS_TESTS, cwd=PROJECT)

@@ -55,6 +55,8 @@ def project_with_the_same_package_names(folder: Path) -> Path:
     return folder
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_wheel_brings_two_top_level_names_and_all_files_also_from_the_source_archive(built, tmp_path):
     checkout, wheel = built
     with zipfile.ZipFile(wheel) as archive:
@@ -140,6 +142,8 @@ def test_with_a_compiler_the_wheel_belongs_to_this_machine_and_nodes_run_it(chec
         run(kraft, "down", *data, cwd=tmp_path)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_edited_line_of_the_checkout_is_what_runs(checkout, tmp_path):
     environment = environment_with_dependencies(tmp_path / "environment")
     install(environment, "--editable", checkout)

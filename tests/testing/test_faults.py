@@ -15,6 +15,7 @@ import pytest
 from kraft_bundle.testing import ClusterError, cluster
 
 from api.kafka.registry import VERSIONS
+from kraft_log import testing
 from tests.api.kafka.messages import fetch, fetched, produce, produced, values
 from tests.api.kafka.named_requests import NAME, requests
 from tests.api.kafka.raw_client import RawClient
@@ -22,8 +23,14 @@ from tests.api.kafka.rights_matrix import codes
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 
-pytestmark = pytest.mark.kraft(nodes=3)
 RECORDS = "/v3/clusters/-/topics/{}/partitions/0/records"
+
+
+@pytest.fixture(scope="module")
+def kraft_cluster():
+    """The plugin's cluster would last as long as the session, and its three idle nodes would slow all later tests."""
+    with testing.cluster(3) as three_nodes:
+        yield three_nodes
 
 
 def ask(url, document=None):

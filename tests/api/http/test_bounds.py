@@ -79,6 +79,11 @@ class TestDeadlines:
             assert await connection.is_closed()
 
 
+@pytest.fixture(scope="module")
+def bomb():
+    return gzip.compress(b" " * 200_000_000, 6)
+
+
 class TestCaps:
     @pytest.fixture
     def settings(self):
@@ -105,9 +110,8 @@ class TestCaps:
         assert (413, 413) == (answer.status, answer.body["error_code"])
 
     @pytest.mark.parametrize("path", [BATCH, "/topics/t", TOPICS, RECORDS])
-    async def test_a_bomb_is_refused_while_it_inflates(self, api, path):
+    async def test_a_bomb_is_refused_while_it_inflates(self, api, path, bomb):
         await api.topic()
-        bomb = gzip.compress(b" " * 200_000_000, 6)
         assert len(bomb) > 100_000
         headers = {"Content-Encoding": "gzip", "Content-Type": "application/json"}
         for data in (bomb[:90_000], gzip.compress(b" " * 1_000_000), gzip.compress(bomb)):

@@ -24,6 +24,8 @@ def document():
     return make_document(routes(), Logins())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_document_is_valid(document):
     from openapi_spec_validator import validate  # noqa: PLC0415 - takes a second, which only this test should pay
 
