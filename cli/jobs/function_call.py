@@ -46,8 +46,10 @@ def become_worker(
         "exit_codes": {str(status): int(code) for status, code in EXIT_CODES.items()},
     }
     # A `Client()` in the function finds the cluster that the options have chosen.
+    is_typed = "bootstrap_servers" in invocation.typed or invocation.data_directory is not None
     chosen = {
-        "KRAFT_BOOTSTRAP_SERVER": ",".join(orders["servers"]) if "bootstrap_servers" in invocation.typed else None,
+        "KRAFT_BOOTSTRAP_SERVER": ",".join(orders["servers"]) if is_typed else None,
+        "KRAFT_DATA_DIR": None if "bootstrap_servers" in invocation.typed else invocation.data_directory,
         "KRAFT_USER": invocation.user,
         "KRAFT_PASSWORD_FILE": invocation.password_file,
         "KRAFT_COMMAND_CONFIG": invocation.command_config,

@@ -13,17 +13,45 @@ from kraft_log.core.calls import Answer
 from kraft_log.core.runtime import Attempt, no_answer
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Awaitable, Callable, Coroutine
 
 
-class _Signal(asyncio.Event):
-    async def wait(self, timeout_s: float | None = None) -> None:  # type: ignore[override]  # as `Signal` has it
-        if timeout_s is None:
-            await super().wait()
-            return
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                await super().wait()
+class _Signal:
+    """Every send waits for one, and with `asyncio.Event` that wait would be a third of the send's cost."""
+
+    __slots__ = ("_is_set", "_waiters")
+
+    def __init__(self) -> None:
+        self._is_set = False
+        self._waiters: list[asyncio.Future[None]] = []
+
+    def set(self) -> None:
+        self._is_set = True
+        for waiter in self._waiters:
+            if not waiter.done():  # else its task was cancelled
+                waiter.set_result(None)
+        self._waiters.clear()
+
+    def clear(self) -> None:
+        self._is_set = False
+
+    def is_set(self) -> bool:
+        return self._is_set
+
+    def wait(self, timeout_s: float | None = None) -> Awaitable[None]:
+        waiter: asyncio.Future[None] = asyncio.Future()
+        if self._is_set:
+            waiter.set_result(None)
+            return waiter
+        self._waiters.append(waiter)
+        return waiter if timeout_s is None else self._wait_at_most(waiter, timeout_s)
+
+    async def _wait_at_most(self, waiter: asyncio.Future[None], timeout_s: float) -> None:
+        try:
+            await asyncio.wait([waiter], timeout=timeout_s)
+        finally:
+            with contextlib.suppress(ValueError):
+                self._waiters.remove(waiter)
 
 
 class AsyncRuntime:
@@ -80,6 +108,11 @@ class AsyncRuntime:
     async def sleep(self, seconds: float) -> None:
         """See `Runtime`."""
         await asyncio.sleep(seconds)
+
+    async def let_others_run(self) -> None:
+        """See `Runtime`."""
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.sleep(0)
 
     def signal(self) -> _Signal:
         """See `Runtime`."""

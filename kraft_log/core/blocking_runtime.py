@@ -127,6 +127,9 @@ class BlockingRuntime:
         """See `Runtime`."""
         time.sleep(seconds)  # noqa: ASYNC251 - this runtime blocks
 
+    async def let_others_run(self) -> None:
+        """See `Runtime`."""
+
     def signal(self) -> _Signal:
         """See `Runtime`."""
         return _Signal()

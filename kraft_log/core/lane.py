@@ -8,6 +8,8 @@ that the doubtful records can't be written after later ones, and no later ones a
 from __future__ import annotations
 
 import base64
+import functools
+import math
 import threading
 import time
 from collections import deque
@@ -23,6 +25,7 @@ from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from kraft_log.core.calls import Call
     from kraft_log.core.runtime import Signal
     from kraft_log.core.session import Session
     from kraft_log.records import Header
@@ -44,7 +47,7 @@ class Row(Struct, gc=False, omit_defaults=True):
 
     value: bytes | None
     key: bytes | None = None
-    headers: list[Header] = []
+    headers: Sequence[Header] = ()
     timestamp: int | None = None
 
     @property
@@ -119,30 +122,24 @@ class Lane:
     def __init__(self, session: Session, identities: Identities, topic: str, partition: int) -> None:
         self.partition = partition
         self.waiting_bytes = 0
+        self.stalls_s = math.inf
+        """When its request will have taken so long that the partition seems to have no leader; never while idle."""
         self._session = session
         self._identities = identities
         self._topic = topic
         self._mutex = threading.Lock()
         self._waiting: deque[Parcel] = deque()
         self._last: Parcel | None = None
-        self._busy_since_s: float | None = None
-        """When the request that is under way began; None while the lane is idle."""
         self._identity: Identity | None = None
         self._is_spent = True
         self._sequence = 0
 
-    @property
-    def is_stalled(self) -> bool:
-        """Whether its request takes so long that the partition seems to have no leader."""
-        since_s = self._busy_since_s
-        return since_s is not None and time.monotonic() > since_s + STALLED_S
-
     def add(self, parcel: Parcel) -> None:
         """Queue a parcel; its signal is set when it is written or has failed."""
         with self._mutex:
-            if self._busy_since_s is None:  # first, so that nothing is queued if no thread can be started
+            if self.stalls_s == math.inf:  # first, so that nothing is queued if no thread can be started
                 self._session.runtime.spawn(self._send_all())
-                self._busy_since_s = time.monotonic()
+                self.stalls_s = time.monotonic() + STALLED_S
             self._waiting.append(parcel)
             self._last = parcel
             self.waiting_bytes += parcel.size
@@ -166,6 +163,9 @@ class Lane:
                         parcel.error = own_copy(error)
             for parcel in parcels:
                 parcel.ended.set()
+            # The callers that were just woken send again first. Otherwise those that have once missed a request would
+            # form a second convoy for good, and the same records would take twice the requests and syncs.
+            await self._session.runtime.let_others_run()
 
     def _take(self) -> list[Parcel]:
         """Return the parcels of the next request; without any, the lane is idle from now on."""
@@ -187,7 +187,7 @@ class Lane:
                 else:
                     parcels.append(parcel)
                     size, count = size + parcel.size, count + len(parcel.rows)
-            self._busy_since_s = now_s if parcels else None
+            self.stalls_s = now_s + STALLED_S if parcels else math.inf
             if not parcels:
                 self._last = None
         return parcels
@@ -261,7 +261,7 @@ class Lane:
         # The node gives up a little before the client does, so that its answer says what has become of the records.
         left_s = deadline_s - time.monotonic()
         timeout_ms = max(1, int(min(session.attempt_s, left_s) * 900))
-        call = CALLS.produce_record_to_partition(self._topic, self.partition, {}, timeout=timeout_ms)
+        call = _produce_call(self._topic, self.partition, timeout_ms)
         headers = {
             "Producer-Id": str(self._identity.producer_id),
             "Producer-Epoch": str(self._identity.epoch),
@@ -269,7 +269,7 @@ class Lane:
         }
         try:
             answer = await session.request(
-                call._replace(body=_encode({"records": rows}), content_type=MSGPACK, is_repeatable=True),
+                call._replace(body=_encode({"records": rows})),
                 (self._topic, self.partition),
                 headers=headers,
                 attempt_s=session.attempt_s,
@@ -288,6 +288,13 @@ class Lane:
             offset = -1
         self._sequence = (self._sequence + len(rows)) % _SEQUENCES
         return offset
+
+
+@functools.lru_cache(maxsize=1024)
+def _produce_call(topic: str, partition: int, timeout_ms: int) -> Call[object]:
+    """The call without its body. It is the same for all requests of a lane that have their full time."""
+    call = CALLS.produce_record_to_partition(topic, partition, {}, timeout=timeout_ms)
+    return call._replace(content_type=MSGPACK, is_repeatable=True)
 
 
 def _fail(parcel: Parcel, error: BaseException, count: int) -> None:

@@ -38,11 +38,18 @@ GATHERING_S: Final = 0.1
 
 def to_row(message: Message, *, schema: bool) -> Row:
     """Convert a message; raises TypeError or ValueError."""
-    for name, number in (("partition", message.partition), ("timestamp", message.timestamp)):
-        if number is not None and (type(number) is not int or not 0 <= number < 2**63):
-            raise ValueError(f"{name} must be a whole number from 0, not {number!r}")
+    if message.partition is not None:
+        _check_number("partition", message.partition)
+    if message.timestamp is not None:
+        _check_number("timestamp", message.timestamp)
     value = to_document(message.value) if schema else to_bytes(message.value)
-    return Row(value, to_bytes(message.key), to_headers(message.headers), message.timestamp)
+    key = None if message.key is None else to_bytes(message.key)
+    return Row(value, key, to_headers(message.headers) if message.headers else (), message.timestamp)
+
+
+def _check_number(name: str, number: object) -> None:
+    if type(number) is not int or not 0 <= number < 2**63:
+        raise ValueError(f"{name} must be a whole number from 0, not {number!r}")
 
 
 class _Topic:
@@ -71,16 +78,16 @@ class _Topic:
             return lanes[partition]
         return lanes.setdefault(partition, Lane(self._session, self._identities, self.name, partition))
 
-    def any_partition(self, count: int) -> int:
+    def any_lane(self, count: int, now_s: float) -> Lane:
         """Choose for records without a key: they join the request that is forming, else the next partition's."""
         lane = self.lane(self._turn % count)
-        if 0 < lane.waiting_bytes < REQUEST_BYTES_MAX and not lane.is_stalled:
-            return lane.partition
+        if 0 < lane.waiting_bytes < REQUEST_BYTES_MAX and now_s < lane.stalls_s:
+            return lane
         for _ in range(count):
             self._turn += 1
-            if not (lane := self.lane(self._turn % count)).is_stalled:
+            if now_s < (lane := self.lane(self._turn % count)).stalls_s:
                 break
-        return lane.partition
+        return lane
 
 
 class Producer:
@@ -93,13 +100,16 @@ class Producer:
 
     async def send(self, name: str, message: Message, *, schema: bool) -> Receipt:
         """See `Client.send`."""
-        row, deadline_s = to_row(message, schema=schema), time.monotonic() + self._session.timeout_s
-        topic, size = self._topic(name), row.size
-        count = await self._size(topic, size)
-        partition = message.partition
-        if partition is None:
-            partition = topic.any_partition(count) if row.key is None else partition_for_key(row.key, count)
-        parcel = self._add(topic.lane(partition), [row], size, deadline_s, schema=schema)
+        row, now_s, session = to_row(message, schema=schema), time.monotonic(), self._session
+        topic, size = self._topics.get(name) or self._topic(name), row.size
+        parcel = Parcel([row], size, now_s + session.timeout_s, schema, session.runtime.signal())
+        if topic.waiters_count or (count := session.known_size(name, now_s)) is None:
+            count, now_s = await self._size(topic, size), time.monotonic()
+        if message.partition is not None:
+            lane = topic.lane(message.partition)
+        else:
+            lane = topic.any_lane(count, now_s) if row.key is None else topic.lane(partition_for_key(row.key, count))
+        self._add(lane, parcel, now_s)
         try:
             await parcel.ended.wait()
         except BaseException:
@@ -107,7 +117,7 @@ class Producer:
             raise
         if parcel.error is not None:
             raise parcel.error
-        return Receipt(name, partition, parcel.first_offset)
+        return Receipt(name, lane.partition, parcel.first_offset)
 
     async def send_many(self, name: str, messages: Iterable[object] | AsyncIterable[object], *, schema: bool) -> int:
         """See `Client.send_many`."""
@@ -139,7 +149,8 @@ class Producer:
         """Write to all partitions at once; returns each parcel with the indexes of its rows."""
         deadline_s = time.monotonic() + self._session.timeout_s
         count = await self._size(topic, size)
-        keyless = topic.any_partition(count)
+        now_s = time.monotonic()
+        keyless = topic.any_lane(count, now_s).partition
         indexes: defaultdict[int, list[int]] = defaultdict(list)
         for index, row in enumerate(rows):
             by_key = keyless if row.key is None else partition_for_key(row.key, count)
@@ -148,7 +159,9 @@ class Producer:
         try:
             for partition, own in indexes.items():
                 own_rows, own_size = [rows[index] for index in own], size * len(own) // len(rows)
-                parcels.append((self._add(topic.lane(partition), own_rows, own_size, deadline_s, schema=schema), own))
+                parcel = Parcel(own_rows, own_size, deadline_s, schema, self._session.runtime.signal())
+                self._add(topic.lane(partition), parcel, now_s)
+                parcels.append((parcel, own))
             for parcel, _ in parcels:
                 await parcel.ended.wait()
         except BaseException:
@@ -171,7 +184,7 @@ class Producer:
     async def _size(self, topic: _Topic, records_bytes: int) -> int:
         """All waiters go on in one turn of the event loop, in their order. With a lock, each would send alone."""
         session = self._session
-        if (count := session.known_size(topic.name)) is not None and not topic.waiters_count:
+        if (count := session.known_size(topic.name, time.monotonic())) is not None and not topic.waiters_count:
             return count
         look_up = None if topic.look_up is None or topic.look_up.ended.is_set() else topic.look_up
         is_stalled = look_up is not None and time.monotonic() > topic.look_up_began_s + STALLED_S
@@ -192,14 +205,12 @@ class Producer:
         finally:
             topic.count_waiters(-1, -records_bytes)
 
-    def _add(self, lane: Lane, rows: list[Row], size: int, deadline_s: float, *, schema: bool) -> Parcel:
-        parcel = Parcel(rows, size, deadline_s, schema, self._session.runtime.signal())
-        if lane.is_stalled and self._waiting_bytes() > WAITING_BYTES_MAX:
+    def _add(self, lane: Lane, parcel: Parcel, now_s: float) -> None:
+        if now_s > lane.stalls_s and self._waiting_bytes() > WAITING_BYTES_MAX:
             parcel.error = _too_much_waits()
             parcel.ended.set()
         else:
             lane.add(parcel)
-        return parcel
 
     def _waiting_bytes(self) -> int:
         topics = list(self._topics.values())

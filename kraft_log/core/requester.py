@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
@@ -44,6 +45,8 @@ class Requester(Generic[S]):
         self.timeout_s = timeout_s
         self.user_agent: str | None = None
         self.has_connected = False
+        self.check_server: Callable[[S, Attempt], Awaitable[None]] | None = None
+        """Runs before each attempt, and raises NoAnswerError to pass over its server."""
         self._credentials = credentials
         self._silent_s: dict[tuple[str, int], float] = {}
 
@@ -54,7 +57,10 @@ class Requester(Generic[S]):
         server = preferred or self.servers[0]
         while True:
             try:
-                answer = await self.runtime.exchange(self._attempt(server, call, options, attempts))
+                attempt = self._attempt(server, call, options, attempts)
+                if self.check_server is not None:
+                    await self.check_server(server, attempt)
+                answer = await self.runtime.exchange(attempt)
             except NoAnswerError as silence:
                 self.put_last(server)
                 self._silent_s[server.host, server.port] = time.monotonic()
@@ -76,7 +82,11 @@ class Requester(Generic[S]):
 
     def was_silent_lately(self, server: S) -> bool:
         """Whether an attempt at this server has ended without an answer, not long ago."""
-        return time.monotonic() < self._silent_s.get((server.host, server.port), -AVOIDED_S) + AVOIDED_S
+        return time.monotonic() < self.last_silence_s(server) + AVOIDED_S
+
+    def last_silence_s(self, server: S) -> float:
+        """When an attempt at this server last ended without an answer."""
+        return self._silent_s.get((server.host, server.port), -math.inf)
 
     def put_last(self, server: S) -> None:
         """Try the other servers before this one."""
@@ -113,6 +123,11 @@ async def read_answer(request: Callable[[Call[T]], Awaitable[Answer]], call: Cal
         page = _document(await request(call._replace(target=target)))
         result["data"] += page["data"]
         result["metadata"]["next"] = page["metadata"]["next"]
+        # The whole list lacks whatever any of its pages lacks.
+        if "unanswered" in page:
+            result["unanswered"] = list(dict.fromkeys([*result["unanswered"], *page["unanswered"]]))
+        if "is_complete" in page:
+            result["is_complete"] &= page["is_complete"]
     typed: T = result
     return typed
 

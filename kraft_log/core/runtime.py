@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
 from kraft_log.core.retries import NoAnswerError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Mapping
+    from collections.abc import Awaitable, Callable, Coroutine, Mapping
     from contextlib import AbstractAsyncContextManager
 
     from kraft_log.core.calls import Answer, Call
@@ -47,7 +47,7 @@ class Signal(Protocol):
     def set(self) -> None: ...
     def clear(self) -> None: ...
     def is_set(self) -> bool: ...
-    async def wait(self, timeout_s: float | None = None) -> None:
+    def wait(self, timeout_s: float | None = None) -> Awaitable[None]:
         """Return when it is set or the time is over. An interruption of the waiter changes nothing else."""
 
 
@@ -60,6 +60,9 @@ class Runtime(Protocol):
         """Send the request and return the answer, of any status; raises NoAnswerError."""
 
     async def sleep(self, seconds: float) -> None: ...
+    async def let_others_run(self) -> None:
+        """Give the tasks that are ready their turn. It is never cancelled, and threads need no such turn."""
+
     def signal(self) -> Signal: ...
     def lock(self) -> AbstractAsyncContextManager[object]: ...
     def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:

@@ -9,6 +9,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
 from kraft_log.core.requester import Requester
+from kraft_log.core.retries import NoAnswerError
 from kraft_log.core.routes import Routes
 from kraft_log.core.settings import LOOPBACK_HOSTS, Server, Settings
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 
     from kraft_log.api_types import NewTopic
     from kraft_log.core.calls import Answer, Call, Options, T
-    from kraft_log.core.runtime import Runtime
+    from kraft_log.core.runtime import Attempt, Runtime
 
 CALLS: Final = Routes()
 """Its methods return calls, and send nothing."""
@@ -27,6 +28,7 @@ ATTEMPT_S: Final = 10.0
 NODES_AGE_S: Final = 60.0
 TOPIC_AGE_S: Final = 5.0
 """After a topic has grown, keys may go to their former partitions for so long."""
+_NEVER_READ: Final = (0, -math.inf)
 
 
 class Session:
@@ -41,6 +43,10 @@ class Session:
         self._requester = Requester(runtime, settings.servers, settings, settings.timeout_s)
         host = socket.gethostname().encode("ascii", "replace").decode()
         self._requester.user_agent = f"kraft_log (pid {self.pid} on {host})"  # a worker's name in the console
+        self._requester.check_server = self._check_cluster
+        self._cluster_id: str | None = None
+        self._confirmed_s: dict[Server, float] = {}
+        """When each learnt address last led to this cluster."""
         self._nodes: dict[int, Server] = {}
         self._nodes_read_s = -math.inf
         self._leaders: dict[tuple[str, int], int] = {}
@@ -88,6 +94,7 @@ class Session:
         except KraftError:
             self._nodes_read_s = time.monotonic() - NODES_AGE_S + TOPIC_AGE_S
             return  # the caller's own request reports the failure if it lasts
+        self._cluster_id = next((broker["cluster_id"] for broker in brokers["data"]), self._cluster_id)
         listeners = {
             broker["broker_id"]: (broker["http"]["host"], broker["http"]["port"]) for broker in brokers["data"]
         }
@@ -96,16 +103,42 @@ class Session:
         kept = [server for server in self._requester.servers if server in wanted]
         self._requester.servers = list(dict.fromkeys([*kept, *wanted]))
 
+    async def _check_cluster(self, server: Server, attempt: Attempt) -> None:
+        """Raise NoAnswerError unless the server was given, or says that it is a node of this cluster.
+
+        An advertised address can lead to another cluster, through a tunnel or after its node has stopped. That cluster
+        would acknowledge the records, so the address is checked before its first use, after a silence, and by age.
+        """
+        if server in self._settings.servers:
+            return
+        now_s = time.monotonic()
+        if self._confirmed_s.get(server, -math.inf) > max(now_s - NODES_AGE_S, self._requester.last_silence_s(server)):
+            return
+        headers = {name: text for name, text in attempt.headers.items() if name in ("Authorization", "User-Agent")}
+        question = attempt._replace(call=CALLS.list_clusters(), headers=headers, answer_s=attempt.connect_s)
+        try:
+            answer = await self.runtime.exchange(question)
+        except NoAnswerError as silence:
+            silence.is_sent = False  # the caller's request has not left
+            raise
+        try:
+            is_same_cluster = answer.document()["data"][0]["cluster_id"] == self._cluster_id
+        except (ValueError, LookupError, TypeError):  # a refusal, or the page of another program
+            is_same_cluster = False
+        if not is_same_cluster:
+            raise NoAnswerError(server, f"it does not answer as a node of cluster {self._cluster_id}", is_sent=False)
+        self._confirmed_s[server] = now_s
+
     # ---- topics
 
-    def known_size(self, topic: str) -> int | None:
+    def known_size(self, topic: str, now_s: float) -> int | None:
         """The number of the topic's partitions, if it was read lately."""
-        count, read_s = self._sizes.get(topic, (0, -math.inf))
-        return count if time.monotonic() < read_s + TOPIC_AGE_S else None
+        count, read_s = self._sizes.get(topic, _NEVER_READ)
+        return count if now_s < read_s + TOPIC_AGE_S else None
 
     async def size(self, topic: str, **options: Unpack[Options]) -> int:
         """The number of the topic's partitions; raises Refused if there is no such topic."""
-        if (count := self.known_size(topic)) is None:
+        if (count := self.known_size(topic, time.monotonic())) is None:
             count = (await self.ask(CALLS.get_topic(topic), **options))["partitions_count"]
             self._sizes[topic] = count, time.monotonic()
         return count

@@ -149,6 +149,9 @@ class Settings:
         scheme = "https" if asks_for_tls else "http"
         if named is not None:
             self.servers = _parse_servers(named if isinstance(named, str) else ",".join(named), scheme)
+            if servers is None and _are_local_secure_nodes(self.servers):  # as for the command, which may have set it
+                self.servers = [server._replace(scheme="https") for server in self.servers]
+                config = _local_cluster(scheme)[1] | config
         elif "bootstrap.servers" in config:
             self.servers = [_beside(kafka) for kafka in _parse_servers(config["bootstrap.servers"], scheme)]
         else:
@@ -291,6 +294,18 @@ def _local_description() -> dict[str, Any]:
     except (FileNotFoundError, NotADirectoryError):
         return {}
     return description
+
+
+def _are_local_secure_nodes(servers: Sequence[Server]) -> bool:
+    """Whether all servers are nodes of the secure cluster on this machine, so that its login goes to no other."""
+    try:
+        cluster = _local_description()
+    except (OSError, ValueError):  # the folder of another user, whose cluster can still be asked by its address
+        return False
+    if (secure := cluster.get("secure")) is None:
+        return False
+    ports = {node["http_port"] for node in cluster["nodes"]}
+    return all(server.host in (*LOOPBACK_HOSTS, secure.get("host")) and server.port in ports for server in servers)
 
 
 def _local_cluster(scheme: str) -> tuple[list[Server], dict[str, str]]:

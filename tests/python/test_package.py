@@ -3,18 +3,24 @@
 The errors of a request never hide that an attempt may have changed something (S15).
 """
 
+import asyncio
 import inspect
 import json
 import subprocess
 import sys
 
+import msgspec
 import pytest
 
 import kraft_log
-from kraft_log import AsyncClient, Client, OutcomeUnknown, Refused, Unavailable
+from kraft_log import AsyncClient, Client, Message, OutcomeUnknown, Refused, Unavailable
+from kraft_log.core.async_runtime import AsyncRuntime
+from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import Answer, Call
+from kraft_log.core.producer import Producer
+from kraft_log.core.requester import read_answer
 from kraft_log.core.retries import Attempts, NoAnswerError
-from kraft_log.core.session import usable_nodes
+from kraft_log.core.session import Session, usable_nodes
 from kraft_log.core.settings import parse_server
 from scripts.python_api import generated
 
@@ -111,3 +117,79 @@ def test_bad_arguments_are_refused_without_their_secret(arguments):
     with pytest.raises(ValueError) as failure:
         Client(**arguments)
     assert "ses" not in str(failure.value)
+
+
+async def test_a_list_lacks_what_any_of_its_pages_lacks():
+    pages = {
+        "/": {"data": [1], "metadata": {"next": "/2"}, "unanswered": ["a"], "is_complete": True},
+        "/2": {"data": [2], "metadata": {"next": None}, "unanswered": ["a", "b"], "is_complete": False},
+    }
+
+    async def request(call):
+        return Answer(200, {}, json.dumps(pages[call.target]).encode())
+
+    whole = await read_answer(request, READ, {})
+    assert ([1, 2], ["a", "b"], False) == (whole["data"], whole["unanswered"], whole["is_complete"])
+
+
+class Addresses(BlockingRuntime):
+    """Nodes on the ports 1 to 3 advertise each other. A port leads to the cluster that `clusters` names, or nowhere."""
+
+    def __init__(self, clusters):
+        super().__init__()
+        self.clusters, self.written_to = clusters, []
+
+    async def exchange(self, attempt):
+        if (cluster_id := self.clusters.get(attempt.server.port)) is None:
+            raise NoAnswerError(attempt.server, "refused", is_sent=False)
+        if attempt.call.is_write:
+            self.written_to.append((attempt.server.port, cluster_id))
+        data = [
+            {"cluster_id": cluster_id, "broker_id": port, "http": {"host": "127.0.0.1", "port": port}}
+            for port in (1, 2, 3)
+        ]
+        return Answer(200, {}, json.dumps({"data": data}).encode())
+
+
+def test_an_advertised_address_that_leads_to_another_cluster_gets_no_write():
+    addresses = Addresses({1: "ours", 2: "theirs", 3: "ours"})
+    session = Session(Client("127.0.0.1:1")._settings, addresses)
+    run(session.request(WRITE))
+    del addresses.clusters[1]
+    run(session.request(WRITE))
+    del addresses.clusters[3]
+    with pytest.raises(Unavailable):
+        run(session.request(WRITE, patient=False))
+    addresses.clusters[3] = "theirs"  # it has taken the port of the node that stopped
+    with pytest.raises(Unavailable):
+        run(session.request(WRITE, patient=False))
+    assert [(1, "ours"), (3, "ours")] == addresses.written_to
+
+
+class CountedWrites(AsyncRuntime):
+    """A topic with one partition, whose node answers after a turn of the event loop."""
+
+    def __init__(self):
+        super().__init__()
+        self.sizes = []
+
+    async def exchange(self, attempt):
+        if "/records" in attempt.call.target:
+            self.sizes.append(len(msgspec.msgpack.decode(attempt.call.body)["records"]))
+        await asyncio.sleep(0)
+        fields = {"data": [], "partitions_count": 1, "producer_id": 1, "producer_epoch": 0, "offsets": [{"offset": 0}]}
+        return Answer(200, {}, json.dumps(fields).encode())
+
+
+async def test_senders_that_have_missed_a_request_share_the_next_ones_with_the_others():
+    node = CountedWrites()
+    producer = Producer(Session(Client("127.0.0.1:1")._settings, node))
+
+    async def sender(*, is_late):
+        while is_late and not node.sizes:  # noqa: ASYNC110 - until the first request is under way
+            await asyncio.sleep(0)
+        for _ in range(5):
+            await producer.send("t", Message(b""), schema=False)
+
+    await asyncio.gather(*(sender(is_late=number >= 6) for number in range(8)))
+    assert [6, 8, 8, 8, 8, 2] == node.sizes

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
 
 from cli.security.authority import Authority
-from kraft_log import Refused, Unavailable
+from kraft_log import Client, Refused, Unavailable
 from tests.cli.real_cluster import SecureCluster
 from tests.python.both_clients import values
 
@@ -112,3 +112,22 @@ def test_a_client_above_its_quota_is_slowed_down_and_loses_nothing(as_user, admi
         assert number == kraft.send(name, bytes(200_000)).offset
     assert time.monotonic() - began_s > 1
     assert 8 == len(list(admin.read(name)))
+
+
+def test_the_client_in_a_called_function_has_the_login_of_its_command(cluster, monkeypatch):
+    monkeypatch.chdir(cluster.folder)
+    (cluster.folder / "echo.py").write_text(
+        "import kraft_log\n"
+        "def echo(job):\n"
+        "    try:\n"
+        "        kraft_log.Client().send('echoes', job.value)\n"
+        "    except kraft_log.KraftError as error:\n"
+        "        raise kraft_log.Reject(str(error))\n"
+    )
+    with Client() as kraft:
+        kraft.create_topic("shouts")
+        kraft.create_topic("echoes")
+        kraft.send("shouts", "hello")
+        address = f"localhost:{cluster.nodes[0]['http_port']}"
+        cluster.run("work", "shouts", "-g", "walls", "--drain", "-b", address, "--call", "echo:echo")
+        assert ["hello"] == values(kraft.read("echoes"))
