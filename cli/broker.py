@@ -24,7 +24,7 @@ from cli.partitions.reassignment_watch import MoveRow
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.rendering import Column, count, print_document, print_rows
+from cli.terminal.rendering import Column, Columns, count, print_document, print_rows
 from kraft_log.api_types import BrokerData
 from metadata.reassignment_plan import Move
 
@@ -48,18 +48,18 @@ def _lag_text(row: BrokerData) -> str | None:
     return None if total is None else f"{total:,}"
 
 
-COLUMNS: Final = (
-    Column("BROKER", "broker_id"),
+COLUMNS: Final[Columns[BrokerData]] = (
+    Column("BROKER", lambda row: row["broker_id"]),
     Column("STATE", state_of),
-    Column("LEADS", "leaders_count"),
-    Column("REPLICAS", "replicas_count"),
-    Column("OUT OF SYNC", "out_of_sync_replicas_count"),
+    Column("LEADS", lambda row: row["leaders_count"]),
+    Column("REPLICAS", lambda row: row["replicas_count"]),
+    Column("OUT OF SYNC", lambda row: row["out_of_sync_replicas_count"]),
     Column("BEHIND", _lag_text),
     Column("HTTP", lambda row: endpoint_text(row["http"])),
     Column("KAFKA", lambda row: endpoint_text(next(iter(row["listeners"].values()), None)), spare=1),
     Column("PEER", lambda row: endpoint_text(row["peer"]), wide=True),
-    Column("RACK", "rack", wide=True),
-    Column("EPOCH", "broker_epoch", wide=True),
+    Column("RACK", lambda row: row["rack"], wide=True),
+    Column("EPOCH", lambda row: row["broker_epoch"], wide=True),
 )
 
 

@@ -2,7 +2,7 @@
 
 import contextlib
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import click
@@ -19,10 +19,18 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.offsets import Point, parse_span
 from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
-from cli.terminal.rendering import Column, age, print_rows
+from cli.terminal.rendering import Column, Columns, Document, age, print_rows
 from cli.terminal.setting_units import parse_setting
 from cli.terminal.watching import WatchableCommand, watch, watch_option
-from kraft_log.api_types import ConsumerGroupData, ConsumerLagData, GroupOffsetReset, GroupPartition, SharePartitionData
+from kraft_log.api_types import (
+    ConsumerData,
+    ConsumerGroupData,
+    ConsumerLagData,
+    GroupOffsetReset,
+    GroupPartition,
+    ResetOffsetData,
+    SharePartitionData,
+)
 
 _HERE: Final = "cli.group"
 COMMANDS: Final = {
@@ -34,8 +42,15 @@ COMMANDS: Final = {
     "delete": (f"{_HERE}:delete", "Delete empty groups with their offsets."),
 }
 SHARE: Final = "SHARE"
-Row = Mapping[str, object]
-"""A line of a table, or an element of the output in JSON."""
+
+
+class _Queue(SharePartitionData):
+    consumer_group_id: str
+
+
+class _Member(ConsumerData):
+    partitions_count: int
+    assignment: list[str]
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
@@ -55,14 +70,14 @@ def _type_of(row: ConsumerGroupData) -> str:
 # -- list -------------------------------------------------------------------------------------------------------------
 
 _TYPES: Final = ("classic", "consumer", "share")
-_LIST_COLUMNS: Final = (
-    Column("GROUP", "consumer_group_id"),
-    Column("STATE", "state"),
-    Column("#MEMBERS", "members_count"),
+_LIST_COLUMNS: Final[Columns[ConsumerGroupData]] = (
+    Column("GROUP", lambda row: row["consumer_group_id"]),
+    Column("STATE", lambda row: row["state"]),
+    Column("#MEMBERS", lambda row: row["members_count"]),
     Column("TYPE", _type_of),
     Column("ASSIGNMENT-STRATEGY", lambda row: row["partition_assignor"] or "-", wide=True),
     Column("PROTOCOL", lambda row: row["protocol_type"] or "-", wide=True),
-    Column("COORDINATOR", "coordinator_id", wide=True),
+    Column("COORDINATOR", lambda row: row["coordinator_id"], wide=True),
 )
 
 
@@ -91,17 +106,17 @@ def list_groups(*, state: str | None, kind: str | None) -> None:
 
 # -- describe ---------------------------------------------------------------------------------------------------------
 
-_OFFSET_COLUMNS: Final = (
-    Column("GROUP", "consumer_group_id"),
-    Column("TOPIC", "topic_name"),
-    Column("PARTITION", "partition_id"),
-    Column("CURRENT-OFFSET", "current_offset"),
-    Column("LOG-END-OFFSET", "log_end_offset"),
-    Column("LAG", "lag"),
-    Column("CONSUMER-ID", "consumer_id", spare=1),
-    Column("HOST", "host", spare=1),
-    Column("CLIENT-ID", "client_id", spare=1),
-    Column("INSTANCE-ID", "instance_id", wide=True),
+_OFFSET_COLUMNS: Final[Columns[ConsumerLagData]] = (
+    Column("GROUP", lambda row: row["consumer_group_id"]),
+    Column("TOPIC", lambda row: row["topic_name"]),
+    Column("PARTITION", lambda row: row["partition_id"]),
+    Column("CURRENT-OFFSET", lambda row: row["current_offset"]),
+    Column("LOG-END-OFFSET", lambda row: row["log_end_offset"]),
+    Column("LAG", lambda row: row["lag"]),
+    Column("CONSUMER-ID", lambda row: row["consumer_id"], spare=1),
+    Column("HOST", lambda row: row["host"], spare=1),
+    Column("CLIENT-ID", lambda row: row["client_id"], spare=1),
+    Column("INSTANCE-ID", lambda row: row["instance_id"], wide=True),
 )
 
 
@@ -111,39 +126,43 @@ def _expired_text(row: SharePartitionData) -> str:
     return f"<={count}" if row.get("expired_count_min", 0) < count else str(count)
 
 
-_QUEUE_COLUMNS: Final = (
-    Column("GROUP", "consumer_group_id"),
-    Column("TOPIC", "topic_name"),
-    Column("PARTITION", "partition_id"),
-    Column("START-OFFSET", "start_offset", spare=2),
-    Column("LAG", "lag"),
-    Column("WAITING", "waiting_count"),
-    Column("ACQUIRED", "acquired_count"),
-    Column("DELAYED", "delayed_count"),
-    Column("DEAD", "dead_count"),
+def _protocol_of(member: ConsumerData) -> str:
+    return member.get("protocol", "CLASSIC")  # nodes of older releases have no other
+
+
+_QUEUE_COLUMNS: Final[Columns[_Queue]] = (
+    Column("GROUP", lambda row: row["consumer_group_id"]),
+    Column("TOPIC", lambda row: row["topic_name"]),
+    Column("PARTITION", lambda row: row["partition_id"]),
+    Column("START-OFFSET", lambda row: row["start_offset"], spare=2),
+    Column("LAG", lambda row: row["lag"]),
+    Column("WAITING", lambda row: row["waiting_count"]),
+    Column("ACQUIRED", lambda row: row["acquired_count"]),
+    Column("DELAYED", lambda row: row["delayed_count"]),
+    Column("DEAD", lambda row: row["dead_count"]),
     Column("OLDEST", lambda row: age(row["oldest_age_ms"])),
-    Column("DROPPED", "dropped_count", spare=1),
+    Column("DROPPED", lambda row: row["dropped_count"], spare=1),
     Column("EXPIRED", _expired_text, spare=1),
-    Column("DYING", "dying_count", wide=True),
+    Column("DYING", lambda row: row["dying_count"], wide=True),
 )
-_MEMBER_COLUMNS: Final = (
-    Column("GROUP", "consumer_group_id"),
-    Column("CONSUMER-ID", "consumer_id"),
-    Column("HOST", "host", spare=1),
-    Column("CLIENT-ID", "client_id", spare=1),
-    Column("#PARTITIONS", "partitions_count"),
-    Column("PROTOCOL", lambda row: row.get("protocol", "CLASSIC"), spare=1),  # nodes of older releases have no other
+_MEMBER_COLUMNS: Final[Columns[_Member]] = (
+    Column("GROUP", lambda row: row["consumer_group_id"]),
+    Column("CONSUMER-ID", lambda row: row["consumer_id"]),
+    Column("HOST", lambda row: row["host"], spare=1),
+    Column("CLIENT-ID", lambda row: row["client_id"], spare=1),
+    Column("#PARTITIONS", lambda row: row["partitions_count"]),
+    Column("PROTOCOL", _protocol_of, spare=1),
     Column("ASSIGNMENT", lambda row: " ".join(row["assignment"]) or "-", wide=True),
-    Column("INSTANCE-ID", "instance_id", wide=True),
+    Column("INSTANCE-ID", lambda row: row["instance_id"], wide=True),
 )
-_STATE_COLUMNS: Final = (
-    Column("GROUP", "consumer_group_id"),
-    Column("COORDINATOR", "coordinator_id"),
+_STATE_COLUMNS: Final[Columns[ConsumerGroupData]] = (
+    Column("GROUP", lambda row: row["consumer_group_id"]),
+    Column("COORDINATOR", lambda row: row["coordinator_id"]),
     Column("ASSIGNMENT-STRATEGY", lambda row: row["partition_assignor"] or "-", spare=1),
-    Column("STATE", "state"),
-    Column("#MEMBERS", "members_count"),
+    Column("STATE", lambda row: row["state"]),
+    Column("#MEMBERS", lambda row: row["members_count"]),
     Column("TYPE", _type_of),
-    Column("GENERATION", "generation_id", wide=True),
+    Column("GENERATION", lambda row: row["generation_id"], wide=True),
 )
 
 
@@ -187,39 +206,41 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
     if state:
         print_rows(invocation, _STATE_COLUMNS, groups)
         return
-    rows: list[Row] = []
-    queues: list[Row] = []
+    offsets: list[ConsumerLagData] = []
+    queues: list[_Queue] = []
+    member_rows: list[_Member] = []
     for found in groups:
         name = found["consumer_group_id"]
-        if found["type"] != SHARE:
-            lags = [without_links(one) for one in client.api.list_consumer_lags(name)["data"]]
-            rows += _members(client, name, lags) if members else lags
-        elif members:
-            rows += _members(client, name, None)
+        lags = None if found["type"] == SHARE else [*map(without_links, client.api.list_consumer_lags(name)["data"])]
+        if members:
+            member_rows += _members(client, name, lags)
+        elif lags is not None:
+            offsets += lags
         else:
             partitions = client.api.get_share_group(name)["partitions"]
-            queues += [{"consumer_group_id": name, **one} for one in partitions]
+            queues += [{"consumer_group_id": name, **partition} for partition in partitions]
     if invocation.is_machine_readable:
-        print_rows(invocation, (), [*rows, *queues])
+        print_rows(invocation, (), [*member_rows, *offsets, *queues])
     else:
-        tables = (_MEMBER_COLUMNS if members else _OFFSET_COLUMNS, rows), (_QUEUE_COLUMNS, queues)
-        _print_tables(invocation, [table for table in tables if table[1]], is_one_group=len(groups) == 1)
+        _print_table(invocation, _MEMBER_COLUMNS, member_rows, is_one_group=len(groups) == 1)
+        _print_table(invocation, _OFFSET_COLUMNS, offsets, is_one_group=len(groups) == 1)
+        if offsets and queues:
+            click.echo()
+        _print_table(invocation, _QUEUE_COLUMNS, queues, is_one_group=len(groups) == 1)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
         invocation.notice(f"Dead letters wait: {failure}")
 
 
-def _print_tables(
-    invocation: Invocation, tables: Sequence[tuple[Sequence[Column], Sequence[Row]]], *, is_one_group: bool
+def _print_table(
+    invocation: Invocation, columns: Columns[Document], rows: Sequence[Document], *, is_one_group: bool
 ) -> None:
-    for index, ((name_column, *columns), rows) in enumerate(tables):
-        if index:
-            click.echo()
-        print_rows(invocation, [name_column._replace(spare=int(is_one_group)), *columns], rows)
+    if rows:
+        print_rows(invocation, [columns[0]._replace(spare=int(is_one_group)), *columns[1:]], rows)
 
 
-def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | None) -> list[Row]:
+def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | None) -> list[_Member]:
     """`lags` None: a share group, whose partitions have several members."""
-    rows: list[Row] = []
+    rows: list[_Member] = []
     for member in client.api.list_consumers(name)["data"]:
         assigned: Sequence[OfPartition] = (
             client.api.list_consumer_assignment(name, member["consumer_id"])["data"]
@@ -255,12 +276,12 @@ def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) ->
 
 # -- seek -------------------------------------------------------------------------------------------------------------
 
-_SEEK_COLUMNS: Final = (
-    Column("GROUP", "consumer_group_id"),
-    Column("TOPIC", "topic_name"),
-    Column("PARTITION", "partition_id"),
-    Column("OLD-OFFSET", "old_offset"),
-    Column("NEW-OFFSET", "new_offset"),
+_SEEK_COLUMNS: Final[Columns[ResetOffsetData]] = (
+    Column("GROUP", lambda row: row["consumer_group_id"]),
+    Column("TOPIC", lambda row: row["topic_name"]),
+    Column("PARTITION", lambda row: row["partition_id"]),
+    Column("OLD-OFFSET", lambda row: row["old_offset"]),
+    Column("NEW-OFFSET", lambda row: row["new_offset"]),
 )
 
 

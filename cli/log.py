@@ -17,7 +17,7 @@ from cli.records.record_format import json_document
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current, data_directory_option
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.rendering import Column, count, print_rows, size
+from cli.terminal.rendering import Column, Columns, count, print_rows, size
 from logstore.inspection import (
     FolderState,
     InspectedBatch,
@@ -65,18 +65,18 @@ def log() -> None:
     """Inspect partition files on disk, whether their node runs or not."""
 
 
-_DIRS_COLUMNS: Final = (
-    Column("TOPIC", "topic_name"),
-    Column("PARTITION", "partition_id"),
+_DIRS_COLUMNS: Final[Columns[dict[str, Any]]] = (
+    Column("TOPIC", lambda row: row["topic_name"]),
+    Column("PARTITION", lambda row: row["partition_id"]),
     Column("SIZE", lambda row: size(row["size_bytes"])),
-    Column("SEGMENTS", "segments", spare=2),
-    Column("START-OFFSET", "log_start_offset", spare=2),
-    Column("END-OFFSET", "log_end_offset", spare=1),
+    Column("SEGMENTS", lambda row: row["segments"], spare=2),
+    Column("START-OFFSET", lambda row: row["log_start_offset"], spare=2),
+    Column("END-OFFSET", lambda row: row["log_end_offset"], spare=1),
     Column("RECOVERY-POINT", lambda row: _known_offset(row["recovery_point"]), wide=True),
     Column("HIGH-WATERMARK", lambda row: _known_offset(row["high_watermark"]), wide=True),
     Column("STATE", lambda row: _with_state(row, "damaged" if row["is_damaged"] else "ok")),
     Column("LOG-DIR", lambda row: display_path(Path(row["log_dir"]))),
-    Column("FOLDER", "folder", wide=True),
+    Column("FOLDER", lambda row: row["folder"], wide=True),
 )
 
 
@@ -99,13 +99,13 @@ def dirs(*, topics: tuple[str, ...], data_directory: str, log_directories: tuple
         invocation.notice("No partitions on disk.")
 
 
-_VERIFY_COLUMNS: Final = (
-    Column("TOPIC", "topic_name"),
-    Column("PARTITION", "partition_id"),
-    Column("BATCHES", "batches", spare=2),
-    Column("RECORDS", "records", spare=2),
+_VERIFY_COLUMNS: Final[Columns[dict[str, Any]]] = (
+    Column("TOPIC", lambda row: row["topic_name"]),
+    Column("PARTITION", lambda row: row["partition_id"]),
+    Column("BATCHES", lambda row: row["batches"], spare=2),
+    Column("RECORDS", lambda row: row["records"], spare=2),
     Column("SIZE", lambda row: size(row["size_bytes"]), spare=2),
-    Column("END-OFFSET", "log_end_offset", spare=1),
+    Column("END-OFFSET", lambda row: row["log_end_offset"], spare=1),
     Column("OPEN-TRANSACTIONS", lambda row: len(row["open_transactions"]), wide=True),
     Column("VERDICT", lambda row: _with_state(row, row["verdict"])),
     Column("LOG-DIR", lambda row: display_path(Path(row["log_dir"]))),

@@ -11,9 +11,7 @@ from cli.client.bootstrap import default_cluster, names_servers
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
-from kraft_log.core.calls import Call
-
-PATH = "/console"
+from kraft_log.core.session import CALLS
 
 
 @command("open", only_prints=True)
@@ -23,7 +21,7 @@ def open_console(*, only_prints: bool) -> None:
     invocation = current()
     client = HttpClient.of(invocation)
     try:
-        client.request(Call("GET", PATH, accept="text/html"))
+        client.api.get_console()
     except RequestFailure as failure:
         if failure.status != HTTPStatus.NOT_FOUND:
             raise
@@ -31,7 +29,7 @@ def open_console(*, only_prints: bool) -> None:
     server = client.server
     if not names_servers(invocation) and (cluster := default_cluster()) is not None and cluster.secure is not None:
         server = server._replace(host=cluster.secure.host)  # the browser is often on another machine
-    address = server.url + PATH
+    address = server.url + CALLS.get_console().target
     if only_prints or not _has_browser() or not webbrowser.open(address):
         click.echo(address)
     else:

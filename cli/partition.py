@@ -1,7 +1,7 @@
 """`kraft partition`: list partitions with their state. cli/partitions/ has the commands that change them."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 
 import click
 
@@ -18,10 +18,8 @@ from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.rendering import Column, print_rows, size
-
-if TYPE_CHECKING:
-    from kraft_log.api_types import PartitionData
+from cli.terminal.rendering import Column, Columns, print_rows, size
+from kraft_log.api_types import PartitionData
 
 COMMANDS: Final = {
     "list": ("cli.partition:list_all", "List partitions with leaders, replicas and state."),
@@ -29,16 +27,16 @@ COMMANDS: Final = {
     "keep": ("cli.partitions.partition_keep:keep", "Choose which replicas the cluster moves by itself."),
     "transfer-leader": ("cli.partitions.partition_leaders:transfer_leader", "Make another in-sync replica the leader."),
 }
-COLUMNS: Final = (
-    Column("TOPIC", "topic_name"),
-    Column("PARTITION", "partition_id"),
+COLUMNS: Final[Columns[PartitionData]] = (
+    Column("TOPIC", lambda row: row["topic_name"]),
+    Column("PARTITION", lambda row: row["partition_id"]),
     Column("LEADER", lambda row: "none" if row["leader_id"] is None else row["leader_id"]),
-    Column("REPLICAS", "replica_ids"),
-    Column("ISR", "in_sync_replica_ids"),
+    Column("REPLICAS", lambda row: row["replica_ids"]),
+    Column("ISR", lambda row: row["in_sync_replica_ids"]),
     Column("ELR", lambda row: row["eligible_leader_replica_ids"] or None, wide=True),
-    Column("EPOCH", "leader_epoch", wide=True),
-    Column("START-OFFSET", "log_start_offset", wide=True),
-    Column("HIGH-WATERMARK", "high_watermark", wide=True),
+    Column("EPOCH", lambda row: row["leader_epoch"], wide=True),
+    Column("START-OFFSET", lambda row: row["log_start_offset"], wide=True),
+    Column("HIGH-WATERMARK", lambda row: row["high_watermark"], wide=True),
     Column("SIZE", lambda row: None if row["size_bytes"] is None else size(row["size_bytes"]), wide=True),
     Column("BEHIND", lambda row: behind_of(row) or None, wide=True),
     Column("STATE", state_of),

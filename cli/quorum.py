@@ -3,7 +3,7 @@
 import contextlib
 import time
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 
@@ -13,8 +13,17 @@ from cli.client.voters import PATIENCE_S, POLL_S, keep_voters, voter_ids, wait_f
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.rendering import Column, count, fitting_columns, nodes_text, print_document, size, table_lines
-from kraft_log.api_types import QuorumData, RecoveryData, VoterChangeData
+from cli.terminal.rendering import (
+    Column,
+    Columns,
+    count,
+    fitting_columns,
+    nodes_text,
+    print_document,
+    size,
+    table_lines,
+)
+from kraft_log.api_types import ObserverData, QuorumData, RecoveryData, VoterChangeData, VoterData
 from kraft_log.core.calls import Call
 from kraft_log.core.session import CALLS
 
@@ -26,14 +35,22 @@ COMMANDS: Final = {
     "recover": ("cli.quorum:recover", "Go on after the loss of a majority, or with older metadata."),
 }
 RECOVERY_TIMEOUT_S: Final = 130.0
-COLUMNS: Final = (
-    Column("VOTER", "node_id"),
-    Column("ROLE", lambda voter: voter["role"]),
-    Column("ENDPOINT", lambda voter: f"{voter['host']}:{voter['port']}" if "host" in voter else None),
-    Column("LOG-END-INDEX", "match_index"),
-    Column("LAG", "lag"),
-    Column("HEARD", lambda voter: None if (ms := voter.get("last_heard_ms")) is None else f"{ms} ms ago"),
-    Column("DIRECTORY", lambda voter: voter.get("directory_id"), spare=1),
+
+
+class _Node(NamedTuple):
+    role: str
+    endpoint: str | None
+    progress: VoterData | ObserverData
+
+
+COLUMNS: Final[Columns[_Node]] = (
+    Column("VOTER", lambda node: node.progress["node_id"]),
+    Column("ROLE", lambda node: node.role),
+    Column("ENDPOINT", lambda node: node.endpoint),
+    Column("LOG-END-INDEX", lambda node: node.progress["match_index"]),
+    Column("LAG", lambda node: node.progress["lag"]),
+    Column("HEARD", lambda node: None if (ms := node.progress["last_heard_ms"]) is None else f"{ms} ms ago"),
+    Column("DIRECTORY", lambda node: node.progress["directory_id"], spare=1),
 )
 
 
@@ -188,7 +205,7 @@ def _recovery_lines(plan: RecoveryData) -> Iterator[str]:
 def _lines(document: QuorumData) -> list[str]:
     """`kafka-metadata-quorum describe --status`, then the voters and observers as a table."""
     leader = document.get("leader_id")
-    facts = [
+    facts: list[tuple[str, int | str | None]] = [
         ("ClusterId", document.get("cluster_id")),
         ("LeaderId", "none" if leader is None or leader < 0 else leader),
         ("LeaderEpoch", document.get("term")),
@@ -199,8 +216,11 @@ def _lines(document: QuorumData) -> list[str]:
         ("WantedVoters", "off" if document.get("wanted_voters") == 0 else document.get("wanted_voters")),
         ("Generation", document.get("generation")),
     ]
-    voters = [{**one, "role": "leader" if one["node_id"] == leader else "follower"} for one in document["voters"]]
-    nodes = [*voters, *({**one, "role": "observer"} for one in document.get("observers", ()))]
+    nodes = [
+        _Node("leader" if voter["node_id"] == leader else "follower", f"{voter['host']}:{voter['port']}", voter)
+        for voter in document["voters"]
+    ]
+    nodes += [_Node("observer", None, observer) for observer in document.get("observers", ())]
     columns = fitting_columns(COLUMNS, nodes, is_wide=current().format == "wide")
     rows = [[column.text(node) for column in columns] for node in nodes]
     lines = [f"{name + ':':<16}{value}" for name, value in facts if value is not None]

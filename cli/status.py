@@ -10,7 +10,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Final, cast
 
 import click
 from click.core import ParameterSource
@@ -33,6 +33,7 @@ from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.login import OPEN, ServerAccess, chosen_access
 from cli.client.node_servers import add_nodes
 from cli.cluster import read_version
+from cli.diagnosis.status_document import NodeStatus, Status
 from cli.diagnosis.status_text import lines, nodes_called_down
 from cli.local import node_process, readiness
 from cli.local.data_directory import LocalCluster, LocalNode, kafka_address, read_cluster, require_cluster
@@ -49,7 +50,6 @@ CERTIFICATE_DAYS_MIN: Final = 30
 SHOWN_MAX: Final = 10
 """Partitions listed per problem; the counts cover all."""
 LAST_PARTITION: Final = 999_999
-COUNTS: Final = ("topics_count", "partitions_count", *(trouble.counted_in for trouble in TROUBLES))
 
 
 @command(only_prints=True, cls=WatchableCommand)
@@ -84,7 +84,7 @@ def status(*, data_directory: str, watch_s: float | None) -> None:
     watch(watch_s, lambda: _print(invocation, _gather_remote(invocation, directory, client)))
 
 
-def _print(invocation: Invocation, document: dict[str, Any]) -> None:
+def _print(invocation: Invocation, document: Status) -> None:
     """Print the status; raises Failure if there is a problem."""
     print_document(invocation, document, lines(document, wide=invocation.format == "wide"))
     if not document["healthy"]:
@@ -106,7 +106,7 @@ def _local_cluster(invocation: Invocation, directory: Path) -> LocalCluster | No
     return cluster if any(node_process.running_pid(node) for node in nodes_at(cluster, named[:1])) else None
 
 
-def gather(cluster: LocalCluster, *, timeout_s: float, chosen: ServerAccess = OPEN) -> dict[str, Any]:
+def gather(cluster: LocalCluster, *, timeout_s: float, chosen: ServerAccess = OPEN) -> Status:
     """Collect the status of a local cluster; what no node answered is None."""
     nodes = [_node_row(node) for node in cluster.nodes]
     running = [(node, row) for node, row in zip(cluster.nodes, nodes, strict=True) if row["pid"]]
@@ -127,9 +127,9 @@ def gather(cluster: LocalCluster, *, timeout_s: float, chosen: ServerAccess = OP
     return document
 
 
-def _gather_remote(invocation: Invocation, directory: Path, client: HttpClient) -> dict[str, Any]:
+def _gather_remote(invocation: Invocation, directory: Path, client: HttpClient) -> Status:
     """Collect the status from the first node that knows it; one that is cut off from the others is a problem."""
-    documents: dict[str, dict[str, Any]] = {}
+    documents: dict[str, Status] = {}
     failure: Failure | None = None
     for _ in range(len(client.servers)):
         try:
@@ -141,7 +141,7 @@ def _gather_remote(invocation: Invocation, directory: Path, client: HttpClient) 
             if not isinstance(failed, RequestFailure):
                 break  # the client has tried all servers
         else:
-            if documents.setdefault(document["server"], document) is not document or document["nodes"]:
+            if documents.setdefault(str(document["server"]), document) is not document or document["nodes"]:
                 break
         client.next_server()
     if not documents:
@@ -154,7 +154,7 @@ def _gather_remote(invocation: Invocation, directory: Path, client: HttpClient) 
     return last | {"reasons": reasons, "healthy": not reasons}
 
 
-def _ask_node(client: HttpClient) -> dict[str, Any]:
+def _ask_node(client: HttpClient) -> Status:
     """The status as the first node that answers has it; without nodes if it is not ready."""
     (found,) = client.api.list_clusters()["data"]
     document = _document(found["cluster_id"], None, [])
@@ -170,12 +170,12 @@ def _ask_node(client: HttpClient) -> dict[str, Any]:
     return document | {"server": str(client.server)}
 
 
-def _document(cluster_id: str, data_directory: str | None, nodes: list[dict[str, Any]]) -> dict[str, Any]:
+def _document(cluster_id: str, data_directory: str | None, nodes: list[NodeStatus]) -> Status:
     return {
         "cluster_id": cluster_id,
         "data_dir": data_directory,
         "server": None,
-        "healthy": None,
+        "healthy": False,
         "reasons": [],
         "notices": [],
         "keeping": [],
@@ -183,16 +183,21 @@ def _document(cluster_id: str, data_directory: str | None, nodes: list[dict[str,
         "nodes": nodes,
         "leader_id": None,
         "metadata_version": None,
-        **dict.fromkeys(COUNTS),
+        "topics_count": None,
+        "partitions_count": None,
+        "leaderless_partitions_count": None,
+        "under_min_isr_partitions_count": None,
+        "under_replicated_partitions_count": None,
+        "reassigning_partitions_count": None,
         "internal_topics": {},
         "troubled_partitions": [],
     }
 
 
-def _node_row(node: LocalNode) -> dict[str, Any]:
+def _node_row(node: LocalNode) -> NodeStatus:
     pid = node_process.running_pid(node)
     found = readiness.ask(node) if pid is not None else None
-    return {
+    row: NodeStatus = {
         "node_id": node.node_id,
         "state": "down" if found is None else "ready" if found.ready else "not ready",
         "reasons": list(found.reasons) if found is not None else [],
@@ -203,9 +208,14 @@ def _node_row(node: LocalNode) -> dict[str, Any]:
         "kafka": kafka_address(node),
         "peer": node.peer,
         "log_file": str(node.log_file),
-        **({} if found is None or found.valid_until_s is None else {"certificate_ends": _date(found.valid_until_s)}),
-        **_holdings(None),
+        "leaders_count": None,
+        "replicas_count": None,
+        "out_of_sync_replicas_count": None,
+        "lag_offsets_total": None,
     }
+    if found is not None and found.answers and (end_s := readiness.certificate_end_s(node)) is not None:
+        row["certificate_ends"] = _date(end_s)
+    return row
 
 
 def _date(seconds: float) -> str:
@@ -219,7 +229,7 @@ def _address_reasons(cluster: LocalCluster) -> list[str]:
     return [f"this machine has the address {access.host} now, but the nodes use {cluster.secure.host}: kraft up"]
 
 
-def _local_reasons(nodes: list[dict[str, Any]]) -> list[str]:
+def _local_reasons(nodes: list[NodeStatus]) -> list[str]:
     """Local nodes that are down or not ready, which the controller notices only after a timeout."""
     down = [row["node_id"] for row in nodes if row["state"] == "down"]
     reasons = []
@@ -238,7 +248,7 @@ def _local_reasons(nodes: list[dict[str, Any]]) -> list[str]:
     ]
 
 
-def _add_cluster_facts(document: dict[str, Any], client: HttpClient) -> None:
+def _add_cluster_facts(document: Status, client: HttpClient) -> None:
     quorum = _quorum_at_a_node_with_metadata(client)
     document["leader_id"] = leader = quorum.get("leader_id")
     voters = {voter["node_id"] for voter in quorum.get("voters", ())}
@@ -250,7 +260,10 @@ def _add_cluster_facts(document: dict[str, Any], client: HttpClient) -> None:
     if quorum.get("last_applied") == 0:
         return  # no node has metadata, so none knows more
     document["metadata_version"] = read_version(client)
-    document |= {name: health.get(name) for name in COUNTS}
+    document["topics_count"] = health.get("topics_count")
+    document["partitions_count"] = health.get("partitions_count")
+    for trouble in TROUBLES:
+        document[trouble.counted_in] = health.get(trouble.counted_in)
     document["internal_topics"] = _internal_topics(client)
     nodes = document["nodes"]
     brokers = list_brokers(client, with_lag=True)
@@ -263,7 +276,8 @@ def _add_cluster_facts(document: dict[str, Any], client: HttpClient) -> None:
             nodes.append(
                 row := _remote_row(broker, is_voter=broker["broker_id"] in voters, http_scheme=client.server.scheme)
             )
-        row |= _holdings(broker) | {"role": "voter" if broker["broker_id"] in voters else "observer"}
+        _add_holdings(row, broker)
+        row["role"] = "voter" if broker["broker_id"] in voters else "observer"
         if row["state"] == "ready":
             row["state"] = _state_of(broker)
     for row in nodes:
@@ -285,7 +299,8 @@ def _quorum_at_a_node_with_metadata(client: HttpClient) -> QuorumData:
 
 def _hints(health: HealthData, brokers: Sequence[BrokerData]) -> list[str]:
     """Advice that is no problem yet; an older node's health lacks it."""
-    if not (number := health.get("one_machine_partitions_count")):
+    number: int = health.get("one_machine_partitions_count", 0)
+    if not number:
         return []
     first = health["one_machine_partitions"][0]
     which = name_of(first) if number == 1 else f"{number:,} partitions, such as {name_of(first)},"
@@ -303,7 +318,7 @@ def _internal_topics(client: HttpClient) -> dict[str, int]:
     }
 
 
-def _remote_row(broker: BrokerData, *, is_voter: bool, http_scheme: str) -> dict[str, Any]:
+def _remote_row(broker: BrokerData, *, is_voter: bool, http_scheme: str) -> NodeStatus:
     kafka = next(iter(broker["listeners"].values()), None)
     return {
         "node_id": broker["broker_id"],
@@ -316,6 +331,10 @@ def _remote_row(broker: BrokerData, *, is_voter: bool, http_scheme: str) -> dict
         "kafka": endpoint_text(kafka),
         "peer": endpoint_text(broker["peer"]),
         "log_file": None,
+        "leaders_count": None,
+        "replicas_count": None,
+        "out_of_sync_replicas_count": None,
+        "lag_offsets_total": None,
     }
 
 
@@ -323,12 +342,14 @@ def _state_of(broker: BrokerData) -> str:
     return "fenced" if broker["is_fenced"] else "stopping" if broker["is_draining"] else "ready"
 
 
-def _holdings(broker: BrokerData | None) -> dict[str, Any]:
-    names = ("leaders_count", "replicas_count", "out_of_sync_replicas_count", "lag_offsets_total")
-    return {name: None if broker is None else broker.get(name) for name in names}
+def _add_holdings(row: NodeStatus, broker: BrokerData) -> None:
+    row["leaders_count"] = broker.get("leaders_count")
+    row["replicas_count"] = broker.get("replicas_count")
+    row["out_of_sync_replicas_count"] = broker.get("out_of_sync_replicas_count")
+    row["lag_offsets_total"] = broker.get("lag_offsets_total")
 
 
-def _troubled_partitions(document: dict[str, Any], client: HttpClient) -> list[PartitionData]:
+def _troubled_partitions(document: Status, client: HttpClient) -> list[PartitionData]:
     """The first partitions with each problem: those of users before internal ones, the worst problem first."""
     found: dict[tuple[str, int], PartitionData] = {}
     for trouble in TROUBLES:
@@ -352,9 +373,9 @@ def _severity(row: PartitionData) -> tuple[bool, int, str, int]:
     return row["topic_name"] in INTERNAL_TOPICS, worst, row["topic_name"], row["partition_id"]
 
 
-def _mark_draining(nodes: list[dict[str, Any]], troubled: list[PartitionData]) -> None:
+def _mark_draining(nodes: list[NodeStatus], troubled: list[PartitionData]) -> None:
     """Set the state of brokers whose replicas are all being moved away."""
     for row in nodes:
         leaving = [one for one in troubled if row["node_id"] in one["removing_replica_ids"]]
-        if row["state"] == "ready" and leaving and (len(leaving) >= min(row["replicas_count"], SHOWN_MAX)):
+        if row["state"] == "ready" and leaving and (len(leaving) >= min(row["replicas_count"] or 0, SHOWN_MAX)):
             row["state"] = "draining"

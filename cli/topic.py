@@ -16,7 +16,16 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.plain_text import printable
-from cli.terminal.rendering import Column, count, facts_line, print_document, print_rows, size, terminal_columns
+from cli.terminal.rendering import (
+    Column,
+    Columns,
+    count,
+    facts_line,
+    print_document,
+    print_rows,
+    size,
+    terminal_columns,
+)
 from cli.terminal.setting_units import parse_setting
 from kraft_log.api_types import NewTopic, PartitionData, TopicData
 from metadata.remote.topic_rules import DAMAGED_SOURCE
@@ -141,11 +150,11 @@ def _confirm_deletion(invocation: Invocation, client: HttpClient, names: Sequenc
 
 # -- list and describe ----------------------------------------------------------------------------------------------
 
-_LIST_COLUMNS: Final = (
-    Column("TOPIC", "topic_name"),
-    Column("PARTITIONS", "partitions_count"),
-    Column("REPLICATION", "replication_factor"),
-    Column("TOPIC ID", "topic_id", wide=True),
+_LIST_COLUMNS: Final[Columns[TopicData]] = (
+    Column("TOPIC", lambda row: row["topic_name"]),
+    Column("PARTITIONS", lambda row: row["partitions_count"]),
+    Column("REPLICATION", lambda row: row["replication_factor"]),
+    Column("TOPIC ID", lambda row: row["topic_id"], wide=True),
 )
 
 

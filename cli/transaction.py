@@ -15,8 +15,8 @@ from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
-from cli.terminal.rendering import Column, count, duration, facts_line, print_document, print_rows, table_lines
-from kraft_log.api_types import HangingTransactionData, TransactionData
+from cli.terminal.rendering import Column, Columns, count, duration, facts_line, print_document, print_rows, table_lines
+from kraft_log.api_types import HangingTransactionData, TransactionData, TransactionPartitionData
 
 _HERE: Final = "cli.transaction"
 COMMANDS: Final = {
@@ -40,22 +40,22 @@ def _checked(name: str) -> str:
 
 # -- list -------------------------------------------------------------------------------------------------------------
 
-_COLUMNS: Final = (
-    Column("TRANSACTIONAL-ID", "transactional_id"),
-    Column("STATE", "state"),
+_COLUMNS: Final[Columns[TransactionData]] = (
+    Column("TRANSACTIONAL-ID", lambda row: row["transactional_id"]),
+    Column("STATE", lambda row: row["state"]),
     Column("OPEN-FOR", lambda row: duration(row["open_ms"])),
     Column("TIMEOUT", lambda row: duration(row["timeout_ms"]), spare=1),
-    Column("#PARTITIONS", "partitions_count", spare=2),
-    Column("PRODUCER-ID", "producer_id"),
-    Column("EPOCH", "producer_epoch", wide=True),
-    Column("COORDINATOR", "coordinator_id", wide=True),
+    Column("#PARTITIONS", lambda row: row["partitions_count"], spare=2),
+    Column("PRODUCER-ID", lambda row: row["producer_id"]),
+    Column("EPOCH", lambda row: row["producer_epoch"], wide=True),
+    Column("COORDINATOR", lambda row: row["coordinator_id"], wide=True),
 )
-_HANGING_COLUMNS: Final = (
-    Column("CAUSE", "cause"),
+_HANGING_COLUMNS: Final[Columns[HangingTransactionData]] = (
+    Column("CAUSE", lambda row: row["cause"]),
     Column("OPEN-IN", lambda row: None if row["first_offset"] is None else name_of(row)),
-    Column("PRODUCER-ID", "producer_id"),
-    Column("FIRST-OFFSET", "first_offset", spare=1),
-    Column("TRANSACTIONAL-ID", "transactional_id"),
+    Column("PRODUCER-ID", lambda row: row["producer_id"]),
+    Column("FIRST-OFFSET", lambda row: row["first_offset"], spare=1),
+    Column("TRANSACTIONAL-ID", lambda row: row["transactional_id"]),
 )
 
 
@@ -128,7 +128,11 @@ def _print_hanging(invocation: Invocation, rows: list[HangingTransactionData]) -
 
 # -- describe ---------------------------------------------------------------------------------------------------------
 
-_PARTITION_COLUMNS: Final = (Column("PARTITION", name_of), Column("LEADER", "leader_id"), Column("PROBLEM", "problem"))
+_PARTITION_COLUMNS: Final[Columns[TransactionPartitionData]] = (
+    Column("PARTITION", name_of),
+    Column("LEADER", lambda row: row["leader_id"]),
+    Column("PROBLEM", lambda row: row["problem"]),
+)
 
 
 @command(only_prints=True)

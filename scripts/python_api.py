@@ -57,6 +57,8 @@ OWN_NAMES: Final = {
     "updatePartitionCountKafkaTopic": "update_partition_count",
 }
 """Where the rule would give two methods one name, or an odd one."""
+UNNAMED: Final = {"/console": "get_console"}
+"""The routes that get a method although they are no operations of the OpenAPI document."""
 SIMPLE: Final[dict[type, str]] = {
     inspect.NoneType: "None",
     inspect.BoolType: "bool",
@@ -130,7 +132,7 @@ def _docstring(text: str | None, indent: int) -> list[str]:
 
 
 def method_name(declared: Route) -> str:
-    name = str(declared.name)
+    name = declared.name or UNNAMED[declared.path]
     return OWN_NAMES.get(name) or re.sub(r"(?<!^)(?=[A-Z])", "_", re.sub("Kafka|Kraft", "", name)).lower()
 
 
@@ -209,7 +211,7 @@ def _formatted(source: str) -> str:
 
 def generated() -> dict[Path, str]:
     """The files as they should be."""
-    named = sorted((declared for declared in routes() if declared.name is not None), key=method_name)
+    named = sorted((declared for declared in routes() if declared.name or declared.path in UNNAMED), key=method_name)
     assert len({*map(method_name, named)}) == len(named), "two routes would have one method"
     bodies = [kind for declared in named if declared.body and (kind := _content(declared.body)[1]) is not bytes]
     types = Types(set(structs_in(bodies)))

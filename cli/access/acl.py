@@ -22,7 +22,7 @@ from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.rendering import Column, count, print_rows
+from cli.terminal.rendering import Column, Columns, count, print_rows
 from kraft_log.api_types import AclData, AclDecision, NewAcl
 
 ANY: Final = "ANY"
@@ -222,13 +222,13 @@ def _print(invocation: Invocation, acls: Sequence[NewAcl], *, prefix: str = "") 
 
 # -- list and check ---------------------------------------------------------------------------------------------------
 
-_COLUMNS: Final = (
+_COLUMNS: Final[Columns[NewAcl]] = (
     Column("USER", lambda row: row["principal"].removeprefix("User:")),
     Column("PERMISSION", lambda row: row["permission"].lower()),
     Column("OPERATION", lambda row: row["operation"].lower().replace("_", "-")),
     Column("RESOURCE", lambda row: row["resource_type"].lower().replace("_", "-")),
     Column("NAME", name_text),
-    Column("HOST", "host", spare=1),
+    Column("HOST", lambda row: row["host"], spare=1),
 )
 
 

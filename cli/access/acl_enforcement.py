@@ -5,12 +5,12 @@ from typing import Final, Literal
 
 import click
 
-from cli.access.acl_words import right_text
+from cli.access.acl_words import Resource, wanted_text
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
-from cli.terminal.rendering import Column, count, print_document, table_lines
-from kraft_log.api_types import AccessControlData
+from cli.terminal.rendering import Column, Columns, count, print_document, table_lines
+from kraft_log.api_types import AccessControlData, Refusal
 
 Control = Literal["off", "report", "on"]
 MEANINGS: Final = {
@@ -18,11 +18,17 @@ MEANINGS: Final = {
     "report": "Access control reports: every client may do everything, and nodes log what they would refuse.",
     "on": "Access control is on: clients may do what an ACL allows.",
 }
-_COLUMNS: Final = (
+
+
+def _wanted_text(refusal: Refusal) -> str:
+    return wanted_text(refusal["operation"], Resource(refusal["resource_type"], refusal["name"], "LITERAL"))
+
+
+_COLUMNS: Final[Columns[Refusal]] = (
     Column("USER", lambda row: row["principal"].removeprefix("User:")),
-    Column("HOST", "host"),
-    Column("WANTED TO", lambda row: right_text(row | {"pattern_type": "LITERAL", "resource_name": row["name"]})),
-    Column("TIMES", "count"),
+    Column("HOST", lambda row: row["host"]),
+    Column("WANTED TO", _wanted_text),
+    Column("TIMES", lambda row: row["count"]),
 )
 
 

@@ -111,8 +111,12 @@ def sentence(one: NewAcl) -> str:
 
 def right_text(one: NewAcl) -> str:
     """`write topic orders-*`."""
-    operation = one["operation"].lower().replace("_", "-")
-    resource = Resource(one["resource_type"], one["resource_name"], one["pattern_type"])
+    return wanted_text(one["operation"], Resource(one["resource_type"], one["resource_name"], one["pattern_type"]))
+
+
+def wanted_text(operation: str, resource: Resource) -> str:
+    """As `right_text`, for an operation as the HTTP API names it."""
+    operation = operation.lower().replace("_", "-")
     return f"{'do everything with' if operation == ALL else operation} {_resource_text(resource)}"
 
 

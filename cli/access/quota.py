@@ -11,7 +11,7 @@ from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.rendering import Column, print_rows, size
+from cli.terminal.rendering import Column, Columns, print_rows, size
 from kraft_log.api_types import QuotaData, QuotaEntityData
 
 COMMANDS: Final = {
@@ -175,7 +175,7 @@ def _bytes_text(rate: float) -> str:
     return f"{size(rate)}/s"
 
 
-COLUMNS: Final = (
+COLUMNS: Final[Columns[QuotaData]] = (
     Column("USER", _name("user")),
     Column("CLIENT", _name("client_id")),
     Column("ADDRESS", _name("ip")),

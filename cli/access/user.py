@@ -22,7 +22,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
-from cli.terminal.rendering import Column, print_document, print_rows
+from cli.terminal.rendering import Column, Columns, print_document, print_rows
 
 COMMANDS: Final = {
     "create": ("cli.access.user:create", "Create a user with a password."),
@@ -30,7 +30,10 @@ COMMANDS: Final = {
     "password": ("cli.access.user:password", "Replace a user's password."),
     "delete": ("cli.access.user:delete", "Delete users."),
 }
-COLUMNS: Final = (Column("USER", "user_name"), Column("MECHANISMS", "mechanisms"))
+COLUMNS: Final[Columns[dict[str, object]]] = (
+    Column("USER", lambda row: row["user_name"]),
+    Column("MECHANISMS", lambda row: row["mechanisms"]),
+)
 RANDOM_BYTES: Final = 24
 STDIN: Final = "-"
 CLIENT_FILES: Final = ("client.properties", "kraft-hosts/client.properties")
@@ -109,7 +112,8 @@ def list_all() -> None:
         for row in rows:
             print_data(row["user_name"])
         return
-    print_rows(invocation, COLUMNS, [{"user_name": row["user_name"], "mechanisms": row["mechanisms"]} for row in rows])
+    shown: list[dict[str, object]] = [{"user_name": row["user_name"], "mechanisms": row["mechanisms"]} for row in rows]
+    print_rows(invocation, COLUMNS, shown)
 
 
 @command()

@@ -37,7 +37,12 @@ class Trouble(NamedTuple):
     """A problem: its `state` in the partition list, its count in the health resource, and a text."""
 
     state: State
-    counted_in: str
+    counted_in: Literal[
+        "leaderless_partitions_count",
+        "under_min_isr_partitions_count",
+        "under_replicated_partitions_count",
+        "reassigning_partitions_count",
+    ]
     words: str
 
 

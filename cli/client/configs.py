@@ -9,12 +9,12 @@ from cli.client.cluster_partitions import without_links
 from cli.client.http_client import HttpClient
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
-from cli.terminal.rendering import Column, count, print_rows
+from cli.terminal.rendering import Column, Columns, count, print_rows
 from kraft_log.api_types import AlteredConfig, GroupConfigData, TopicConfigData
 
-_COLUMNS: Final = (
-    Column("SETTING", "name"),
-    Column("VALUE", "value"),
+_COLUMNS: Final[Columns[TopicConfigData | GroupConfigData]] = (
+    Column("SETTING", lambda row: row["name"]),
+    Column("VALUE", lambda row: row["value"]),
     Column("SOURCE", lambda row: str(row["source"]).removesuffix("_CONFIG").lower().replace("_", " ")),
 )
 

@@ -18,18 +18,18 @@ from cli.copying.checkpoint_texts import NAMED_MAX, checkpoint_facts, names_text
 from cli.copying.cluster_state import select_topics
 from cli.copying.workers import WORKERS
 from cli.terminal.failure import Failure
-from cli.terminal.rendering import Column, count, duration, size
+from cli.terminal.rendering import Column, Columns, count, duration, size
 
-COLUMNS: Final = (
-    Column("CHECKPOINT", "checkpoint"),
-    Column("TIME", "time"),
+COLUMNS: Final[Columns[dict[str, Any]]] = (
+    Column("CHECKPOINT", lambda row: row["checkpoint"]),
+    Column("TIME", lambda row: row["time"]),
     Column("TOPICS", lambda row: len(row["topics"]) if "topics" in row else None, spare=1),
-    Column("PARTITIONS", "partitions_count", spare=2),
-    Column("GROUPS", "groups_count", spare=2),
+    Column("PARTITIONS", lambda row: row["partitions_count"], spare=2),
+    Column("GROUPS", lambda row: row["groups_count"], spare=2),
     Column("SIZE", lambda row: size(row["size_bytes"]) if "size_bytes" in row else None),
     Column("COMPLETE", lambda row: "yes" if row.get("is_complete") else "no"),
-    Column("CLUSTER", "cluster_id", wide=True),
-    Column("NOTE", "note"),
+    Column("CLUSTER", lambda row: row["cluster_id"], wide=True),
+    Column("NOTE", lambda row: row["note"]),
 )
 
 

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from broker.configuration.config_values import format_endpoint, is_loopback
 from cli.diagnosis.finding import RENEWAL, Finding
+from kraft_log.core.session import CALLS
 
 CONNECT_S: Final = 2.0
 CLOCKS_APART_S: Final = 2.0
@@ -111,7 +112,7 @@ def _visit_http(address: Address) -> Visit:
         connection.connect()
         trouble = None if address.context is None else _lifetime_trouble(connection.sock.getpeercert())
         asked_s = time.time()
-        connection.request("GET", "/healthz")
+        connection.request("GET", CALLS.get_liveness().target)
         date = connection.getresponse().getheader("Date")
         here_s = (asked_s + time.time()) / 2
     finally:

@@ -6,16 +6,18 @@ It fits into 80 columns if ids and names are short. Colours add no information.
 import re
 import sys
 import textwrap
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from cli.client.cluster_partitions import TROUBLES, behind_of, name_of, state_of
 from cli.cluster import state_text
+from cli.diagnosis.status_document import NodeStatus, Status
 from cli.local.data_directory import display_path
 from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import styled
-from cli.terminal.rendering import Column, count, fitting_columns, table_lines, terminal_columns
+from cli.terminal.rendering import Column, Columns, Document, count, fitting_columns, table_lines, terminal_columns
+from kraft_log.api_types import PartitionData
 
 _STATE_COLOURS: Final = {"ready": "green", "down": "red"}
 
@@ -26,42 +28,42 @@ def nodes_called_down(reason: str) -> list[int]:
     return [] if found is None else [int(number) for number in re.findall(r"\d+", found[0])]
 
 
-def _in_sync(row: Mapping[str, Any]) -> str | None:
-    if row["replicas_count"] is None:
+def _in_sync(row: NodeStatus) -> str | None:
+    if row["replicas_count"] is None or row["out_of_sync_replicas_count"] is None:
         return None
     in_sync = row["replicas_count"] - row["out_of_sync_replicas_count"]
     return f"{in_sync:,} of {row['replicas_count']:,}"
 
 
-def _behind(row: Mapping[str, Any]) -> str | None:
+def _behind(row: NodeStatus) -> str | None:
     lag = row["lag_offsets_total"]
     return None if lag is None else f"{lag:,}"
 
 
-NODES: Final = (
-    Column("NODE", "node_id"),
-    Column("STATE", "state"),
+NODES: Final[Columns[NodeStatus]] = (
+    Column("NODE", lambda row: row["node_id"]),
+    Column("STATE", lambda row: row["state"]),
     Column("ROLE", lambda row: "controller" if row["role"] == "leader" else row["role"]),
-    Column("LEADS", "leaders_count"),
+    Column("LEADS", lambda row: row["leaders_count"]),
     Column("IN SYNC", _in_sync),
     Column("BEHIND", _behind),
-    Column("PID", "pid", spare=1),
+    Column("PID", lambda row: row["pid"], spare=1),
     Column("HTTP", lambda row: row["http"].removeprefix("http://")),
-    Column("KAFKA", "kafka", wide=True),
-    Column("PEER", "peer", wide=True),
-    Column("LOG", "log_file", wide=True),
+    Column("KAFKA", lambda row: row["kafka"], wide=True),
+    Column("PEER", lambda row: row["peer"], wide=True),
+    Column("LOG", lambda row: row["log_file"], wide=True),
 )
-PARTITIONS: Final = (
+PARTITIONS: Final[Columns[PartitionData]] = (
     Column("PARTITION", name_of),
     Column("LEADER", lambda row: "none" if row["leader_id"] is None else row["leader_id"]),
-    Column("REPLICAS", "replica_ids"),
-    Column("ISR", "in_sync_replica_ids"),
+    Column("REPLICAS", lambda row: row["replica_ids"]),
+    Column("ISR", lambda row: row["in_sync_replica_ids"]),
     Column("BEHIND", lambda row: behind_of(row) or None),
     Column("STATE", state_of),
 )
 
 
-def lines(document: Mapping[str, Any], *, wide: bool) -> Iterator[str]:
+def lines(document: Status, *, wide: bool) -> Iterator[str]:
     """The report, line by line."""
     word, facts = _verdict(document)
     first, *more = _wrap(f"{word}: {facts}", indent="")
@@ -70,10 +72,10 @@ def lines(document: Mapping[str, Any], *, wide: bool) -> Iterator[str]:
     for reason in document["reasons"]:
         yield from _wrap(reason, indent="  - ")
     yield ""
-    columns = [column for column in NODES if document["data_dir"] or column.value not in ("pid", "log_file")]
+    columns = [column for column in NODES if document["data_dir"] or column.heading not in ("PID", "LOG")]
     down = {node_id for reason in document["reasons"] for node_id in nodes_called_down(reason)}
     down |= {row["node_id"] for row in document["nodes"] if row["state"] == "fenced"}
-    nodes = [row | {"state": "down"} if row["node_id"] in down else row for row in document["nodes"]]
+    nodes: list[NodeStatus] = [row | {"state": "down"} if row["node_id"] in down else row for row in document["nodes"]]
     yield from _table(columns, nodes, wide=wide)
     if troubled := document["troubled_partitions"]:
         yield ""
@@ -97,7 +99,7 @@ def lines(document: Mapping[str, Any], *, wide: bool) -> Iterator[str]:
     yield from [summary + place] if len(summary + place) <= (terminal_columns() or 10_000) else [summary, place]
 
 
-def _verdict(document: Mapping[str, Any]) -> tuple[str, str]:
+def _verdict(document: Status) -> tuple[str, str]:
     nodes = document["nodes"]
     ready = sum(row["state"] in ("ready", "draining") for row in nodes)
     facts = [f"{ready} of {count(len(nodes), 'node')} ready"]
@@ -118,7 +120,7 @@ def _wrap(text: str, *, indent: str) -> list[str]:
     return textwrap.wrap(text, width, initial_indent=indent, subsequent_indent="    ", break_on_hyphens=False)
 
 
-def _table(columns: Sequence[Column], rows: Sequence[Mapping[str, Any]], *, wide: bool) -> Iterator[str]:
+def _table(columns: Columns[Document], rows: Sequence[Document], *, wide: bool) -> Iterator[str]:
     kept = fitting_columns(columns, rows, is_wide=wide)
     cells = [[column.text(row) for column in kept] for row in rows]
     heading, *body = table_lines([column.heading for column in kept], cells)
@@ -137,15 +139,15 @@ def _style(text: str, colour: str) -> str:
     return styled(text, colour=colour, bold=True) if wants_colour(sys.stdout) else text
 
 
-def _total_text(document: Mapping[str, Any]) -> str | None:
+def _total_text(document: Status) -> str | None:
     """The number of troubled partitions, if the table does not list all."""
     most, state = max((document[trouble.counted_in] or 0, trouble.state) for trouble in TROUBLES)
     rows_count = len(document["troubled_partitions"])
     return f"... {most:,} in all: kraft partition list --{state}" if most > rows_count else None
 
 
-def _summary(document: Mapping[str, Any]) -> str:
-    if document["topics_count"] is None:
+def _summary(document: Status) -> str:
+    if document["topics_count"] is None or document["partitions_count"] is None:
         return ""
     internal = document["internal_topics"]
     topics, partitions = document["topics_count"] - len(internal), document["partitions_count"] - sum(internal.values())

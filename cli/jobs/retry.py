@@ -11,7 +11,7 @@ from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.plain_text import printable
-from cli.terminal.rendering import Column, count, print_rows
+from cli.terminal.rendering import Column, Columns, count, print_rows
 from kraft_log.api_types import ChosenLetter, DeadLetter, RetryRequest, RetryResponse
 from kraft_log.core.session import CALLS
 
@@ -27,13 +27,13 @@ def _name(letter: DeadLetter | ChosenLetter) -> str:
     return f"{letter['partition_id']}:{letter['offset']}" if letter["partition_id"] else str(letter["offset"])
 
 
-_COLUMNS: Final = (
+_COLUMNS: Final[Columns[DeadLetter]] = (
     Column("LETTER", _name),
-    Column("TOPIC", "job_topic_name"),
-    Column("PARTITION", "job_partition_id"),
-    Column("OFFSET", "job_offset"),
-    Column("DELIVERIES", "delivery_count", spare=1),
-    Column("REASON", "reason"),
+    Column("TOPIC", lambda row: row["job_topic_name"]),
+    Column("PARTITION", lambda row: row["job_partition_id"]),
+    Column("OFFSET", lambda row: row["job_offset"]),
+    Column("DELIVERIES", lambda row: row["delivery_count"], spare=1),
+    Column("REASON", lambda row: row["reason"]),
 )
 
 
@@ -108,7 +108,8 @@ def _send_all(client: HttpClient, group: str, request: RetryRequest) -> tuple[in
 def _print_letters(invocation: Invocation, letters: list[DeadLetter]) -> None:
     if letters or invocation.is_machine_readable:
         has_problems = any(letter["problem"] for letter in letters)
-        print_rows(invocation, [*_COLUMNS, Column("KEPT-BECAUSE", "problem")] if has_problems else _COLUMNS, letters)
+        problem = Column[DeadLetter]("KEPT-BECAUSE", lambda row: row["problem"])
+        print_rows(invocation, [*_COLUMNS, problem] if has_problems else _COLUMNS, letters)
 
 
 def _check_rest(group: str, kept: list[DeadLetter], last: RetryResponse, *, is_all: bool) -> None:

@@ -1,9 +1,8 @@
-"""Asks a node whether it is ready, without an HTTP library, which would be slow to import."""
+"""Asks a node on this machine whether it is ready, and when its certificate ends."""
 
-import json
 import socket
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cli.local.data_directory import HOST, LocalNode
 
@@ -11,7 +10,9 @@ if TYPE_CHECKING:
     import ssl
     from pathlib import Path
 
-ANSWER_BYTES_MAX: Final = 1 << 20
+    from kraft_log import api_types
+
+TIMEOUT_S: Final = 1.0
 
 
 class Readiness(NamedTuple):
@@ -20,46 +21,55 @@ class Readiness(NamedTuple):
     answers: bool
     ready: bool
     reasons: tuple[str, ...] = ()
-    valid_until_s: float | None = None
-    """When the certificate of a secure node expires, in seconds since 1970."""
 
 
-def ask(node: LocalNode, *, timeout_s: float = 1.0) -> Readiness:
-    """GET /readyz: 200 means ready, and an answer of 503 has the reasons."""
+def ask(node: LocalNode) -> Readiness:
+    """Ask once, and without a login, since the node's first user may not exist yet."""
+    # These are slow to import, and `kraft up` starts its nodes first.
+    from http.client import HTTPException  # noqa: PLC0415 - see above
+
+    from kraft_log.core.blocking_runtime import BlockingRuntime, run  # noqa: PLC0415 - see above
+    from kraft_log.core.retries import NoAnswerError  # noqa: PLC0415 - see above
+    from kraft_log.core.runtime import Attempt  # noqa: PLC0415 - see above
+    from kraft_log.core.session import CALLS  # noqa: PLC0415 - see above
+    from kraft_log.core.settings import Server  # noqa: PLC0415 - see above
+
+    runtime, server = BlockingRuntime(), Server(node.http_scheme, HOST, node.http_port)
     try:
-        answer, valid_until_s = _get(node, "/readyz", timeout_s)
-    except OSError as error:
-        if (refused := getattr(error, "verify_message", None)) is not None:
-            return Readiness(answers=True, ready=False, reasons=(f"its certificate is refused: {refused}",))
+        tls = None if node.trusted_file is None else _context(node.trusted_file)
+        answer = run(runtime.exchange(Attempt(server, tls, CALLS.get_readiness(), {}, TIMEOUT_S, TIMEOUT_S)))
+    except (NoAnswerError, OSError) as silence:
+        if isinstance(silence, NoAnswerError) and silence.is_final:
+            return Readiness(answers=True, ready=False, reasons=(f"its certificate is refused: {silence.reason}",))
+        if isinstance(silence.__cause__, HTTPException):
+            return Readiness(answers=True, ready=False, reasons=("its HTTP port is used by something else",))
         return Readiness(answers=False, ready=False, reasons=("its HTTP port does not answer yet",))
-    head, _, body = answer.partition(b"\r\n\r\n")
-    words = head.split(b" ", 2)
-    if len(words) < 2 or not words[0].startswith(b"HTTP/"):
-        return Readiness(answers=True, ready=False, reasons=("its HTTP port is used by something else",))
+    finally:
+        runtime.release()
     if node.first_user_file.exists():
         return Readiness(answers=True, ready=False, reasons=("its first user is being created",))
-    return Readiness(answers=True, ready=words[1] == b"200", reasons=_reasons(body), valid_until_s=valid_until_s)
+    try:
+        document: api_types.Readiness = answer.document()
+        reasons = tuple(map(str, document["reasons"]))
+    except (ValueError, LookupError, TypeError):  # an answer of another program
+        reasons = ()
+    return Readiness(answers=True, ready=answer.status == 200, reasons=reasons)
 
 
-def _get(node: LocalNode, path: str, timeout_s: float) -> tuple[bytes, float | None]:
-    """The answer, and when the node's certificate ends."""
-    request = f"GET {path} HTTP/1.1\r\nHost: {HOST}:{node.http_port}\r\nConnection: close\r\n\r\n".encode("ascii")
-    with socket.create_connection((HOST, node.http_port), timeout=timeout_s) as connection:
-        if node.trusted_file is None:
-            return _exchange(connection, request), None
-        import ssl  # noqa: PLC0415 - slow to import
+def certificate_end_s(node: LocalNode) -> float | None:
+    """When the certificate that a running node shows expires, in seconds since 1970; None if it shows no valid one."""
+    if node.trusted_file is None:
+        return None
+    import ssl  # noqa: PLC0415 - slow to import
 
-        with _context(node.trusted_file).wrap_socket(connection, server_hostname=HOST) as encrypted:
-            shown: Any = encrypted.getpeercert()
-            return _exchange(encrypted, request), ssl.cert_time_to_seconds(shown["notAfter"])
-
-
-def _exchange(connection: socket.socket, request: bytes) -> bytes:
-    connection.sendall(request)
-    received = bytearray()
-    while len(received) < ANSWER_BYTES_MAX and (piece := connection.recv(65536)):
-        received += piece
-    return bytes(received)
+    try:
+        with (
+            socket.create_connection((HOST, node.http_port), timeout=TIMEOUT_S) as connection,
+            _context(node.trusted_file).wrap_socket(connection, server_hostname=HOST) as encrypted,
+        ):
+            return ssl.cert_time_to_seconds(str((encrypted.getpeercert() or {})["notAfter"]))
+    except OSError:
+        return None
 
 
 @cache
@@ -69,12 +79,3 @@ def _context(trusted_file: "Path") -> "ssl.SSLContext":
     context = client_context()
     context.load_verify_locations(trusted_file)
     return context
-
-
-def _reasons(body: bytes) -> tuple[str, ...]:
-    try:
-        document: Any = json.loads(body)
-    except ValueError:
-        return ()
-    reasons = document.get("reasons", ()) if isinstance(document, dict) else ()
-    return tuple(str(reason) for reason in reasons)

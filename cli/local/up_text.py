@@ -4,20 +4,21 @@ import os
 import shlex
 import shutil
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Final
 
 from cli.local import node_process
 from cli.local.data_directory import ADMIN, HOST, LocalCluster, display_path, kafka_address
 from cli.terminal.invocation import DEFAULT_DATA_DIRECTORY, Invocation
-from cli.terminal.rendering import Column, count, nodes_text, print_document, table_lines
+from cli.terminal.rendering import Column, Columns, count, nodes_text, print_document, table_lines
 
-_COLUMNS = (
-    Column("NODE", "node_id"),
-    Column("HTTP", "http"),
-    Column("KAFKA", "kafka"),
-    Column("PEER", "peer", wide=True),
-    Column("PID", "pid"),
+_COLUMNS: Final[Columns[Mapping[str, object]]] = (
+    Column("NODE", lambda row: row["node_id"]),
+    Column("HTTP", lambda row: row["http"]),
+    Column("KAFKA", lambda row: row["kafka"]),
+    Column("PEER", lambda row: row["peer"], wide=True),
+    Column("PID", lambda row: row["pid"]),
 )
 
 
@@ -42,7 +43,9 @@ def report(
         }
         for node in cluster.nodes
     ]
-    console = f"{cluster.nodes[0].http_url}/console"
+    from kraft_log.core.session import CALLS  # noqa: PLC0415 - slow to import, and `kraft up` starts its nodes first
+
+    console = cluster.nodes[0].http_url + CALLS.get_console().target
     document = {
         "cluster_id": cluster.cluster_id,
         "data_dir": str(cluster.directory),

@@ -71,11 +71,11 @@ class ClusterView:
         reasons = list(self._reasons(state))
         return {
             "timestamp": time.time_ns() // 1_000_000,
-            "cluster_id": state.health and state.health.get("cluster_id"),
+            "cluster_id": state.health and state.health["cluster_id"],
             "healthy": not reasons,
             "reasons": reasons,
-            "topics_count": state.health and state.health.get("topics_count"),
-            "partitions_count": state.health and state.health.get("partitions_count"),
+            "topics_count": state.health and state.health["topics_count"],
+            "partitions_count": state.health and state.health["partitions_count"],
             "requests_per_s": _rounded(sum(found.requests for found in known)) if known else None,
             **_traffic(total(found.traffic for found in known) if known else None),
             "nodes": [self._node_row(broker, rates.get(broker["broker_id"])) for broker in state.brokers],

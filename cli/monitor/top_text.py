@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import fit, printable, styled, width_of
 from cli.terminal.rendering import age, count, size
+from kraft_log.api_types import QueueCounts
 
 Row = Mapping[str, Any]
 ROWS_MAX: Final = 20
@@ -39,12 +40,19 @@ class Space(NamedTuple):
     rows: int
 
 
-def _number(name: str) -> Callable[[Row], str]:
-    def text(row: Row) -> str:
-        value = row[name]
-        return "-" if value is None else f"{value:,.1f}" if 0 < value < 10 and value % 1 else f"{value:,.0f}"
+def _number_text(value: float | None) -> str:
+    return "-" if value is None else f"{value:,.1f}" if 0 < value < 10 and value % 1 else f"{value:,.0f}"
 
-    return text
+
+def _number(name: str) -> Callable[[Row], str]:
+    return lambda row: _number_text(row[name])
+
+
+def _of_queue(
+    pick: Callable[[QueueCounts], int | None], text: Callable[[int | None], str] = _number_text
+) -> Callable[[Row], str]:
+    """The report has a group's queue as the node has answered it."""
+    return lambda row: text(pick(row["queue"]))
 
 
 def _size(name: str) -> Callable[[Row], str]:
@@ -88,13 +96,13 @@ GROUPS: Final = (
 )
 QUEUES: Final = (
     _Column("QUEUE", lambda row: row["consumer_group_id"], to_right=False),
-    _Column("WAITING", _number("waiting_count")),
-    _Column("ACQUIRED", _number("acquired_count")),
-    _Column("DELAYED", _number("delayed_count")),
-    _Column("DEAD", _number("dead_count")),
-    _Column("DROPPED", _number("dropped_count")),
-    _Column("EXPIRED", _number("expired_count")),
-    _Column("OLDEST", lambda row: age(row["oldest_age_ms"])),
+    _Column("WAITING", _of_queue(lambda queue: queue["waiting_count"])),
+    _Column("ACQUIRED", _of_queue(lambda queue: queue["acquired_count"])),
+    _Column("DELAYED", _of_queue(lambda queue: queue["delayed_count"])),
+    _Column("DEAD", _of_queue(lambda queue: queue["dead_count"])),
+    _Column("DROPPED", _of_queue(lambda queue: queue["dropped_count"])),
+    _Column("EXPIRED", _of_queue(lambda queue: queue["expired_count"])),
+    _Column("OLDEST", _of_queue(lambda queue: queue["oldest_age_ms"], age)),
 )
 TOPICS: Final = (_Column("TOPIC", lambda row: row["topic_name"], to_right=False), *_TRAFFIC)
 
@@ -106,7 +114,7 @@ def lines(report: Row, *, space: Space | None = None, order: str = "traffic") ->
     topics = sorted(
         (row for row in report["topics"] if row["records_in_per_s"] or row["bytes_out_per_s"]), key=ORDERS[order]
     )
-    queues = [{**row, **row["queue"]} for row in report["groups"] if "queue" in row]
+    queues = [row for row in report["groups"] if "queue" in row]
     tables = [
         (definition, rows, rows_count)
         for definition, rows, rows_count in (

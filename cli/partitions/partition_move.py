@@ -32,7 +32,7 @@ from cli.partitions.plan_file import Plan, read_plan
 from cli.partitions.reassignment_watch import MoveRow, ReassignmentWatch
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
-from cli.terminal.rendering import Column, count, print_rows, size
+from cli.terminal.rendering import Column, Columns, count, print_rows, size
 from kraft_log.api_types import NamedPartition, PartitionData, PartitionFailure, Reassignment, Reassignments
 from metadata.locations import location_of
 from metadata.reassignment_plan import Move, Placement, PlanError, move_away, spread_over
@@ -42,11 +42,11 @@ NOTHING_TO_MOVE: Final = "Nothing to move: all replicas are in place."
 AT_ONCE: Final = 10_000
 GONE: Final = (404, 40401, 40402)
 """The error codes of a reassignment, topic or partition that does not exist."""
-_COLUMNS: Final = (
-    Column("TOPIC", "topic_name"),
-    Column("PARTITION", "partition_id"),
-    Column("FROM", "replica_ids_before"),
-    Column("TO", "replica_ids"),
+_COLUMNS: Final[Columns[dict[str, object]]] = (
+    Column("TOPIC", lambda row: row["topic_name"]),
+    Column("PARTITION", lambda row: row["partition_id"]),
+    Column("FROM", lambda row: row["replica_ids_before"]),
+    Column("TO", lambda row: row["replica_ids"]),
     Column("COPIED TO", lambda row: row["copied_to"] or None),
 )
 

@@ -10,13 +10,19 @@ from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.offsets import Point, parse_span
-from cli.terminal.rendering import Column, count, print_rows
+from cli.terminal.rendering import Column, Columns, count, print_rows
+from kraft_log.api_types import TrimmedPartition
 
-COLUMNS: Final = (
-    Column("PARTITION", "partition_id"),
-    Column("LOG-START-OFFSET", "log_start_offset"),
-    Column("LOG-END-OFFSET", "high_watermark"),
-    Column("DELETED", "deleted"),
+
+class _Trimmed(TrimmedPartition):
+    deleted: int
+
+
+COLUMNS: Final[Columns[_Trimmed]] = (
+    Column("PARTITION", lambda row: row["partition_id"]),
+    Column("LOG-START-OFFSET", lambda row: row["log_start_offset"]),
+    Column("LOG-END-OFFSET", lambda row: row["high_watermark"]),
+    Column("DELETED", lambda row: row["deleted"]),
 )
 
 
@@ -88,6 +94,6 @@ def _cut(client: HttpClient, topic: str, partition: int, point: Point) -> _Cut:
     return _Cut(topic, partition, earliest, max(earliest, min(before, latest)))
 
 
-def _trim(client: HttpClient, cut: _Cut) -> dict[str, object]:
+def _trim(client: HttpClient, cut: _Cut) -> _Trimmed:
     answer = client.api.using(repeatable=True).trim_partition(cut.topic, cut.partition, {"before_offset": cut.before})
     return {**answer, "deleted": max(0, answer["log_start_offset"] - cut.earliest)}

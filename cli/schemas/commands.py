@@ -22,7 +22,7 @@ from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
-from cli.terminal.rendering import Column, count, print_document, print_rows, terminal_columns
+from cli.terminal.rendering import Column, Columns, count, print_document, print_rows, terminal_columns
 from kraft_log.api_types import CheckSchemaRequest, DraftSchema, LevelUpdate, RegisteredSchema, SchemaString
 from kraft_log.core.calls import Call, T
 from kraft_log.core.session import CALLS
@@ -40,13 +40,13 @@ COMMANDS: Final = {
     "delete": ("cli.schemas.commands:delete", "Delete a subject or a version."),
     "import": ("cli.schemas.commands:import_schemas", "Copy another registry, with its ids."),
 }
-COLUMNS: Final = (
-    Column("SUBJECT", "subject"),
-    Column("VERSION", "version"),
-    Column("ID", "id"),
-    Column("TYPE", "schemaType"),
+COLUMNS: Final[Columns[RegisteredSchema]] = (
+    Column("SUBJECT", lambda row: row["subject"]),
+    Column("VERSION", lambda row: row["version"]),
+    Column("ID", lambda row: row["id"]),
+    Column("TYPE", lambda row: row["schemaType"]),
     Column("REFERENCES", lambda row: [one["name"] for one in row.get("references", ())] or None, spare=1),
-    Column("GUID", "guid", wide=True),
+    Column("GUID", lambda row: row["guid"], wide=True),
 )
 PAGE: Final = 1_000
 DEFAULT_LEVEL: Final = "default"
@@ -229,13 +229,13 @@ def list_schemas(*, subject: str | None, deleted: bool) -> None:
     """List the subjects with their last versions, or all versions of SUBJECT."""
     invocation, client = current(), HttpClient.of(current())
     found = (row for row in _versions(client, subject, deleted=deleted) if subject in (None, row["subject"]))
-    rows = [{name: value for name, value in row.items() if name != "schema"} for row in found]
+    rows = [cast("RegisteredSchema", {name: value for name, value in row.items() if name != "schema"}) for row in found]
     if not rows and subject is not None:
         client.api.list_subject_versions(subject)  # says why
     if not rows and not invocation.is_machine_readable:
         invocation.notice(client.empty_text("schemas", ": kraft schema register SUBJECT FILE"))
         return
-    state = Column("DELETED", lambda row: "yes" if row["deleted"] else None)
+    state = Column[RegisteredSchema]("DELETED", lambda row: "yes" if row["deleted"] else None)
     print_rows(invocation, (*COLUMNS, state) if deleted else COLUMNS, rows)
 
 

@@ -9,7 +9,7 @@ import re
 import shutil
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Final, Generic, NamedTuple, TypeVar
 
 import click
 
@@ -24,27 +24,37 @@ _WRAPPED_MIN: Final = 12
 """A last column that is narrower is not wrapped."""
 
 
-class Column(NamedTuple):
-    """One column: its heading, and a key of the row or a function that returns its text.
+Row = TypeVar("Row")
+Document = TypeVar("Document", bound=Mapping[str, object])
+
+
+class Column(NamedTuple, Generic[Row]):
+    """One column: its heading, and a function that returns its value in a row, so that mypy checks the field's name.
 
     `wide`: only `--format wide` shows it. `spare`: columns above 0 are left out on a narrow terminal, the largest
     first.
     """
 
     heading: str
-    value: str | Callable[[Any], object]
+    value: Callable[[Row], object]
     wide: bool = False
     spare: int = 0
 
-    def text(self, row: Mapping[str, Any]) -> str:
+    def text(self, row: Row) -> str:
         """The text of a cell."""
-        value = row.get(self.value) if isinstance(self.value, str) else self.value(row)
+        try:
+            value = self.value(row)
+        except KeyError:  # the field is optional, or a node of an older release lacks it
+            value = None
         if value is None:
             return "-"
         return printable(",".join(map(str, value)) if isinstance(value, list | tuple) else str(value))
 
 
-def print_rows(invocation: Invocation, columns: Sequence[Column], rows: Sequence[Mapping[str, Any]]) -> None:
+Columns = Sequence[Column[Row]]
+
+
+def print_rows(invocation: Invocation, columns: Columns[Document], rows: Sequence[Document]) -> None:
     """Print rows as a table, a JSON array, or one JSON document per line."""
     if invocation.format == "json":
         print_json(rows)
@@ -59,7 +69,7 @@ def print_rows(invocation: Invocation, columns: Sequence[Column], rows: Sequence
             invocation.notice(f"Left out: {', '.join(left_out)}; --format wide shows all.")
 
 
-def fitting_columns(columns: Sequence[Column], rows: Sequence[Mapping[str, Any]], *, is_wide: bool) -> list[Column]:
+def fitting_columns(columns: Columns[Row], rows: Sequence[Row], *, is_wide: bool) -> list[Column[Row]]:
     """The columns that fit on the terminal, or all with `is_wide`."""
     if is_wide:
         return list(columns)
@@ -94,7 +104,7 @@ def print_json(document: object) -> None:
     click.echo(json_text(document, indent=2 if sys.stdout.isatty() else None))
 
 
-def print_document(invocation: Invocation, document: Mapping[str, Any], text: Iterable[str]) -> None:
+def print_document(invocation: Invocation, document: Mapping[str, object], text: Iterable[str]) -> None:
     """Print the lines of `text`, or the document as JSON."""
     if invocation.format == "ndjson":
         click.echo(json_text(document))

@@ -521,6 +521,11 @@ class Routes:
         return build("GET /v3/clusters/-/state", accept="application/vnd.kraft.archive")
 
     @route
+    def get_console(self) -> Call[bytes]:
+        """Open the console in a browser."""
+        return build("GET /console", accept="text/html")
+
+    @route
     def get_consumer(self, group: str, consumer: str) -> Call[api_types.ConsumerData]:
         """Describe a member of a group."""
         return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers/{segment(consumer)}")

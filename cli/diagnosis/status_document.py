@@ -1,0 +1,48 @@
+"""What `kraft status` finds out, as `--format json` prints it. A value is None if no node has answered it."""
+
+from typing import NotRequired, TypedDict
+
+from cli.cluster import Versions
+from kraft_log.api_types import PartitionData
+
+
+class NodeStatus(TypedDict):
+    node_id: int
+    state: str
+    reasons: list[str]
+    role: str
+    """`leader` (the controller), `voter` or `observer`."""
+    is_local: bool
+    pid: int | None
+    http: str
+    kafka: str | None
+    peer: str | None
+    log_file: str | None
+    leaders_count: int | None
+    replicas_count: int | None
+    out_of_sync_replicas_count: int | None
+    lag_offsets_total: int | None
+    certificate_ends: NotRequired[str]
+
+
+class Status(TypedDict):
+    cluster_id: str
+    data_dir: str | None
+    server: str | None
+    healthy: bool
+    reasons: list[str]
+    notices: list[str]
+    keeping: list[str]
+    hints: list[str]
+    nodes: list[NodeStatus]
+    leader_id: int | None
+    metadata_version: Versions | None
+    topics_count: int | None
+    partitions_count: int | None
+    leaderless_partitions_count: int | None
+    under_min_isr_partitions_count: int | None
+    under_replicated_partitions_count: int | None
+    reassigning_partitions_count: int | None
+    internal_topics: dict[str, int]
+    """The number of partitions of each; the counts above include them."""
+    troubled_partitions: list[PartitionData]
