@@ -9,7 +9,6 @@ slowest fetches with and without them.
 
 import asyncio
 import contextlib
-import json
 import secrets
 import statistics
 import subprocess
@@ -21,6 +20,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from broker.access.first_user import write_first_user
+from kraft_log.api_types import NewAcl
 from metadata.access.acl_rules import AclRules
 from metadata.access.acl_set import AclSet
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
@@ -29,7 +29,6 @@ from metadata.access.scram import ScramClient, credentials_of
 from scripts.bench.kafka import create
 from scripts.bench.kafka_producer import KafkaConnection, Leaders, check, produce_request
 from scripts.bench.nodes import Cluster, Node, cluster
-from scripts.bench.raw_http import encode_request, expect
 from scripts.bench.replication import batch_of, kafka_port
 from scripts.bench.report import bound, parser, show
 from wire.connection import ClientConnection
@@ -124,23 +123,25 @@ def _users_port(node: Node) -> int:
     return int(broker["listeners"]["USERS"]["port"])
 
 
-def put(node: Node, path: str, document: object, *, method: str = "PUT") -> None:
-    with node.connect() as connection:
-        body = json.dumps(document).encode()
-        expect(connection.ask(encode_request(method, f"/v3/clusters/-/{path}", body)), 200, 201)
-
-
 def add_acls(node: Node, count: int) -> None:
     """The user's own rights on the topic, those of others, and the right to switch access control for this bench."""
 
-    def acl(user: str, operation: str, resource_type: str, name: str) -> dict[str, str]:
-        pattern = {"resource_type": resource_type, "resource_name": name, "pattern_type": "LITERAL"}
-        return pattern | {"principal": f"User:{user}", "host": "*", "operation": operation, "permission": "ALLOW"}
+    def acl(user: str, operation: str, resource_type: str, name: str) -> NewAcl:
+        return NewAcl(
+            resource_type=resource_type,
+            resource_name=name,
+            pattern_type="LITERAL",
+            principal=f"User:{user}",
+            host="*",
+            operation=operation,
+            permission="ALLOW",
+        )
 
     own = [acl(USER, operation, "TOPIC", TOPIC) for operation in ("READ", "WRITE")]
     switch = acl("ANONYMOUS", "ALL", "CLUSTER", "kafka-cluster")
     others = [acl(f"user-{number % 100}", "READ", "TOPIC", f"topic-{number}") for number in range(count - 3)]
-    put(node, "acls:batch", {"data": [*own, switch, *others]}, method="POST")
+    with node.connect() as connection:
+        connection.client.api.batch_create_acls({"data": [*own, switch, *others]})
 
 
 def log_in(connection: KafkaConnection, password: str) -> None:
@@ -213,7 +214,8 @@ def compare_requests(
             for number in range(rounds + 1):
                 costs = {}
                 for control, connection in (("off", anonymous), ("on", user))[:: 1 if number % 2 else -1]:
-                    put(served.node, "access-control", {"control": control})
+                    with served.node.connect() as operator:
+                        operator.client.api.update_access_control({"control": "on" if control == "on" else "off"})
                     costs[control] = cpu_us_per_request(connection, served.node, key, version, request, count=count)
                 if number:  # the first pair warms up
                     pairs.append((costs["off"], costs["on"]))

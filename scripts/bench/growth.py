@@ -20,7 +20,7 @@ from typing import Final
 
 from scripts.bench.failover.refill import PARTITIONS, TOPIC, SteadyProducer, wait_in_sync
 from scripts.bench.nodes import KRAFT, Cluster, Node, cluster
-from scripts.bench.raw_http import create_topic, expect
+from scripts.bench.raw_http import create_topic
 from scripts.bench.replication import kafka_port
 from scripts.bench.report import bound, parser, show
 
@@ -126,7 +126,7 @@ def _under_replicated(made: Cluster) -> int:
     count = 0
     for node in made.nodes:
         with node.connect() as connection:
-            lines = bytes(expect(connection.get("/metrics"), 200).body).decode().splitlines()
+            lines = connection.client.api.get_metrics().decode().splitlines()
         (line,) = (line for line in lines if line.startswith(UNDER_REPLICATED))
         count += int(line.rpartition(" ")[2])
     return count

@@ -104,8 +104,8 @@ class Checkout:
 
 def _leader(nodes: Sequence[Node], topic: str, partition: int) -> Node:
     with nodes[0].connect() as connection:
-        answer = expect(connection.get(f"{partition_records(topic, partition)}?max_bytes=0"), 200)
-    return next(node for node in nodes if str(node.node_id) == answer.header("X-Leader-Id"))
+        leader_id = connection.client.api.get_partition(topic, partition)["leader_id"]
+    return next(node for node in nodes if node.node_id == leader_id)
 
 
 def _write(topic: str, partition: int | None) -> bytes:

@@ -124,7 +124,7 @@ def produce_beside_searches(node: Node, seconds: float, rounds: int) -> list[dic
 
 def held_bytes(connection: Connection) -> int:
     """The node's memory for HTTP answers; a search holds its slice."""
-    found = re.search(rb"\nkraft_http_held_bytes (\d+)", expect(connection.get("/metrics"), 200).body)
+    found = re.search(rb"\nkraft_http_held_bytes (\d+)", connection.client.api.get_metrics())
     assert found is not None
     return int(found[1])
 

@@ -138,6 +138,14 @@ async def test_the_overview_has_the_busiest_topics_and_loads_only_its_own_files(
     assert [] == [name for name in loaded if "record_" in name or not name.startswith(home(cluster))]
 
 
+async def test_the_overview_counts_the_topics_that_the_list_shows(tab, cluster, visits):
+    await tab.goto(f"{home(cluster)}/console")
+    link = tab.locator(".tiles > div").filter(has=tab.get_by_text("Topics", exact=True)).get_by_role("link")
+    topics_count = await link.inner_text()
+    await link.click()
+    await expect(tab.get_by_text(re.compile(rf"^{topics_count} topics?$"))).to_be_visible()
+
+
 async def test_internal_topics_are_hidden_until_asked_for(tab, cluster, visits):
     await tab.goto(f"{home(cluster)}/console/topics?search=consumer_offsets")
     await expect(tab.get_by_text("No topic to show")).to_be_visible()

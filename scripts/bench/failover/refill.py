@@ -5,7 +5,6 @@ A stopped broker misses many other writes, then starts. The time counts until ev
 replicas, and the steady producer's p99 is compared with that before.
 """
 
-import json
 import os
 import signal
 import threading
@@ -16,6 +15,8 @@ from typing import Final, Self
 
 import confluent_kafka
 
+from kraft_log import KraftError
+from kraft_log.api_types import ReplicaData
 from scripts.bench.nodes import Cluster, Node, cluster
 from scripts.bench.raw_http import create_topic
 from scripts.bench.replication import kafka_port, quantile_ms
@@ -78,11 +79,12 @@ class SteadyProducer:
         self._producer.produce(TOPIC, os.urandom(RECORD_BYTES), partition=partition, on_delivery=delivered)
 
 
-def replicas(node: Node, partition: int) -> list[dict[str, object]]:
+def replicas(node: Node, partition: int) -> list[ReplicaData]:
     with node.connect() as connection:
-        answer = connection.get(f"/v3/clusters/-/topics/{TOPIC}/partitions/{partition}/replicas")
-    found: list[dict[str, object]] = json.loads(bytes(answer.body))["data"] if answer.status == 200 else []
-    return found
+        try:
+            return connection.client.api.using(retry=False).list_replicas(TOPIC, partition)["data"]
+        except KraftError:
+            return []
 
 
 def wait_in_sync(made: Cluster) -> float:
