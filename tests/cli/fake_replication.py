@@ -212,6 +212,7 @@ class FakeReplication:
     def _health(self) -> dict[str, Any]:
         rows = self.rows()
         return {
+            "cluster_id": "fake",
             "reasons": self.reasons,
             "topics_count": len(self._cluster.topics),
             "partitions_count": len(rows),

@@ -4,6 +4,7 @@ import contextlib
 import fcntl
 import os
 import pty
+import re
 import struct
 import subprocess
 import sys
@@ -142,7 +143,7 @@ def test_tables_fit_the_terminal_and_are_whole_without_one(terminal, kraft, clus
         ["status", "-b", cluster.address],
     ):
         code, screen = terminal(*arguments)
-        lines = [line.replace("\x1b[1m", "").replace("\x1b[0m", "") for line in screen.splitlines()]
+        lines = re.sub(r"\x1b\[\d+m", "", screen).splitlines()
         assert (code in (0, 5), []) == (True, [line for line in lines if len(line) > 80]), arguments
     lines = terminal("partition", "list", columns=70)[1].splitlines()
     assert (True, "(1 of 2)") == (lines[1].endswith("below min ISR"), lines[2].strip()), "it goes on below itself"
