@@ -44,6 +44,9 @@ THINK_S = 0.5
 REGISTRATION_PAUSE_S = 5.0
 DELIVERY_TIMEOUT_S = 15
 QUEUE = "queue"
+PYTHON_GROUPS = ("python", "python-async")
+PYTHON_GROUP_TIMEOUT_S = 8
+"""A poll, a commit and the leaving, one after the other, must end in the time that a reader has to stop."""
 PIPELINES = {"pipeline-librdkafka": (LibrdkafkaProducer, STATE, EVENTS), "pipeline-raw": (RawProducer, EVENTS, STATE)}
 """By the name of its group: the producer of a transactional application, its output and its input."""
 
@@ -307,6 +310,58 @@ class Group(ClientThreads):
             if error.fatal() or error.code() == confluent_kafka.KafkaError._FATAL:
                 return False
         return True
+
+
+class PythonGroup(ClientThreads):
+    """The one member of a group, with `Client` or `AsyncClient`; after an error it joins again."""
+
+    def __init__(self, shared: Shared, name: str, chance: random.Random) -> None:
+        super().__init__(chance)
+        self._shared = shared
+        self._name = name
+        self._consumer: Any = None
+        self._begin_reader(self._consume if name == "python" else self._consume_async, 1)
+
+    def abandon(self) -> None:
+        super().abandon()
+        if self._consumer is not None:
+            self._consumer.stop()
+
+    def _consume(self, *_: object) -> None:
+        with kraft_log.Client(_http_servers(self._shared), timeout_s=PYTHON_GROUP_TIMEOUT_S) as kraft:
+            while not self._has_read_all.wait(THINK_S):
+                with self._counting_errors(), self._stoppable(kraft.consume(TOPICS, group=self._name)) as consumer:
+                    for record in consumer:
+                        self._note(record)
+
+    def _consume_async(self, *_: object) -> None:
+        async def consume() -> None:
+            async with kraft_log.AsyncClient(_http_servers(self._shared), timeout_s=PYTHON_GROUP_TIMEOUT_S) as kraft:
+                while not await asyncio.to_thread(self._has_read_all.wait, THINK_S):
+                    with self._counting_errors():
+                        async with self._stoppable(kraft.consume(TOPICS, group=self._name)) as consumer:
+                            async for record in consumer:
+                                self._note(record)
+
+        asyncio.run(consume())
+
+    def _stoppable(self, consumer: Any) -> Any:
+        self._consumer = consumer
+        if self._has_read_all.is_set():  # `abandon` may have stopped the previous consumer
+            consumer.stop()
+        return consumer
+
+    def _note(self, record: kraft_log.Record) -> None:
+        partition = f"{record.topic}-{record.partition}"
+        self._shared.note_delivery(self._name, partition, record.offset, records.text_of(record.value))
+        self._shared.evidence.counts[f"records read by {self._name}"] += 1
+
+    @contextlib.contextmanager
+    def _counting_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except kraft_log.KraftError as error:
+            self._shared.evidence.counts[f"group {self._name} got {type(error).__name__} {error.code}"] += 1
 
 
 class Queue(QueueWorkers):

@@ -17,7 +17,7 @@ from tests.faults.battlefield import calls_can_fail
 from tests.faults.everything import commands
 from tests.faults.everything.clients import Group
 from tests.faults.everything.evidence import STATE, TOPICS
-from tests.faults.everything.world import AHEAD, GROUPS, World
+from tests.faults.everything.world import AHEAD, AWAKE, GROUPS, PROTOCOLS, World
 from tests.faults.harness import Cluster, Node
 from tests.faults.history import Outcome, Send
 from tests.faults.links import Links
@@ -165,7 +165,7 @@ def _has_the_commits(world: World, node: Node) -> bool:
 def _require_a_group_to_read(world: World) -> None:
     """The manual promises that consumers go on at once, before any other node is there."""
     name = f"newcomer-{next(world.shared.numbers)}"
-    group = Group(world.shared, name, world.chance.choice(GROUPS[:2]), world.chance)
+    group = Group(world.shared, name, world.chance.choice(PROTOCOLS), world.chance)
     try:
         world.advisor.wait_for_service(lambda: world.shared.got[name], "a group reads at the survivor")
     except BaseException:
@@ -221,7 +221,7 @@ def restore_everything(world: World) -> None:
         with world.removing(is_total=True, needs_notice=False):
             world.put_back(world.nodes, "data", "metadata")
     world.start(*world.nodes)
-    world.resume(*GROUPS[:2])
+    world.resume(*AWAKE)
 
 
 def restore_data(world: World) -> None:

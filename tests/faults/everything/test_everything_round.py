@@ -20,3 +20,5 @@ def test_a_round_with_a_lost_majority_finds_nothing(tmp_path):
     campaign.run(0)
     assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
     assert campaign.counts["advice: kraft quorum recover --dry-run"] >= 1
+    assert campaign.counts["records read by python"]
+    assert campaign.counts["records read by python-async"]

@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.faults.everything import records
 from tests.faults.everything.advisor import Advisor
 from tests.faults.everything.checker import unread
-from tests.faults.everything.clients import PIPELINES, QUEUE, Group, Queue, Shared, Writers
+from tests.faults.everything.clients import PIPELINES, PYTHON_GROUPS, QUEUE, Group, PythonGroup, Queue, Shared, Writers
 from tests.faults.everything.copies import Backups, Mirror, SecondCluster
 from tests.faults.everything.evidence import (
     EVENTS,
@@ -48,7 +48,10 @@ WRITERS = "writers"
 BEHIND, AHEAD = SLEEPERS = ("behind", "ahead")
 """Groups that are stopped in a recipe. `behind` has read nothing since the recipe before, so its records are only in
 the store. `ahead` reads until the last moment, so a cut leaves its commit beyond the end of the log."""
-GROUPS = ("classic", "consumer", *SLEEPERS)
+PROTOCOLS = ("classic", "consumer")
+AWAKE = (*PROTOCOLS, *PYTHON_GROUPS)
+"""The groups that go on reading at once after a stop of all applications."""
+GROUPS = (*AWAKE, *SLEEPERS)
 
 
 class World:
@@ -65,8 +68,8 @@ class World:
         self.advisor.delete_topics = self.delete_topics
         self.copy: dict[Node, Path] = {}
         """The copies of the nodes' directories, once there are some."""
-        self._running: dict[str, Writers | Queue | Group] = {}
-        self._protocols = {name: chance.choice(GROUPS[:2]) if name in SLEEPERS else name for name in GROUPS}
+        self._running: dict[str, Writers | Queue | Group | PythonGroup] = {}
+        self._protocols = {name: chance.choice(PROTOCOLS) if name in SLEEPERS else name for name in GROUPS}
         try:
             self.second = SecondCluster(directory / "second")
         except BaseException:
@@ -105,7 +108,9 @@ class World:
     def resume(self, *names: str) -> None:
         for name in (name for name in names if name not in self._running):
             chance = random.Random(self.chance.random())
-            if name in GROUPS:
+            if name in PYTHON_GROUPS:
+                self._running[name] = PythonGroup(self.shared, name, chance)
+            elif name in GROUPS:
                 self._running[name] = Group(self.shared, name, self._protocols[name], chance)
             else:
                 self._running[name] = (Queue if name == QUEUE else Writers)(self.shared, chance)
@@ -123,7 +128,7 @@ class World:
         self.pause(*self._running)
         with self.mirror.stopped():
             yield
-        self.resume(WRITERS, QUEUE, *GROUPS[:2])
+        self.resume(WRITERS, QUEUE, *AWAKE)
 
     def write(self, partition: str, count: int) -> bool:
         """Send one batch through a running node; returns whether it was acknowledged."""
