@@ -2,11 +2,13 @@
 
 import asyncio
 import os
+import ssl
 import uuid
 from typing import Final
 
 from api.exit_messages import StartError, cannot_join_quorum
 from api.systemd import Systemd
+from api.waiting_listeners import answering
 from broker.configuration.config_values import ConfigError, is_loopback
 from broker.configuration.from_kafka.jaas import jaas_users
 from broker.configuration.meta_properties import (
@@ -23,7 +25,7 @@ from broker.configuration.meta_properties import (
     write_meta_properties,
 )
 from broker.configuration.node_config import NodeConfig
-from broker.formation.formation_users import drop_users, plan_users, with_credentials
+from broker.formation.formation_users import drop_users, passwords_in, plan_users, with_credentials
 from broker.formation.voter_formation import VoterFormation, cluster_of_records, is_dialed_by_cluster
 from kraft.background.tasks import Tasks, raise_bug
 
@@ -31,7 +33,7 @@ ALONE_S: Final = 1.0
 """If the quorum has no leader for this long, the node counts as started, and waits for the other voters."""
 
 
-def format_node(config: NodeConfig, systemd: Systemd) -> None:
+def format_node(config: NodeConfig, systemd: Systemd, http_tls: ssl.SSLContext | None = None) -> None:
     """Format an empty directory (`--format`).
 
     The only voter of a cluster forms it, unless that cluster runs already. Several voters form it together, and one
@@ -39,7 +41,8 @@ def format_node(config: NodeConfig, systemd: Systemd) -> None:
     """
     try:
         if config.is_voter:
-            plan_users(config.node_directory, with_credentials(jaas_users(config.jaas, os.environ)))
+            passwords = jaas_users(config.jaas, os.environ) | passwords_in(config.first_users_directory)
+            plan_users(config.node_directory, with_credentials(passwords))
         is_alone = set(config.voters) == {config.node_id}
         if is_alone and not _has_running_cluster(config, config.cluster_id):
             _form_alone(config)
@@ -49,7 +52,7 @@ def format_node(config: NodeConfig, systemd: Systemd) -> None:
                 "another node prints it"
             )
         elif config.is_voter and not is_alone:
-            asyncio.run(_form_with_others(config, config.cluster_id, systemd))
+            asyncio.run(_form_with_others(config, config.cluster_id, systemd, http_tls))
         else:
             make_folder(config.node_directory)
             identity = MetaProperties(config.cluster_id, config.node_id, uuid.uuid4())
@@ -60,13 +63,17 @@ def format_node(config: NodeConfig, systemd: Systemd) -> None:
         raise StartError(cannot_join_quorum(error, config)) from error
 
 
-async def _form_with_others(config: NodeConfig, cluster_id: str, systemd: Systemd) -> None:
+async def _form_with_others(
+    config: NodeConfig, cluster_id: str, systemd: Systemd, http_tls: ssl.SSLContext | None
+) -> None:
     """Wait for the other voters. Meanwhile the service counts as started, since an operator starts them one by one."""
     loop = asyncio.get_running_loop()
     waiting = loop.call_later(ALONE_S, systemd.started, "waits for the other voters")
     watchdog = Tasks(raise_bug).start(systemd.keep_alive(), "watchdog")
     try:
-        await VoterFormation(config, cluster_id).run()
+        formation = VoterFormation(config, cluster_id)
+        async with answering(config.http_listeners, http_tls, formation.reasons):
+            await formation.run()
     finally:
         waiting.cancel()
         watchdog.cancel()

@@ -96,7 +96,7 @@ def main(arguments: Sequence[str], parent: "ParentProcess | None" = None, *, com
         systemd = Systemd.of(os.environ if parent is None else {}, os.getpid())
         is_new = options.format_directory and read_meta_properties(config.node_directory) is None
         if is_new:
-            format_node(config, systemd)
+            format_node(config, systemd, tls.listener)
         identity, formation = identity_of(config, may_be_empty=options.format_directory)
     except ConfigError as error:
         return _refuse(error, EXIT_USAGE)

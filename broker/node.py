@@ -43,6 +43,7 @@ from broker.handovers.full_disk_handover import FullDiskHandover
 from broker.handovers.leadership_handover import LeadershipHandover
 from broker.handovers.preferred_handover import PreferredHandover
 from broker.handovers.slow_disk_handover import SlowDiskHandover
+from broker.health.catching_up import CatchingUp
 from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
 from broker.health.readiness import readiness_reasons
@@ -153,10 +154,7 @@ class Node:
         self._heartbeats: Heartbeats | None = None
         self._registration: Registration | None = None
         self.condition = self._new_condition()
-        self._fetchers = Fetchers(self._fetch_settings(), self.tasks)
-        self._damage_reports = DamageReports(self, self._fetchers, lambda: self._heartbeats)
-        self._reconciler = self._new_reconciler()
-        self._in_sync_changes = InSyncReplicasChanges(self, self._reconciler.led_replicas)
+        self._add_replication()
         self._add_coordinators()
         self.remote = self._new_remote_storage()
         self._replica_context = self._new_replica_context()
@@ -166,6 +164,14 @@ class Node:
         self.failed = asyncio.Event()
         self.failure: BaseException | None = None
         self._parts = self._list_parts()
+
+    def _add_replication(self) -> None:
+        """Create the parts that give replicas their roles, copy their logs, and keep them in sync."""
+        self._fetchers = Fetchers(self._fetch_settings(), self.tasks)
+        self._damage_reports = DamageReports(self, self._fetchers, lambda: self._heartbeats)
+        self._reconciler = self._new_reconciler()
+        self._in_sync_changes = InSyncReplicasChanges(self, self._reconciler.led_replicas)
+        self._catching_up = CatchingUp(self.broker_id)
 
     def _list_parts(self) -> list[Part]:
         """Return the parts in the order in which they see a new image and start. They are closed in reverse order.
@@ -208,6 +214,7 @@ class Node:
             Part("tiered storage", self.remote.on_image_change, close=self.remote.close),
             Part("controller", self._controller.on_image_change),  # it runs from `start_quorum` on
             Part("failover", self.failover.on_image_change),
+            Part("catching up", self._catching_up.on_image_change),
             Part("traffic history", run=self.traffic.run),
         ]
         if config.auto_leader_rebalance_enable:
@@ -562,6 +569,10 @@ class Node:
             is_in_service=self.is_in_service,
             has_disk=not self._directories.all_offline,
         )
+
+    def reasons_not_caught_up(self) -> list[str]:
+        """Why the next node of a rolling restart must not stop yet; empty if this node may be counted on."""
+        return self.readiness() or self._catching_up.reasons(self.image)
 
     def health(self) -> Health:
         """The health of the cluster as this node sees it."""

@@ -154,7 +154,7 @@ def drain_brokers(
 def remove(broker_id: int) -> None:
     """Unregister a broker that has no replicas and is stopped. If it is a voter, it loses its vote too.
 
-    Its id can be reused. If you start its node again, it joins as a new broker and deletes the partitions on its disks.
+    Its id can be reused. If you start its node again, it joins as a new broker and sets its old partitions aside.
     """
     invocation = current()
     unregister(HttpClient.of(invocation), broker_id, timeout_s=invocation.timeout_s or 0.0)

@@ -910,6 +910,14 @@ class BrokerRatesData(TypedDict):
     """The oldest first, one for each 5 s; null if the broker did not answer."""
 
 
+class Readiness(TypedDict):
+    ready: bool
+    reasons: list[str]
+    """Why the node is not ready."""
+    error_code: NotRequired[int]
+    message: NotRequired[str]
+
+
 class ListenerData(TypedDict):
     """What a Kafka client must know of a listener, which all nodes have under the same name."""
 
@@ -1408,14 +1416,6 @@ class QuorumData(TypedDict):
     """How many voters the cluster keeps by itself; 0 if they change only on request."""
     generation: int
     """How often the quorum was recovered from the loss of a majority."""
-
-
-class Readiness(TypedDict):
-    ready: bool
-    reasons: list[str]
-    """Why the node is not ready."""
-    error_code: NotRequired[int]
-    message: NotRequired[str]
 
 
 class ReassignmentData(TypedDict):

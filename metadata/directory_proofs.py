@@ -8,6 +8,7 @@ version 4 there are no timelines, and only registrations and indexes are compare
 Pure.
 """
 
+from collections.abc import Sequence
 from typing import Annotated, Final
 from uuid import UUID
 
@@ -102,3 +103,14 @@ def judge(image: Image, broker: Broker, directory_id: UUID, proof: DirectoryProo
     # A timeline that the image has forgotten looks like one of another quorum.
     is_known = any(timeline.timeline_id == proof.position.timeline_id for timeline in image.timelines)
     return Verdict.FITS if is_known else Verdict.UNPROVEN
+
+
+def is_of_removed_broker(image: Image, proofs: Sequence[DirectoryProof]) -> bool:
+    """Whether the directories of a broker that the image lacks prove that this cluster has removed it.
+
+    They do if the image descends from the metadata that they last saw. Metadata that is new, or older than they are,
+    lacks the broker too, but then the records in them may be the only ones.
+    """
+    timeline_ids = {timeline.timeline_id for timeline in image.timelines}
+    is_known = any(proof.position.timeline_id in timeline_ids for proof in proofs)
+    return is_known and all(has_passed(image, proof.position) for proof in proofs)

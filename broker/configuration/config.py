@@ -6,6 +6,7 @@ a process.
 """
 
 import os
+import socket
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -25,6 +26,7 @@ from broker.configuration.declaration import HIDDEN
 from broker.configuration.from_kafka.config_providers import ConfigProviders, is_of_providers
 from broker.configuration.from_kafka.jaas import is_jaas
 from broker.configuration.from_kafka.prohibitions import is_only_reported, unmet_prohibitions, with_valid_values
+from broker.configuration.host_placeholders import with_host_name
 from broker.configuration.kafka_defaults import adapt_kafka_defaults
 from broker.configuration.listener_keys import LISTENER_KEYS, is_path, is_secret, listener_key
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
@@ -86,6 +88,7 @@ def _read_settings(
             setting = stated if is_only_reported(key) else stated._replace(value="")
         if len(stated.written) > 1 and stated.written[0] == stated.written[-1] and stated.written[0] in "\"'":
             warnings.append(f"{key} ({stated.source}): the quotes are part of the value, as in Java")
+        setting = setting._replace(value=with_host_name(key, setting.value, socket.gethostname()))
         has_paths = key not in others and (key in PATH_KEYS or is_path(key))
         if key == STORE_URL and key not in others and setting.value and ":" not in setting.value:
             setting = setting._replace(value=os.path.normpath(folder / setting.value))

@@ -75,7 +75,7 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         field="peer_listener", default_text="`127.0.0.1:9093`", kind="address"),
     Key("advertised.peer.listeners", endpoint,
         "Address at which other nodes reach this node. If `peer.listeners` binds all addresses, the default is the "
-        "node's entry in the voter list.",
+        "node's entry in the voter list, or else its controller listener in `advertised.listeners`.",
         field="advertised_peer", default_text="that of `peer.listeners`", kind="address"),
     Key("listeners", listeners(),
         "Addresses for Kafka clients and other brokers, as `NAME://host:port`.",

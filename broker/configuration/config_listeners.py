@@ -38,6 +38,8 @@ class KafkaListeners(NamedTuple):
     """`controllers`: the entries of `controller.listener.names`, which are for the peer link."""
 
     controllers: tuple[Listener, ...]
+    advertised_controller: Listener | None
+    """The entry of `advertised.listeners` for the first of them, if there is one and it names a host."""
     clients: tuple[Listener, ...]
     advertised: tuple[Listener, ...]
     replication: str | None
@@ -69,10 +71,13 @@ def kafka_listeners(
     warn_of_unused(protocols, settings, warnings)
     if shared is not None and not tls:
         warnings.append("kafka.ssl.certificate has no effect: no entry of listeners is SSL")
+    controllers = tuple(listener for listener in listeners if listener.name in names)
+    advertised: tuple[Listener, ...] = values.get("advertised_kafka", ())
     return KafkaListeners(
-        tuple(listener for listener in listeners if listener.name in names),
+        controllers,
+        _advertised_controller(advertised, controllers),
         clients,
-        _advertised(values.get("advertised_kafka", ()), clients, names, settings),
+        _advertised(advertised, clients, names, settings),
         replication,
         {
             at.name: replace(
@@ -83,6 +88,14 @@ def kafka_listeners(
         },
         tls,
     )
+
+
+def _advertised_controller(given: tuple[Listener, ...], controllers: tuple[Listener, ...]) -> Listener | None:
+    """Return the advertised address of the first controller listener, which is the one that the peer link uses."""
+    for listener in given:
+        if controllers and listener.name.upper() == controllers[0].name and listener.host not in ALL_ADDRESSES:
+            return listener
+    return None
 
 
 def _check_each_once(key: str, listeners: tuple[Listener, ...], settings: Settings) -> None:

@@ -48,7 +48,7 @@ def assemble(
     kafka = kafka_listeners(values, settings, tls, warnings)
     fields: dict[str, Any] = {name: value for name, value in values.items() if name not in _CONSUMED}
     fields |= _directories(values, node_id)
-    fields |= _peer(values, kafka.controllers, node_id, voters)
+    fields |= _peer(values, kafka.controllers, kafka.advertised_controller, node_id, voters)
     fields |= _http(values, settings)
     fields |= {
         "node_id": node_id,
@@ -110,8 +110,16 @@ def _directories(values: Mapping[str, Any], node_id: int) -> dict[str, Any]:
 
 
 def _peer(
-    values: Mapping[str, Any], controllers: Sequence[Listener], node_id: int, voters: Mapping[int, tuple[str, int]]
+    values: Mapping[str, Any],
+    controllers: Sequence[Listener],
+    advertised_controller: Listener | None,
+    node_id: int,
+    voters: Mapping[int, tuple[str, int]],
 ) -> dict[str, Any]:
+    """Where the peer link listens, and its address for other nodes.
+
+    A listed voter has that address in the list of voters, and any other node may have it in `advertised.listeners`.
+    """
     own = voters.get(node_id)
     listens: tuple[str, int] | None = values.get("peer_listener")
     if listens is None:
@@ -121,6 +129,8 @@ def _peer(
             f"peer.listeners is not set: node {node_id} is no voter (controller.quorum.voters lists "
             f"{', '.join(str(voter) for voter in sorted(voters))}), so it needs peer.listeners=host:port"
         )
+    if own is None and advertised_controller is not None:
+        own = advertised_controller.host, advertised_controller.port
     is_stated = "peer_listener" in values and listens[0] not in ALL_ADDRESSES
     advertised = values.get("advertised_peer") or (listens if is_stated else own or listens)
     return {"peer_listener": listens, "advertised_peer": advertised}

@@ -129,6 +129,11 @@ class NodeConfig:
         "Principals that may do everything, separated by semicolons: `User:admin;User:ops`.", default_text="none",
         kind="list",
     )
+    first_users_directory: str = setting(
+        "first.users.directory", word, "",
+        "A folder with the first users of a new cluster. Each file is named after a user, and has the password in its "
+        "first line.", default_text="none", kind="path",
+    )
     allow_everyone_if_no_acl_found: bool = switch(
         "allow.everyone.if.no.acl.found",
         "Allow everything on a resource that has no ACL.",

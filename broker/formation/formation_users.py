@@ -1,5 +1,6 @@
-"""The users that a cluster gets when it is formed: those of `kafka-storage format --add-scram` and of JAAS settings.
+"""The users that a cluster gets when it is formed.
 
+They come from `kafka-storage format --add-scram`, from JAAS settings, and from `first.users.directory`.
 Each voter that forms the cluster keeps their credentials in a file until the cluster has a controller. A node that
 joins a cluster drops them. Invariant: a later start neither revives nor resets a user.
 """
@@ -13,6 +14,7 @@ from typing import Final
 import msgspec
 
 from broker.access.first_user import Admin, create_user
+from broker.configuration.config_file import read_text
 from broker.configuration.config_values import ConfigError
 from broker.configuration.meta_properties import make_folder
 from broker.event_log import logger
@@ -37,6 +39,16 @@ def plan_users(directory: Path, users: Users) -> None:
         write_file(directory / FORMATION_USERS, msgspec.json.encode(planned), is_private=True)
 
 
+def passwords_in(folder: str) -> dict[str, str]:
+    """Read `first.users.directory`: a file for each user, with the password in its first line. Raises ConfigError."""
+    try:
+        # Kubernetes keeps hidden folders beside the files of a Secret.
+        files = [path for path in Path(folder).iterdir() if not path.name.startswith(".")] if folder else []
+    except OSError as error:
+        raise ConfigError(f"first.users.directory={folder}: can't be read: {error.strerror}") from None
+    return {path.name: read_text(path).partition("\n")[0] for path in files}
+
+
 def with_credentials(passwords: Mapping[str, str]) -> Users:
     """Turn the passwords into credentials; raises ConfigError for a name or password that no login could carry."""
     for name, password in passwords.items():
@@ -44,7 +56,9 @@ def with_credentials(passwords: Mapping[str, str]) -> Users:
             check_user_name(name, for_http=False)
             check_password(password)
         except RefusedError as refused:
-            raise ConfigError(f"user_{name} of the JAAS settings: {refused.message}") from None
+            raise ConfigError(
+                f"user_{name} of the JAAS settings, or {name} in first.users.directory: {refused.message}"
+            ) from None
     return {name: credentials_of(password, salt=secrets.token_bytes(16)) for name, password in passwords.items()}
 
 

@@ -105,13 +105,15 @@ class VoterFormation:
         try:
             while not await self._take_step():
                 if loop.time() >= log_at_s:
-                    others = self._voters - {self._config.node_id}
-                    reasons = reasons_to_wait(others, self._known, self._hellos())
-                    event_log.logger().warning("waiting for the other voters", reasons=reasons)
+                    event_log.logger().warning("waiting for the other voters", reasons=self.reasons())
                     log_at_s += WAITING_LOG_S
                 await asyncio.sleep(POLL_S)
         finally:
             await self._links.stop()
+
+    def reasons(self) -> list[str]:
+        """Why this voter still waits, for operators."""
+        return reasons_to_wait(self._voters - {self._config.node_id}, self._known, self._hellos())
 
     def _hellos(self) -> dict[int, UUID]:
         return {voter: self._links.directory_ids[voter] for voter in self._links.connected_ids() & self._voters}

@@ -506,6 +506,11 @@ class Routes:
         return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}/rates", {"seconds": seconds})
 
     @route
+    def get_caught_up(self) -> Call[api_types.Readiness]:
+        """Check whether the node is ready and has caught up, so that the next one may be restarted."""
+        return build("GET /caughtupz")
+
+    @route
     def get_cluster(self) -> Call[api_types.ClusterData]:
         """Describe the cluster, and how Kafka clients reach it."""
         return build("GET /v3/clusters/-")

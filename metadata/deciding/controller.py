@@ -39,7 +39,7 @@ from metadata.deciding.elections import Election, SettledTopics, elect
 from metadata.deciding.hold import StaleMetadataHold
 from metadata.deciding.leader_balance import preferred_elections
 from metadata.deciding.overload_handover import OverloadHandover
-from metadata.directory_proofs import is_of_another_quorum, judge
+from metadata.directory_proofs import is_of_another_quorum, is_of_removed_broker, judge
 from metadata.image import (
     EARLIER_SESSION_TIMEOUT_MS,
     FIRST_METADATA_VERSION,
@@ -165,7 +165,8 @@ class Controller:
         old session to end: the old process held the lock of the directories until it exited.
 
         An unknown broker with partitions is refused too: this cluster is a new one without their metadata, and the
-        broker would delete them as those of unknown topics.
+        broker would delete them as those of unknown topics. Only a broker that this cluster has removed joins again,
+        and sets its partitions aside (S21).
 
         The broker's directories are judged by their proofs (S22). If `would_hold`, `image` must be the latest one.
         """
@@ -187,7 +188,7 @@ class Controller:
             )
         if (judged := self._judge(image, request, now_ms)) is not None:
             return judged
-        if existing is None and request.has_partitions:
+        if existing is None and request.has_partitions and not is_of_removed_broker(image, request.proofs):
             raise RefusedError(
                 ErrorCode.INCONSISTENT_CLUSTER_ID,
                 f"broker {request.broker_id} has partitions, but this cluster does not know it: restore the voters' "
@@ -505,9 +506,10 @@ class Controller:
 
 
 def _verdicts(image: Image, request: RegistrationRequest) -> tuple[Verdict | None, ...]:
-    """The verdict on each directory of a known broker; None for a directory of a quorum that was formed separately."""
+    """The verdict on each directory of a known or removed broker; None if it is of a separately formed quorum."""
     if (broker := image.brokers.get(request.broker_id)) is None:
-        return ()
+        is_back = request.has_partitions and is_of_removed_broker(image, request.proofs)
+        return (Verdict.UNPROVEN,) * len(request.proofs) if is_back else ()
     return tuple(
         None if is_of_another_quorum(image, broker, directory_id, proof) else judge(image, broker, directory_id, proof)
         for directory_id, proof in zip(request.directory_ids, request.proofs, strict=False)

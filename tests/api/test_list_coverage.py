@@ -35,7 +35,8 @@ ANSWERED_UP_TO_A_LIMIT = """
 """
 SHORT_ANSWERS = """
     /users:restore /share-groups/{group}/offsets:restore /quorum/voters/{broker_id}
-    / /v3/clusters /readyz /quorum /metadata-version /console/{path:.+} /topics/{topic} /topics/{topic}/rates
+    / /v3/clusters /readyz /caughtupz /quorum /metadata-version /console/{path:.+}
+    /topics/{topic} /topics/{topic}/rates
     /topics/{topic}/configs /topics/{topic}/configs/{config} /topics/{topic}/partitions/{partition}
     /topics/{topic}/partitions/{partition}/replicas /topics/{topic}/partitions/{partition}/reassignment
     /brokers /brokers/{broker_id} /brokers/-/configs /brokers/{broker_id}/configs /brokers/{broker_id}/configs/{config}

@@ -150,7 +150,15 @@ async def get_alive(_request: web.Request) -> web.Response:
 
 
 async def get_ready(request: web.Request) -> web.Response:
-    reasons = context_of(request).node.readiness()
+    return _readiness_reply(context_of(request).node.readiness())
+
+
+async def get_caught_up(request: web.Request) -> web.Response:
+    """Answer 200 if the node is ready and its replicas have caught up, so that the next node may be restarted."""
+    return _readiness_reply(context_of(request).node.reasons_not_caught_up())
+
+
+def _readiness_reply(reasons: list[str]) -> web.Response:
     if not reasons:
         return json_reply(Readiness(ready=True, reasons=[]))
     message = f"not ready: {'; '.join(reasons)}"

@@ -231,6 +231,15 @@ def _node() -> list[Route]:
         ),
         Route(
             "GET",
+            "/caughtupz",
+            cluster_health.get_caught_up,
+            needs=NOTHING,
+            name="getCaughtUp",
+            summary="Check whether the node is ready and has caught up, so that the next one may be restarted.",
+            answers={200: cluster_health.Readiness, 503: cluster_health.Readiness},
+        ),
+        Route(
+            "GET",
             "/metrics",
             scrape.get_metrics,
             needs=DESCRIBE_CLUSTER,

@@ -19,6 +19,7 @@ from broker.configuration.config_values import (
     split_list,
     voters,
 )
+from broker.configuration.host_placeholders import KEYS_WITH_PLACEHOLDERS, with_host_name
 from broker.configuration.saved_text import NotTextError, decode_text
 
 SHARED_CLUSTER_ID: Final = "5L6g3nShT-eMCtK--X86sw"
@@ -110,6 +111,9 @@ def container_settings(environ: Mapping[str, str], in_file: Mapping[str, str], h
     """Complete the settings. `in_file` has the mounted ones by key; `environ` overrides them."""
     settings = ContainerSettings(environ, in_file)
     _read_image_variables(settings)
+    for key in KEYS_WITH_PLACEHOLDERS:  # the defaults below depend on the node's id and on its advertised listeners
+        if (value := with_host_name(key, settings[key], host_name)) != settings[key]:
+            settings[key] = value
     if not settings.voter_ids and len(split_list(settings[_BOOTSTRAP])) > 1:
         raise ConfigError(
             f"{_BOOTSTRAP}={settings[_BOOTSTRAP]}: the nodes of a new cluster must know all voters; set "

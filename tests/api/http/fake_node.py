@@ -332,6 +332,9 @@ class FakeNode:
     def readiness(self) -> list[str]:
         return self.not_ready
 
+    def reasons_not_caught_up(self) -> list[str]:
+        return self.not_ready
+
 
 class FakeCluster:
     """Metadata, logs, and the listeners of all nodes."""

@@ -10,7 +10,7 @@ import pytest
 from broker.configuration.config import ConfigError, load_config
 from broker.configuration.from_kafka.jaas import jaas_users
 from broker.configuration.meta_properties import format_directory, new_cluster_id
-from broker.formation.formation_users import FORMATION_USERS, create_users, plan_users, with_credentials
+from broker.formation.formation_users import FORMATION_USERS, create_users, passwords_in, plan_users, with_credentials
 from cli.kafka_tools.storage import kafka_storage
 from metadata.access.credentials import ScramMechanism
 from metadata.access.scram import is_password
@@ -97,3 +97,11 @@ def test_a_faulty_credential_is_refused_without_its_password(tmp_path, parts):
     with pytest.raises(click.UsageError) as refused:
         format_storage(tmp_path, f"SCRAM-SHA-256=[{parts}]")
     assert "secret" not in refused.value.message.replace("password=secret]", "")
+
+
+def test_a_folder_of_secrets_has_a_password_for_each_file_that_is_not_hidden(tmp_path):
+    (tmp_path / "..data").mkdir()
+    (tmp_path / "admin").write_bytes(b'a "b\\c" \r\nthe second line')
+    assert ({"admin": 'a "b\\c" '}, {}) == (passwords_in(str(tmp_path)), passwords_in(""))
+    with pytest.raises(ConfigError, match=r"first\.users\.directory=.*missing: can't be read"):
+        passwords_in(str(tmp_path / "missing"))
