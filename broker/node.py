@@ -41,6 +41,7 @@ from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.handovers.full_disk_handover import FullDiskHandover
 from broker.handovers.leadership_handover import LeadershipHandover
+from broker.handovers.leaving_leaders import LeavingLeaders
 from broker.handovers.preferred_handover import PreferredHandover
 from broker.handovers.slow_disk_handover import SlowDiskHandover
 from broker.health.catching_up import CatchingUp
@@ -170,7 +171,8 @@ class Node:
         self._fetchers = Fetchers(self._fetch_settings(), self.tasks)
         self._damage_reports = DamageReports(self, self._fetchers, lambda: self._heartbeats)
         self._reconciler = self._new_reconciler()
-        self._in_sync_changes = InSyncReplicasChanges(self, self._reconciler.led_replicas)
+        leaving = LeavingLeaders(self, self._reconciler, is_stopping=lambda: self.is_draining)
+        self._in_sync_changes = InSyncReplicasChanges(self, self._reconciler.led_replicas, leaving.before_report)
         self._catching_up = CatchingUp(self.broker_id)
 
     def _list_parts(self) -> list[Part]:

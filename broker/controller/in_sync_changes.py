@@ -8,7 +8,7 @@ them.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final
 from uuid import UUID
 
@@ -32,7 +32,14 @@ Key = tuple[UUID, int]
 class InSyncReplicasChanges:
     """Sends the changes that leaders want to the controller, in batches."""
 
-    def __init__(self, node: NodeContext, led: Callable[[], Iterable[LeadingReplica]]) -> None:
+    def __init__(
+        self,
+        node: NodeContext,
+        led: Callable[[], Iterable[LeadingReplica]],
+        before_request: Callable[[Sequence[InSyncReplicasChange]], Awaitable[None]] | None = None,
+    ) -> None:
+        """`before_request` may delay a request briefly, so that leaders can prepare for what it will cause."""
+        self._before_request = before_request
         self._node = node
         self._led = led
         self._check_interval_s = node.config.replica_lag_time_max_ms / 2000
@@ -85,6 +92,8 @@ class InSyncReplicasChanges:
             broker_epoch=broker_epoch,
             changes=tuple(change for _, change in wanted.values()),
         )
+        if self._before_request is not None:
+            await self._before_request(request.changes)
         try:
             answer = await self._node.admin(request, timeout_s=REQUEST_TIMEOUT_S)
         except RefusedError as refused:

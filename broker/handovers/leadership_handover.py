@@ -98,15 +98,7 @@ class LeadershipHandover:
 
     async def _quiesce(self) -> None:
         """Refuse writes where others can lead; return when the in-sync replicas have all earlier writes."""
-        await self._wait_until_replicated(self._reconciler.hold_writes())
-
-    async def _wait_until_replicated(self, held: Sequence[Replica]) -> None:
-        def is_replicated() -> bool:
-            return not any(one.is_leader and one.high_watermark < one.log.log_end_offset for one in held)
-
-        await _until(is_replicated, asyncio.get_running_loop().time() + HOLD_S)
-        if not is_replicated():
-            self._log.warning("handing over leaderships with writes under way")
+        await wait_until_replicated(self._reconciler.hold_writes())
 
     async def relieve(self) -> None:
         """Have other brokers elected for this broker's partitions, because it is overloaded and its clients wait."""
@@ -118,7 +110,7 @@ class LeadershipHandover:
         held = [replica for replicas in by_successor.values() for replica in replicas]
         for replica in held:
             replica.hold_writes()
-        await self._wait_until_replicated(held)
+        await wait_until_replicated(held)
         try:
             for successor, replicas in by_successor.items():
                 for start in range(0, len(replicas), MAX_CHANGES_PER_COMMAND):
@@ -132,6 +124,17 @@ class LeadershipHandover:
         for replica in () if self._is_for_good else held:
             replica.resume_writes()
         return sum(not replica.is_leader for replica in held)
+
+
+async def wait_until_replicated(held: Sequence[Replica]) -> None:
+    """Return when the in-sync replicas have all writes of these leaders, or after `HOLD_S`."""
+
+    def is_replicated() -> bool:
+        return not any(each.is_leader and each.high_watermark < each.log.log_end_offset for each in held)
+
+    await _until(is_replicated, asyncio.get_running_loop().time() + HOLD_S)
+    if not is_replicated():
+        logger().warning("handing over leaderships with writes under way")
 
 
 async def _until(condition: Callable[[], bool], deadline_s: float) -> None:
