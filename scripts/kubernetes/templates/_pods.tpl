@@ -1,0 +1,80 @@
+{{/* What the pods of the nodes and those of the hooks have in common. */}}
+
+{{- define "kraft.podDefaults" -}}
+automountServiceAccountToken: false
+# The variables of a Service named kafka would begin with KAFKA_, as settings do.
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- end }}
+
+{{/* The defaults in the first argument, where each field of the value `pod` replaces the field of that name. */}}
+{{- define "kraft.podFields" -}}
+{{- $fields := index . 0 | fromYaml }}
+{{- range $name, $value := (index . 1).Values.pod }}
+  {{- $_ := set $fields $name $value }}
+{{- end }}
+{{- toYaml $fields }}
+{{- end }}
+
+{{- define "kraft.container" -}}
+image: {{ .Values.image | quote }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{- define "kraft.mounts" -}}
+- {name: tmp, mountPath: /tmp}
+{{- if .Values.tls.secret }}
+- {name: tls, mountPath: /etc/kafka/secrets/tls, readOnly: true}
+- {name: users, mountPath: /etc/kafka/secrets/users, readOnly: true}
+{{- end }}
+{{- end }}
+
+{{- define "kraft.volumes" -}}
+- {name: tmp, emptyDir: {}}
+{{- if .Values.tls.secret }}
+- name: tls
+  secret: {secretName: {{ .Values.tls.secret | quote }}, defaultMode: 288}  # 0440
+- name: users
+  secret:
+    secretName: {{ .Values.tls.adminSecret | quote }}
+    defaultMode: 288
+    items: [{key: password, path: admin}]
+{{- end }}
+{{- end }}
+
+{{/* With these, the command `kraft` logs in as admin. */}}
+{{- define "kraft.login" -}}
+{{- if .Values.tls.secret }}
+- {name: KRAFT_USER, value: admin}
+- {name: KRAFT_PASSWORD_FILE, value: /etc/kafka/secrets/users/admin}
+- {name: KRAFT_COMMAND_CONFIG, value: /mnt/shared/config/client.properties}
+{{- end }}
+{{- end }}
+
+{{/* Both rules are wishes, so that the chart also runs on one machine. */}}
+{{- define "kraft.spreading" -}}
+affinity:
+  podAntiAffinity:
+    preferredDuringSchedulingIgnoredDuringExecution:
+      - weight: 100
+        podAffinityTerm:
+          topologyKey: kubernetes.io/hostname
+          labelSelector:
+            matchLabels: {{- include "kraft.selector" . | nindent 14 }}
+topologySpreadConstraints:
+  - topologyKey: topology.kubernetes.io/zone
+    maxSkew: 1
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector:
+      matchLabels: {{- include "kraft.selector" . | nindent 8 }}
+{{- end }}

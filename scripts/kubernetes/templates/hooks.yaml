@@ -1,0 +1,53 @@
+{{- /*
+The two steps of files/shrink.py. They run at every upgrade, because a rollback uses hooks as they were rendered for
+the earlier revision, when the number of nodes to come was not known.
+*/}}
+{{- range $step, $when := dict "drain" "pre" "remove" "post" }}
+{{- with $ }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ .Release.Name }}-{{ $step }}
+  annotations:
+    helm.sh/hook: {{ $when }}-upgrade,{{ $when }}-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: kraft
+        app.kubernetes.io/instance: {{ .Release.Name | quote }}
+        app.kubernetes.io/component: {{ $step }}
+    spec:
+      restartPolicy: Never
+      {{- include "kraft.podFields" (list (include "kraft.podDefaults" .) .) | nindent 6 }}
+      containers:
+        - name: {{ $step }}
+          {{- include "kraft.container" . | nindent 10 }}
+          command:
+            - /opt/kraft/bin/python
+            - -c
+            - | {{- .Files.Get "files/shrink.py" | nindent 14 }}
+          args: [{{ $step }}, {{ .Values.replicas | quote }}]
+          env:
+            - name: INSTALLED_REPLICAS
+              valueFrom:
+                configMapKeyRef: {name: {{ .Release.Name | quote }}, key: replicas, optional: true}
+            - name: KRAFT_BOOTSTRAP_SERVER
+              value: "{{ range $id := until (min 3 .Values.replicas | int) }}{{ if $id }},{{ end }}{{ include "kraft.scheme" $ }}://{{ $.Release.Name }}-{{ $id }}.{{ include "kraft.domain" $ }}:8082{{ end }}"
+            {{- include "kraft.login" . | indent 12 }}
+          resources:
+            requests: {cpu: 100m, memory: 128Mi}
+            limits: {memory: 512Mi}
+          volumeMounts:
+            - {name: settings, mountPath: /mnt/shared/config, readOnly: true}
+            {{- include "kraft.mounts" . | nindent 12 }}
+      volumes:
+        - name: settings
+          configMap: {name: {{ .Release.Name | quote }}, optional: true}
+        {{- include "kraft.volumes" . | nindent 8 }}
+{{- end }}
+{{- end }}

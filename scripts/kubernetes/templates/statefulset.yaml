@@ -1,0 +1,90 @@
+{{- $scheme := include "kraft.scheme" . }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name | quote }}
+  labels: {{- include "kraft.selector" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ .Release.Name }}-nodes
+  # The first voter is not ready without the others, so they can't wait for it. Upgrades still go pod by pod.
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ .Values.minReadySeconds }}
+  selector:
+    matchLabels: {{- include "kraft.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "kraft.selector" . | nindent 8 }}
+      annotations:
+        checksum/settings: {{ include "kraft.settings" . | sha256sum | quote }}
+        prometheus.io/scrape: "true"
+        prometheus.io/scheme: {{ $scheme }}
+        prometheus.io/port: "8082"
+        prometheus.io/path: /metrics
+    spec:
+      {{- $defaults := printf "%s\n%s" (include "kraft.podDefaults" .) (include "kraft.spreading" .) }}
+      {{- include "kraft.podFields" (list $defaults .) | nindent 6 }}
+      containers:
+        - name: kraft
+          {{- include "kraft.container" . | nindent 10 }}
+          ports:
+            - {name: kafka, containerPort: 9092}
+            - {name: peer, containerPort: 9093}
+            - {name: {{ $scheme }}, containerPort: 8082}
+          env:
+            - name: KAFKA_CONTROLLER_QUORUM_VOTERS
+              valueFrom:
+                configMapKeyRef: {name: {{ .Release.Name | quote }}, key: voters}
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: KRAFT_BOOTSTRAP_SERVER
+              value: {{ $scheme }}://$(POD_NAME).{{ include "kraft.domain" . }}:8082
+            {{- include "kraft.login" . | indent 12 }}
+          {{- with compact (list .Values.store.secret .Values.settingsSecret) }}
+          envFrom:
+            {{- range . }}
+            - secretRef: {name: {{ quote . }}}
+            {{- end }}
+          {{- end }}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          startupProbe:
+            httpGet: {path: /healthz, port: 8082, scheme: {{ upper $scheme }}}
+            periodSeconds: 1
+            timeoutSeconds: 5
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /healthz, port: 8082, scheme: {{ upper $scheme }}}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # Upgrades and evictions wait for this probe. Its failures must outlast an election, which all nodes report.
+          readinessProbe:
+            httpGet: {path: /caughtupz, port: 8082, scheme: {{ upper $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 5
+          lifecycle:
+            # The Service goes on sending new connections to a deleted pod until every proxy has noticed.
+            preStop:
+              exec: {command: [sleep, "3"]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/kafka/data}
+            - {name: settings, mountPath: /mnt/shared/config, readOnly: true}
+            {{- include "kraft.mounts" . | nindent 12 }}
+      volumes:
+        - name: settings
+          configMap: {name: {{ .Release.Name | quote }}}
+        {{- include "kraft.volumes" . | nindent 8 }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.storage.size | quote }}}

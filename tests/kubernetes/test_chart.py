@@ -1,0 +1,99 @@
+"""What Helm makes of the chart: settings that a node accepts, and a clear refusal of values that can't work."""
+
+import json
+import os
+import shutil
+import subprocess
+
+import pytest
+import yaml  # comes with openapi-spec-validator
+
+from broker.configuration.config import load_config
+from broker.configuration.config_file import read_config_file
+from broker.configuration.from_kafka.container_settings import container_settings
+from broker.release import VERSION
+from tests.kubernetes.control_plane import CHART
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.ci,
+    pytest.mark.skipif(shutil.which("helm") is None, reason="there is no helm here: .ci/run shows how to install it"),
+]
+
+
+@pytest.fixture
+def helm(tmp_path):
+    def run(*arguments, **values):
+        """Neither `lint` nor `template` asks a server, and the environment names no kubeconfig."""
+        environ = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "KUBECONFIG": os.devnull}
+        command = ["helm", *arguments, CHART, "--namespace=shop", "--values=-"]
+        text = json.dumps({"image": "kraft:8"} | values)
+        return subprocess.run(command, env=environ, input=text, capture_output=True, text=True, check=False)
+
+    return run
+
+
+def rendered(helm, **values):
+    done = helm("template", "log", **values)
+    assert 0 == done.returncode, done.stderr
+    return {document["kind"]: document for document in yaml.safe_load_all(done.stdout)}
+
+
+def test_lint_finds_nothing_and_the_version_is_the_release(helm):
+    done = helm("lint", "--strict")
+    assert 0 == done.returncode, done.stdout
+    chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
+    assert VERSION == chart["version"] == chart["appVersion"]
+
+
+def test_a_node_gets_the_store_the_settings_and_a_listener_for_outside(helm, tmp_path):
+    settings = {
+        "log.retention.bytes": 10_000_000_000,
+        "auto.create.topics.enable": False,
+        "broker.rack": "a\\b",
+        "listeners": "OUTSIDE://:9094",
+        "advertised.listeners": "OUTSIDE://kraft-{ordinal}.example.com:9094",
+        "listener.security.protocol.map": "OUTSIDE:PLAINTEXT",
+        "http.allowed.hosts": "log.example.com",
+    }
+    objects = rendered(helm, replicas=5, settings=settings, store={"url": "s3://logs/a?region=b", "secret": "keys"})
+    data, file = objects["ConfigMap"]["data"], tmp_path / "server.properties"
+    file.write_text(data["server.properties"])
+    in_file = {setting.key: setting.value for setting in read_config_file(file)}
+    environ = container_settings({"KAFKA_CONTROLLER_QUORUM_VOTERS": data["voters"]}, in_file, "log-4").environ
+    config, warnings = load_config(file, environ, [])
+    assert ([], 4, {0, 1, 2}) == (warnings, config.node_id, set(config.voters))
+    assert ("log-4.log-nodes.shop.svc", 9093) == config.advertised_peer
+    assert ["log-4.log-nodes.shop.svc", "kraft-4.example.com"] == [at.host for at in config.advertised_kafka]
+    assert ("log.shop", "log-nodes.shop", "log.example.com") == config.http_allowed_hosts
+    assert ("10000000000", "a\\b") == (config.topic_defaults["retention.bytes"], config.rack)
+    assert ("s3://logs/a?region=b", False) == (config.remote.url, config.auto_create_topics_enable)
+    (container,) = objects["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    assert [{"secretRef": {"name": "keys"}}] == container["envFrom"]
+
+
+def test_settings_restart_the_pods_and_replicas_do_not(helm):
+    variants = ({"replicas": 1}, {"replicas": 5}, {"settings": {"num.partitions": 2}})
+    single, five, changed = (rendered(helm, **values)["StatefulSet"]["spec"]["template"] for values in variants)
+    assert single == five != changed
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ({"image": ""}, "build scripts/container/Dockerfile"),
+        ({"replica": 5}, "replica"),
+        ({"replicas": 0}, "replicas"),
+        ({"replicas": 2}, "use 1, or 3 and more"),
+        ({"tls": {"secret": "tls"}}, "needs a first user"),
+        ({"store": {"url": "s3://key:hidden@logs"}}, "store.secret"),
+        ({"settings": {"ssl.key.password": "hidden"}}, "as KAFKA_SSL_KEY_PASSWORD"),
+        ({"settings": {"schema.registry.url": "https://me:hidden@registry"}}, "settingsSecret"),
+        ({"settings": {"node.id": 1}}, "the chart sets node.id itself"),
+        ({"settings": {"num": {"partitions": 1}}}, "settings"),
+        ({"settings": {"broker.rack": "a\nnode.id=1"}}, "broker.rack"),
+    ],
+)
+def test_values_that_cannot_work_are_refused_without_showing_a_secret(helm, values, message):
+    done = helm("template", "log", **values)
+    assert (1, True, False) == (done.returncode, message in done.stderr, "hidden" in done.stderr), done.stderr

@@ -1,0 +1,30 @@
+"""The chart on a real control plane of Kubernetes, each story in namespaces of its own. `stories.py` has them."""
+
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests.kubernetes.control_plane import CHART, PROGRAMS
+from tests.machines.namespaces import OWN, why_not
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
+
+
+@pytest.mark.parametrize(
+    "story",
+    [
+        pytest.param("dry_run", marks=pytest.mark.ci),
+        "upgrade_and_losses",
+        "three_five_three_five",
+        "one_to_three_with_tls",
+    ],
+)
+def test_story(story, tmp_path):
+    if missing := [program for program in PROGRAMS if shutil.which(program) is None]:
+        pytest.skip(f"there is no {missing[0]} here: .ci/run shows how to install it")
+    if reason := why_not():
+        pytest.skip(reason)
+    command = [*OWN, sys.executable, "-m", "tests.kubernetes.stories", story, str(tmp_path)]
+    assert 0 == subprocess.run(command, cwd=CHART.parents[1], check=False).returncode, f"the logs are in {tmp_path}"
