@@ -1,1 +1,1 @@
-"""What the coordinators of groups and transactions share: their state is a replicated, compacted log."""
+"""What the coordinators of groups, transactions and schemas share: each keeps its state in a compacted topic."""

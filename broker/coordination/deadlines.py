@@ -1,7 +1,7 @@
-"""Deadlines that are postponed often, in a heap that is corrected lazily.
+"""Keeps deadlines that are postponed often, such as the session timeouts of members.
 
-Time is an argument. Postponing a deadline changes one dict entry; the heap entry is renewed when the old time has come.
-Invariant: each deadline has a heap entry at or before its time.
+Pure: the time is an argument. Postponing a deadline changes only an entry of a dict. The deadline's old entry stays in
+the heap, and is queued again when its time has come. Invariant: each deadline has a heap entry at or before its time.
 """
 
 import heapq
@@ -13,13 +13,14 @@ Key = TypeVar("Key", bound=Hashable)
 
 
 class Deadlines(Generic[Key]):
-    """At most one deadline per key, in milliseconds of a monotonic clock."""
+    """A set of deadlines with at most one for each key. Times are milliseconds of a monotonic clock."""
 
     __slots__ = ("_at_ms", "_heap", "_order", "_queued_ms")
 
     def __init__(self) -> None:
         self._at_ms: dict[Key, float] = {}
         self._queued_ms: dict[Key, float] = {}
+        """The time of each key's valid heap entry, which is earlier than `_at_ms` if the deadline was postponed."""
         self._heap: list[tuple[float, int, Key]] = []
         self._order = itertools.count()
 
@@ -31,7 +32,10 @@ class Deadlines(Generic[Key]):
 
     @property
     def next_ms(self) -> float | None:
-        """No deadline passes before this time, which may be too early; None if there are none."""
+        """The time at which `pop_due` should be called next, or None if nothing is queued.
+
+        No deadline is earlier than this time. The time may be too early if a deadline was postponed or cleared.
+        """
         return self._heap[0][0] if self._heap else None
 
     def set(self, key: Key, at_ms: float) -> None:
@@ -50,7 +54,7 @@ class Deadlines(Generic[Key]):
         self._at_ms.pop(key, None)
 
     def pop_due(self, now_ms: float) -> Key | None:
-        """Remove and return the key of the earliest passed deadline; None if there is none."""
+        """Remove the earliest deadline that has passed, and return its key. Return None if no deadline has passed."""
         while self._heap and self._heap[0][0] <= now_ms:
             queued_ms, _, key = heapq.heappop(self._heap)
             if self._queued_ms.get(key) != queued_ms:

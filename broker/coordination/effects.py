@@ -1,6 +1,7 @@
-"""What a coordinator core wants done: answers, log records, deadlines.
+"""The effects that a coordinator's core asks its driver for: answers to send, records to write and deadlines to set.
 
-The driver takes them after each call, writes first and then answers, so that no answer is ahead of the log.
+The driver takes the effects after each call of the core. It appends the records first and sends the answers afterwards,
+so that no answer is ahead of the log.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,9 +16,10 @@ Answer = TypeVar("Answer")
 
 
 class Call(Generic[Answer]):
-    """A client's waiting request, with the type of its answer. The driver makes it, and the core answers it once.
+    """A token for a client's request that waits for an answer. The type parameter is the type of that answer.
 
-    It has no content: the driver knows a call by its identity.
+    The driver creates the call, and the core answers it once. A call has no content, because the driver recognises it
+    by its identity.
     """
 
     __slots__ = ()
@@ -43,10 +45,11 @@ Failed = Callable[[ErrorCode, Now], None]
 
 @dataclass(eq=False, slots=True)
 class Write:
-    """Records to append together, and callbacks.
+    """Records that the driver appends to the coordinator's log together, with callbacks for the outcome.
 
-    `committed` is called when they are below the high watermark, in the order of the log. `failed` is called if nothing
-    was written, or if the outcome is not known in time: then `committed` may still follow.
+    The driver calls `committed` when the records are below the high watermark, and does so in the order of the log. It
+    calls `failed` if the log has refused the records, or if they are not committed in time. After such a timeout,
+    `committed` may still follow.
     """
 
     records: list[LogRecord]
@@ -55,11 +58,11 @@ class Write:
     appended: Callable[[], None] = lambda: None
     """Called when the records are in the log, where they may wait to be committed."""
     producer: Producer | None = None
-    """Set if the records belong to this producer's transaction."""
+    """The producer to whose transaction the records belong, or None for records outside of a transaction."""
 
 
 def merge(writes: Sequence[Write]) -> Write:
-    """Merge writes, since an append costs more than its records."""
+    """Return one write with the records and callbacks of all these writes, because each append has a fixed cost."""
 
     def appended() -> None:
         for write in writes:
@@ -78,7 +81,10 @@ def merge(writes: Sequence[Write]) -> Write:
 
 @dataclass(slots=True)
 class Effects(Generic[Key]):
-    """What to do now; deadlines stay until they are cleared."""
+    """The answers, writes and deadlines that a core has asked for.
+
+    The driver takes the answers and writes away after each call. A deadline stays until it passes or is cleared.
+    """
 
     answers: list[tuple[Call[Any], object]] = field(default_factory=list)
     writes: list[Write] = field(default_factory=list)
@@ -88,7 +94,10 @@ class Effects(Generic[Key]):
         self.answers.append((call, answer))
 
     def once(self, call: Call[Answer]) -> Callable[[Answer], None]:
-        """Return a function that answers `call` only once, since a write that timed out may still succeed."""
+        """Return a function that answers `call` the first time that it is called, and does nothing afterwards.
+
+        A write that has timed out may still be committed, and then both of its callbacks try to answer.
+        """
         is_answered = False
 
         def answer(answer: Answer) -> None:

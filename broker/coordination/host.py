@@ -1,10 +1,14 @@
-"""The coordinators of one kind on this broker: a `Shard` for each partition of their topic that it leads.
+"""The base class for a broker's coordinators of one kind, such as the coordinators of groups.
 
-Creates the topic at its first use and finds the partition of a key: a group id or a transactional id. A broker that
-becomes the leader of a partition reads it and then coordinates its keys; one that loses the leadership stops at once.
-Errors make clients look for the coordinator again: COORDINATOR_NOT_AVAILABLE (no topic yet, or too few brokers for its
-replicas), NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS.
-Invariant: a shard answers only in its leader epoch (S7), and after it has read its log.
+A host keeps a `Shard` for each partition of the coordinators' internal topic that this broker leads. It creates that
+topic at the first use, and finds the partition for a key, such as a group id or a transactional id. A broker that
+becomes the leader of a partition reads the partition's log, and then coordinates its keys. A broker that loses the
+leadership stops at once.
+
+The host's errors make clients try again or look for the coordinator again: COORDINATOR_NOT_AVAILABLE (no topic yet, or
+too few brokers for its replicas), NOT_COORDINATOR and COORDINATOR_LOAD_IN_PROGRESS.
+
+Invariant: a shard answers only in its leader epoch (S7), and only after it has read its log.
 """
 
 import asyncio
@@ -25,14 +29,15 @@ from wire.errors import ErrorCode, RefusedError
 
 CREATE_TIMEOUT_S: Final = 10.0
 MAX_MESSAGE_BYTES: Final = 10 << 20
-"""A record holds a whole group with the metadata and assignments of all members, or all partitions of a transaction."""
+"""The `max.message.bytes` of the coordinators' topics. It is large because one record holds a whole group with the
+metadata and assignments of all members, or all partitions of a transaction."""
 
 ShardType = TypeVar("ShardType", bound=Shard[Any])
 
 
 @lru_cache(maxsize=10_000)
 def key_hash(key: str) -> int:
-    """Java's `String.hashCode`, made positive, which determines the key's partition as in Kafka."""
+    """Return Java's `String.hashCode` of the key, made non-negative, so that its partition is the same as in Kafka."""
     value = 0
     units = key.encode("utf-16-be", "surrogatepass")
     for at in range(0, len(units), 2):
@@ -54,7 +59,10 @@ def internal_topic(name: str, *, partitions: int, replicas: int, configs: Mappin
 
 
 class CoordinatorHost(ABC, Generic[ShardType]):
-    """Used on the node's loop."""
+    """Starts and stops this broker's shards of one internal topic, and finds the shard for a key.
+
+    Call its methods on the node's loop.
+    """
 
     def __init__(self, node: NodeContext, topic: CreateTopicRequest, events: LogEvents) -> None:
         self._node = node
@@ -62,11 +70,13 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         self._events = events
         self._shards: dict[int, ShardType] = {}
         self._due: set[int] = set()
+        """The partitions for which `_work` has yet to check whether a shard must start."""
         self._not_served: set[int] = set()
+        """The partitions whose replica could not be used for a shard, so that the warning is logged only once."""
         self._tasks = node.tasks.child()
         self._loading = asyncio.Lock()
-        """Held by the shard that reads its log: fifty reading together would block the loop for fifty slices. Each kind
-        of coordinator has its own lock, so that transactions do not wait while groups are loaded."""
+        """Lets one shard at a time read its log. If fifty shards read together, each turn of the loop would take fifty
+        steps of reading. Each kind of coordinator has its own lock, so that transactions do not wait for groups."""
         self._working: asyncio.Task[None] | None = None
         self._creating: asyncio.Task[None] | None = None
         self._is_closing = False
@@ -74,7 +84,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
 
     @abstractmethod
     def _new_shard(self, replica: Replica) -> ShardType:
-        """The shard of a partition that this broker has begun to lead."""
+        """Create the shard for a partition that this broker has begun to lead."""
 
     @abstractmethod
     def _on_loaded(self, shard: ShardType, seconds: float) -> None:
@@ -86,7 +96,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         return image.topic(self._topic.name)
 
     def partition_of(self, key: str) -> int | None:
-        """The key's partition of the topic; None without the topic."""
+        """Return the partition of the internal topic that stores the key, or None if the topic does not exist yet."""
         topic = self._topic_in(self._node.image)
         return None if topic is None else key_hash(key) % len(topic.partitions)
 
@@ -106,7 +116,11 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         return self._topic_in(self._node.image) is not None
 
     async def make_topic(self) -> None:
-        """Create the topic; raises RefusedError(COORDINATOR_NOT_AVAILABLE) with the reason unless the image has it."""
+        """Create the internal topic. Callers that arrive together share one request to the controller.
+
+        Raises RefusedError(COORDINATOR_NOT_AVAILABLE) with the reason if this broker's image lacks the topic
+        afterwards.
+        """
         if self._creating is None:
             self._creating = self._tasks.start(self._create(), f"create {self._topic.name}", may_raise=(RefusedError,))
             self._creating.add_done_callback(self._on_created)
@@ -127,6 +141,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
             raise self._creation_error(f"is being made: {unknown.message}") from unknown
 
     def _creation_error(self, state: str) -> RefusedError:
+        """Return the error for a topic that could not be created, and note the refusal for health (H2)."""
         reason = f"{self._topic.name} {state}"
         self._node.unserved.on_refusal(self._topic.name, reason, now_ms=self._node.clock.monotonic_ms())
         return _not_available_error(reason)
@@ -139,7 +154,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         return self.shard_at(partition)
 
     def shard_at(self, partition: int) -> ShardType:
-        """The shard of a partition; raises as `shard`."""
+        """Return the shard of a partition. Raises RefusedError: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS."""
         shard = self._shards.get(partition)
         if self._is_closing or (shard is not None and shard.replica.is_cut_off):
             raise not_coordinator()
@@ -150,6 +165,8 @@ class CoordinatorHost(ABC, Generic[ShardType]):
             self._check_soon({partition})
             if not self._leads_by_image(partition):
                 raise not_coordinator()
+        # This broker leads the partition, but its shard is loading or has yet to start. Health reports that if it lasts
+        # (H2).
         name = f"{self._topic.name}-{partition}"
         reason = f"the coordinator of {name} has not read its log: it needs min.insync.replicas replicas, and its disk"
         self._node.unserved.on_refusal(name, reason, now_ms=self._node.clock.monotonic_ms())
@@ -165,7 +182,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         return list(leading.values())
 
     def loaded_shards(self) -> list[ShardType]:
-        """The shards that can answer now."""
+        """Return the shards that still lead and have read their logs. Unlike `shards`, this never raises."""
         return [shard for shard in self._shards.values() if shard.leads and shard.is_loaded]
 
     # ---- leadership
@@ -179,6 +196,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
             self._shards.clear()
             return
         changed = set(delta.changed_partitions.get(topic.topic_id, ()))
+        # A leadership also depends on the leader's broker epoch, so a changed broker can affect any partition.
         if delta.changed_brokers:
             changed.update(range(len(topic.partitions)))
         for partition in changed & self._shards.keys():
@@ -187,7 +205,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         self._check_soon(changed)
 
     def resign(self) -> None:
-        """Stop coordinating, since this broker is about to stop; waiting clients look for the next coordinator."""
+        """Stop all shards because this broker is about to stop. Waiting clients then look for the next coordinator."""
         self._is_closing = True
         for partition in list(self._shards):
             self._resign(partition)
@@ -198,6 +216,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         await self._tasks.close()
 
     def _leads_by_image(self, partition: int) -> bool:
+        """Whether the image names this broker, with its current broker epoch, as the leader of the partition."""
         image = self._node.image
         topic = self._topic_in(image)
         if topic is None or partition >= len(topic.partitions):
@@ -211,6 +230,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         self._shards.pop(partition).resign()
 
     def _check_soon(self, partitions: set[int]) -> None:
+        """Have a background task start a shard for each of these partitions that this broker leads without one."""
         self._due |= partitions
         if self._due and self._working is None:
             self._working = self._tasks.start(self._work(), f"lead {self._topic.name}")
@@ -224,10 +244,11 @@ class CoordinatorHost(ABC, Generic[ShardType]):
     def _on_work_done(self, task: asyncio.Task[None]) -> None:
         self._working = None
         if not task.cancelled() and task.exception() is None:
+            # More partitions may have become due between the end of the task and this callback.
             self._check_soon(set())
 
     def _start_shard(self, partition: int) -> None:
-        """Start a shard for a partition that this broker leads in a new epoch."""
+        """Start a shard and its loading if this broker leads the partition and has no shard for this leader epoch."""
         topic = self._topic_in(self._node.image)
         if topic is None or self._is_closing or not self._leads_by_image(partition):
             return

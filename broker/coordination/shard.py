@@ -1,12 +1,12 @@
-"""Drives the coordinator of one partition of an internal topic, which this broker leads.
+"""The driver of a coordinator's core, for one partition of an internal topic that this broker leads.
 
-It reads the log, appends records with acks=all, and keeps the timer and the futures of waiting requests. A shard exists
-for one leader epoch. At its end, waiting clients get NOT_COORDINATOR; the next coordinator finds their writes in the
-log or not (S15). Invariants:
-- it answers only after it has read all records that were committed in earlier epochs: the high watermark has reached
-  the log end at the start of this epoch (as in KIP-207);
-- writes take effect in the order of the log, when they are below the high watermark, even after their timeout;
-- S7: it answers only while this broker leads in its epoch.
+A shard reads the partition's log into the core, and appends the core's records with acks=all. It also keeps the core's
+timer and the futures of waiting requests. A shard exists for one leader epoch. When the epoch ends, waiting clients get
+NOT_COORDINATOR, and the next coordinator may or may not find their writes in the log (S15). Invariants:
+- A shard answers only after it has read all records that were committed in earlier epochs. For that, it waits until the
+  high watermark has reached the log end that it found at the start of its epoch (as in KIP-207).
+- Writes take effect in the order of the log when they are below the high watermark, even after their timeout.
+- A shard answers only while this broker leads in the shard's epoch (S7).
 """
 
 import asyncio
@@ -31,15 +31,19 @@ from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import Record, RecordBatch, RecordFields, build_batch, check_batches, iterate_batches
 
 READ_BYTES: Final = 16 * 1024
-"""How much of the log is loaded before other tasks run: some milliseconds of work if the batches are small."""
+"""How much of the log a loading shard reads before it lets other tasks run. With small batches that takes some ms."""
 LOAD_RECORDS: Final = 200
+"""How many records a loading shard gives to its core before it lets other tasks run."""
 BATCH_BYTES: Final = 512 * 1024
+"""The size at which a long write ends a batch and begins the next one."""
 WATERMARK_WAIT_MS: Final = 1_000
 LATE_WAIT_MS: Final = 600_000
+"""The length of each further wait for a write that has timed out. The shard waits until the write is committed."""
 
 _NOT_COORDINATOR: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.KAFKA_STORAGE_ERROR})
 _UNANSWERED: Final = object()
 _PASSED_ON: Final = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.INVALID_PRODUCER_EPOCH})
+"""The errors of an append that clients get unchanged."""
 
 
 @dataclass(eq=False, slots=True)
@@ -61,7 +65,7 @@ class LogEvents(NamedTuple):
 
 
 class Coordinator(Protocol):
-    """A pure core."""
+    """What a shard needs of its core, which holds the coordinator's state and rules and does no I/O."""
 
     @property
     def effects(self) -> Effects[Any]: ...
@@ -75,7 +79,7 @@ Result = TypeVar("Result")
 
 
 class Shard(ABC, Generic[Core]):
-    """The core of one partition in one leader epoch; a subclass knows the format of its records."""
+    """Drives the core of one partition during one leader epoch. A subclass decodes the partition's records."""
 
     events: ClassVar[LogEvents]
 
@@ -87,11 +91,13 @@ class Shard(ABC, Generic[Core]):
         self.is_loaded = False
         self.is_over = False
         self.has_lost_records = False
+        """Whether loading has skipped records that were damaged or invalid."""
         self._last_failure = ErrorCode.NONE
         self._node = node
         self._futures: dict[Call[Any], asyncio.Future[Any]] = {}
         self._answers: dict[Call[Any], Any] = {}
-        """The calls for which `ask` is running, with their answers so far. They need no future."""
+        """The calls for which `ask` is still running, each with its answer if the core has given one. A call that is
+        answered before `ask` returns needs no future."""
         self._pending: deque[_PendingWrite] = deque()
         self._timer: asyncio.TimerHandle | None = None
 
@@ -103,10 +109,11 @@ class Shard(ABC, Generic[Core]):
     # ---- loading
 
     async def load(self, turn: asyncio.Lock) -> None:
-        """Read the log while holding `turn`; then the shard can answer.
+        """Read the log into the core, so that the shard can answer. `turn` lets only one shard read at a time.
 
         Raises RefusedError or OutcomeUnknownError if the leadership or the log is lost meanwhile.
         """
+        # A new leader's high watermark may lag behind what its predecessor has committed, so wait for it first.
         end_offset = await self.wait_until_written()
         async with turn:
             await self._load_until(end_offset)
@@ -117,7 +124,7 @@ class Shard(ABC, Generic[Core]):
 
     @abstractmethod
     def _load_record(self, key: bytes, value: bytes, now: Now) -> None:
-        """Give the core the last value of a key; raises DecodeError."""
+        """Give the core the last value that the log has for a key. Raise DecodeError if the record is invalid."""
 
     @abstractmethod
     def _on_loaded(self) -> None:
@@ -135,7 +142,7 @@ class Shard(ABC, Generic[Core]):
             await asyncio.sleep(0)
 
     def _read_from(self, offset: int, latest: dict[bytes, bytes]) -> int:
-        """Read a slice of the log into `latest`, the last value of each key; returns the next offset."""
+        """Read one slice of the log, update `latest` with the last value of each key, and return the next offset."""
         try:
             found = self.replica.fetch_now(offset, max_bytes=READ_BYTES).slice
         except DamagedRangeError as damaged:
@@ -173,10 +180,11 @@ class Shard(ABC, Generic[Core]):
                 self.has_lost_records = True
 
     async def wait_until_written(self) -> int:
-        """Wait until all records now in the log have taken effect; returns the offset after them.
+        """Wait until all records that the log has now are committed, and return the offset after them.
 
-        Work on many keys waits between its steps, since the effects of thousands of writes at once would block the
-        loop. Raises RefusedError or OutcomeUnknownError if the leadership or the log is lost meanwhile.
+        The wait also ends when this shard stops leading. Work on many keys calls this between its steps, because the
+        callbacks of thousands of writes at once would block the loop. Raises RefusedError or OutcomeUnknownError if the
+        leadership or the log is lost meanwhile.
         """
         replica, purgatory = self.replica, self._node.purgatory
         end_offset = replica.log.log_end_offset
@@ -189,9 +197,10 @@ class Shard(ABC, Generic[Core]):
     def ask(
         self, key: str, call: Call[Answer], question: Callable[[Core, Now], None]
     ) -> NowOrLater[Answer | ErrorCode]:
-        """Run `question`, which gives the new `call` to the core; returns the core's answer or a future for it.
+        """Give a request to the core, and return the core's answer, or a future if the answer comes later.
 
-        The future's result is ErrorCode.NOT_COORDINATOR if this epoch ends first. Cancelling it cancels the call.
+        `question` must pass the new `call` to the core. The future's result is ErrorCode.NOT_COORDINATOR if this leader
+        epoch ends first. Cancelling the future cancels the call.
         """
         self._answers[call] = _UNANSWERED
         try:
@@ -207,12 +216,12 @@ class Shard(ABC, Generic[Core]):
         return future
 
     async def confirm(self) -> None:
-        """Raise NOT_COORDINATOR unless it is certain that no other broker has coordinated before this call (S23)."""
+        """Confirm that no other broker had become the coordinator before this call, or raise NOT_COORDINATOR (S23)."""
         if not (self.leads and await self.replica.is_confirmed()):
             raise not_coordinator()
 
     def execute(self, event: Callable[[Core, Now], Result]) -> Result:
-        """Call the core and return its result."""
+        """Run `event` on the core, carry out the effects that it has caused, and return its result."""
         result = event(self.core, self.now())
         self._carry_out()
         return result
@@ -221,11 +230,11 @@ class Shard(ABC, Generic[Core]):
         return Now(self._node.clock.monotonic_ms(), self._node.clock_check.dating_ms())
 
     def _cancel_call(self, _: str, call: Call[Any], /) -> None:
-        """The client of this call has disconnected."""
+        """Forget a waiting call whose client has disconnected."""
         self._futures.pop(call, None)
 
     def resign(self) -> None:
-        """End this epoch; waiting clients must look for the next coordinator."""
+        """Stop this shard for good, and answer all waiting calls with NOT_COORDINATOR."""
         self.is_over = True
         if self._timer is not None:
             self._timer.cancel()
@@ -241,7 +250,9 @@ class Shard(ABC, Generic[Core]):
     # ---- effects
 
     def _carry_out(self) -> None:
+        """Append the core's writes, send its answers, and set the timer for its next deadline."""
         effects = self.core.effects
+        # The callbacks of a write can add further writes and answers, so this repeats until none is left.
         while not self.is_over and (effects.writes or effects.answers):
             for write in effects.take_writes():
                 self._append(write)
@@ -278,7 +289,7 @@ class Shard(ABC, Generic[Core]):
             self._wait(appended, self._write_timeout_ms)
 
     def _append_all(self, write: Write) -> int:
-        """Append all records or none; returns the last offset."""
+        """Append all records of the write or none of them, and return the offset of the last record."""
         if not self.leads:
             raise not_coordinator()
         wall_ms = self._node.clock.wall_ms()
@@ -300,6 +311,8 @@ class Shard(ABC, Generic[Core]):
         return self.replica.append_now(buffer, acks=ACKS_ALL, checked=checked).last_offset
 
     def _wait(self, appended: _PendingWrite, timeout_ms: float) -> None:
+        """Let the write take effect when it is committed, and call its `failed` if that takes over `timeout_ms`."""
+
         def complete(completion: Completion) -> None:
             if self.is_over:
                 return
@@ -307,6 +320,7 @@ class Shard(ABC, Generic[Core]):
                 self._advance()
             elif completion is WaitEnd.EXPIRED:
                 self.replica.note_uncommitted(appended.last_offset, waited_ms=timeout_ms)
+                # The records are in the log and may still be committed, and then they must take effect.
                 self._wait(appended, LATE_WAIT_MS)
                 appended.write.failed(ErrorCode.COORDINATOR_NOT_AVAILABLE, self.now())
             else:
@@ -317,14 +331,14 @@ class Shard(ABC, Generic[Core]):
         appended.waiter = self._node.purgatory.wait(key, threshold, timeout_ms=timeout_ms, complete=complete)
 
     def _advance(self) -> None:
-        """Let writes below the high watermark take effect, in the order of the log."""
+        """Call `committed` for each pending write that is below the high watermark, in the order of the log."""
         while self._pending and self._pending[0].last_offset < self.replica.high_watermark:
             self._pending.popleft().write.committed(self.now())
 
     # ---- time
 
     def _arm(self) -> None:
-        """Set the timer for the earliest deadline; it may be too early if that was postponed."""
+        """Set the timer for the core's earliest deadline. The timer fires early if that deadline was postponed."""
         next_ms = None if self.is_over else self.core.effects.deadlines.next_ms
         if next_ms is None:
             return
@@ -338,7 +352,8 @@ class Shard(ABC, Generic[Core]):
     def _tick(self) -> None:
         self._timer = None
         if not self.leads:
-            self.resign()  # after a disk failure of the only replica no other event says so (L1)
+            # If the disk of the only replica has failed, no other event ends this shard (L1).
+            self.resign()
         elif self.is_loaded:
             self.execute(lambda core, now: core.expire(now))
 
@@ -350,12 +365,12 @@ def _build_batch(records: list[RecordFields], producer: Producer | None) -> byte
 
 
 def not_coordinator() -> RefusedError:
-    """The error after which clients look for the coordinator again."""
+    """Return the NOT_COORDINATOR error, after which clients look for the coordinator again."""
     return RefusedError(ErrorCode.NOT_COORDINATOR, "this broker is not the coordinator: find the current one")
 
 
 def _code_for_clients(code: ErrorCode) -> ErrorCode:
-    """The error code for clients whose write failed: one of those that they understand."""
+    """Translate the error of a failed append into an error code that the clients of a coordinator understand."""
     if code in _NOT_COORDINATOR:
         return ErrorCode.NOT_COORDINATOR
     return code if code in _PASSED_ON or code is ErrorCode.NOT_COORDINATOR else ErrorCode.COORDINATOR_NOT_AVAILABLE

@@ -1,7 +1,7 @@
-"""Spreads requests that many clients send at once over several turns of the loop.
+"""Spreads requests that many clients send at once over several turns of the event loop.
 
-A turn reads all sockets that are ready, and timers and other requests wait for its end. Invariant: the work begins in
-the order of its requests, even if their clients have gone meanwhile.
+In one turn the loop reads all sockets that are ready, and timers and other requests wait until the turn ends.
+Invariant: the work begins in the order of its requests, even if their clients have disconnected meanwhile.
 """
 
 import asyncio
@@ -15,6 +15,8 @@ T = TypeVar("T")
 
 
 class TurnLimit:
+    """Begins at most `count_max` pieces of work in one turn of the loop, and queues the rest for later turns."""
+
     def __init__(self, loop: asyncio.AbstractEventLoop, count_max: int) -> None:
         self._loop = loop
         self._count_max = count_max
@@ -22,7 +24,7 @@ class TurnLimit:
         self._waiting: deque[tuple[Callable[[], NowOrLater[Any]], asyncio.Future[Any]]] = deque()
 
     def run(self, work: Callable[[], NowOrLater[T]]) -> NowOrLater[T]:
-        """Return the answer of `work`, which is called now if this turn is below the limit, else in a later one."""
+        """Call `work` now, or in a later turn if this turn has reached the limit. Return its answer or a future."""
         if self._count < self._count_max:
             self._take_place()
             return work()
@@ -39,7 +41,9 @@ class TurnLimit:
         self._count = 0
         while self._waiting and self._count < self._count_max:
             work, answer = self._waiting.popleft()
-            if not answer.cancelled():  # only the limits of open connections keep the queue short
+            # The work of a client that has disconnected does not count toward the limit. Only the limits of open
+            # connections keep this queue short, so such work could otherwise pile up.
+            if not answer.cancelled():
                 self._take_place()
             try:
                 begun = work()

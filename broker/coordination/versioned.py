@@ -1,4 +1,4 @@
-"""Keys and values of the internal topics: a version (int16), then a message of that version."""
+"""Encodes and decodes the keys and values of internal topics: a version (int16), then a message of that version."""
 
 import struct
 from typing import Final, TypeVar
@@ -24,7 +24,7 @@ def decode_versioned(cls: type[_MessageType], data: bytes) -> _MessageType:
 
 
 def version_of(data: bytes) -> int:
-    """The version of a key or value; raises DecodeError."""
+    """Return the version with which an encoded key or value begins. Raises DecodeError."""
     if len(data) < _VERSION.size:
         raise DecodeError(f"a record has {len(data)} bytes where its version should be")
     version: int = _VERSION.unpack_from(data)[0]
