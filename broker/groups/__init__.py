@@ -1,1 +1,1 @@
-"""Consumer groups: the coordinator of the classic protocol (pure), and its driver."""
+"""The coordinators of classic groups, consumer groups (KIP-848) and share groups: the pure core and its driver."""

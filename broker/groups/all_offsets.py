@@ -1,4 +1,7 @@
-"""Collects the committed offsets of all groups from their coordinators, for a checkpoint: all of them, or an error."""
+"""Collects the committed offsets of all groups from their coordinators, for a checkpoint.
+
+The result is never partial: if the offsets of any group can't be read, the caller gets an error.
+"""
 
 import asyncio
 from typing import TypeAlias
@@ -18,17 +21,23 @@ OffsetsByGroup: TypeAlias = dict[str, list[GroupOffset]]
 
 
 class CoordinatedOffsets(Struct, frozen=True):
+    """The committed offsets of the groups that one broker coordinates."""
+
     partitions: list[int]
     """The partitions of the offsets topic that the broker has answered for."""
     offsets: OffsetsByGroup
 
 
 class ListAllOffsets(BrokerCall[CoordinatedOffsets], frozen=True):
-    """From metadata version 4 on."""
+    """Asks a broker for the offsets of all groups that it coordinates. This call exists from metadata version 4 on."""
 
 
 async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> CoordinatedOffsets:
-    """Answer for this broker's groups; raises as `GroupHost.shards`."""
+    """Answer `ListAllOffsets` with the offsets of this broker's groups.
+
+    Raises RefusedError(COORDINATOR_LOAD_IN_PROGRESS) while a shard is loading, or a commit is being checked after a
+    cut.
+    """
     from broker.groups.share.group import ShareGroup  # noqa: PLC0415 - only a node with groups needs it
 
     shards, pace = groups.shards(), Pace()
@@ -38,7 +47,8 @@ async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> Coor
             if copies := list(group.copies()):
                 offsets[group.group_id] = copies
         elif group.offsets and group.state is not GroupState.DEAD:
-            if any(shard.offsets.cuts.must_wait(*commit) for commit in group.offsets):  # a copy knows no cuts (G4)
+            # A checkpoint does not store cuts, so an outdated commit in it could never be moved back (G4).
+            if any(shard.offsets.cuts.must_wait(*commit) for commit in group.offsets):
                 reason = f"the offsets of group {group.group_id!r} are being checked, since a log was cut: try again"
                 raise RefusedError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, reason)
             offsets[group.group_id] = [GroupOffset(*one, at.offset, at.metadata) for one, at in group.offsets]
@@ -47,7 +57,10 @@ async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> Coor
 
 
 async def collect_all_offsets(image: Image, calls: BrokerCalls) -> OffsetsByGroup:
-    """Raises RefusedError or OutcomeUnknownError if a coordinator does not answer; both are worth a retry."""
+    """Ask every leader of the offsets topic for the offsets of its groups, and return them all.
+
+    Raises RefusedError or OutcomeUnknownError if a coordinator does not answer. The caller may retry after both.
+    """
     topic = image.topic(OFFSETS_TOPIC)
     if topic is None:
         return {}

@@ -1,8 +1,8 @@
-"""The consumer protocol: what the members of a classic group send each other through their coordinator.
+"""Encodes and decodes the subscriptions and assignments that the members of a classic group exchange.
 
-Pure. Encodes Kafka's protocol type `consumer`: a member's subscription (its topics and, by KIP-429, its partitions) in
-JoinGroup, and its assignment in the leader's SyncGroup. Other bytes raise DecodeError. Reads versions up to 3 and
-writes version 1, the lowest with owned partitions.
+Pure. The formats are those of Kafka's protocol type `consumer`. JoinGroup carries a member's subscription, which has
+its topics and the partitions that it owns (KIP-429). The leader's SyncGroup carries each member's assignment. Other
+bytes raise DecodeError. This module reads versions up to 3, and writes version 1, the lowest with owned partitions.
 """
 
 import struct
@@ -52,7 +52,7 @@ class _Assignment(Message, frozen=True):
 
 
 class Subscription(NamedTuple):
-    """A member's topics, and the partitions that it owned in `generation_id` (-1: unknown)."""
+    """A member's topics, and the partitions that it owned in the generation `generation_id` (-1 if unknown)."""
 
     topics: tuple[str, ...]
     owned: tuple[TopicPartition, ...] = ()
@@ -60,7 +60,7 @@ class Subscription(NamedTuple):
 
 
 def encode_subscription(topics: Iterable[str]) -> bytes:
-    """Encode the subscription of a member that revokes all its partitions before it joins again."""
+    """Encode a subscription that owns no partitions, as a member sends it that revokes all before it joins again."""
     return _encoded(_Subscription(list(topics)))
 
 
@@ -72,7 +72,7 @@ def decode_subscription(data: bytes) -> Subscription:
     except DecodeError:
         if version != 1:
             raise
-        message = codec.decode(_Subscription, rest, 0)  # kafka-go says 1, and writes 0
+        message = codec.decode(_Subscription, rest, 0)  # kafka-go declares version 1, but writes version 0
     return Subscription(tuple(message.topics), tuple(_flat(message.owned_partitions)), message.generation_id)
 
 
@@ -113,7 +113,7 @@ def _encoded(message: Message) -> bytes:
 
 
 def _versioned(data: bytes) -> tuple[int, memoryview]:
-    """The version, limited to 3, since newer versions start like it, and the remaining bytes."""
+    """Split the bytes into their version and the rest. A version above 3 counts as 3, because it only adds fields."""
     if len(data) < _VERSION.size:
         raise DecodeError(f"{len(data)} bytes are too few for a subscription or an assignment")
     version: int = _VERSION.unpack_from(data)[0]

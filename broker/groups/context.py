@@ -1,4 +1,4 @@
-"""What the groups of one coordinator share. Pure."""
+"""The state that all groups of one coordinator share. Pure."""
 
 from collections.abc import Callable
 
@@ -10,6 +10,8 @@ from metadata.image import Image
 
 
 class GroupContext:
+    """Gives each group of a coordinator the settings, the image, the effects, the journal and the table of groups."""
+
     def __init__(self, settings: GroupSettings, image: Callable[[], Image]) -> None:
         self.settings = settings
         self.image = image
@@ -18,14 +20,15 @@ class GroupContext:
         self.groups: dict[str, Group] = {}
 
     def number(self, group_id: str, name: str, default: int) -> int:
-        """The value in force of a group's setting; `default` is this node's."""
+        """Return the group's own value of the integer setting `name`, or `default` if the group has not set it."""
         configs = self.image().group_configs.get(group_id)
         return default if configs is None else int(configs.get(name, default))
 
     def install(self, group: Group) -> None:
-        """Add a group, or put it in the place of another kind with its offsets; the caller writes the records.
+        """Add a group to the coordinator. If a group of another kind has the id, replace it and take over its offsets.
 
-        The former group goes on if the write is refused.
+        The caller must write the new group's records to the journal. If the log refuses that write, the new group is
+        removed and the former group goes on.
         """
         group_id, former = group.group_id, self.groups.get(group.group_id)
         self.groups[group_id] = group

@@ -1,8 +1,10 @@
 """The coordinator of the groups in one partition of the offsets topic, as a pure core.
 
-It takes requests, log records and the time, and puts answers, records and deadlines into `effects`; its driver
-(`shard.py`) carries them out after each call. It finds the group for a member's request; the group has the rules of its
-protocol, and `offsets` those of committed offsets. Errors are Kafka's. Invariant: one id is one group of one kind.
+The core takes requests, log records and the time, and puts answers, records and deadlines into `effects`. Its driver
+(`shard.py`) carries these out after each call. The core only finds the group for a member's request. The group has the
+rules of its protocol, and `offsets` has the rules for committed offsets. Error codes are Kafka's.
+
+Invariant: a group id names one group of one kind.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -30,12 +32,14 @@ from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
 
 class GroupCoordinator:
-    """The groups whose records lie in one partition."""
+    """Holds the groups of one partition of the offsets topic, and passes each request to its group."""
 
     def __init__(self, settings: GroupSettings, image: Callable[[], Image]) -> None:
         self.context = GroupContext(settings, image)
         self.effects, self.groups = self.context.effects, self.context.groups
-        self._loaded: dict[str, dict[int, list[KindRecord]]] = {}  # by group id and position in KINDS
+        self._loaded: dict[str, dict[int, list[KindRecord]]] = {}
+        """The records that `load` keeps for `start_groups`, by group id and by the position of their kind in
+        `KINDS`."""
         self._settings = settings
         self.offsets = OffsetStore(self.context, new_group=self._new)
         self.consumers = ConsumerRequests(self.context)
@@ -44,7 +48,7 @@ class GroupCoordinator:
     # ---- members that use the classic protocol
 
     def join(self, call: Call[JoinGroupResponse], joining: Joining, now: Now) -> None:
-        """Answer with a JoinGroupResponse when all members have joined."""
+        """Handle a JoinGroup request, and create its group if needed. A classic group answers when all have joined."""
         request = joining.request
         group = self.groups.get(request.group_id)
         refusal = self._join_error(joining, group)
@@ -75,7 +79,7 @@ class GroupCoordinator:
         return ErrorCode.NONE if can_join else ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
     def sync(self, call: Call[SyncGroupResponse], request: SyncGroupRequest, now: Now) -> None:
-        """Answer when the leader's assignments are in the log."""
+        """Handle a SyncGroup request. The member gets its assignment once the log has committed that assignment."""
         group, refusal = self._active_group(request.group_id)
         if group is None:
             self.effects.answer(call, SyncGroupResponse(error_code=refusal))
@@ -106,7 +110,7 @@ class GroupCoordinator:
         return codes
 
     def cancel_call(self, group_id: str, call: Call[Any], now: Now) -> None:
-        """The client of this call has disconnected."""
+        """End the waiting JoinGroup or SyncGroup call of a client that has disconnected."""
         if isinstance(group := self.groups.get(group_id), ClassicGroup):
             group.cancel_call(call, now)
             self.offsets.remove_if_unused(group)
@@ -114,16 +118,19 @@ class GroupCoordinator:
     # ---- cuts of logs
 
     def move_to_cuts(self, group_id: str, cut_offsets: Mapping[Cut, int], now: Now) -> None:
-        """Move the group's commits back to those of these cuts that they are older than, and remove its members (G4).
+        """Move the group's outdated commits back to their cuts, and remove all members of the group (G4).
 
-        A member's position may lie beyond the cut even if its commit does not. A removed member can't commit that
-        position. It joins again by itself, and starts at the committed offsets.
+        `cut_offsets` has the offset of each cut that was found. Nothing changes unless a commit is older than one of
+        these cuts. The members are removed because a member's position may lie beyond the cut even if its commit does
+        not, and a removed member can't commit that position. It joins again by itself, and starts at the committed
+        offsets.
         """
         outdated = self.offsets.outdated(group_id, list(self.offsets.committed(group_id).by_topic))
         cuts = {partition: (cut, cut_offsets[cut]) for partition, cut in outdated.items() if cut in cut_offsets}
         if not cuts or (group := self.offsets.existing_group(group_id)) is None:
             return
-        # The removal comes first in the log. Else a new coordinator could find the members, but no outdated commit.
+        # The removal must come first in the log. Otherwise a new coordinator could find the commits already moved but
+        # the members still there, and would see no reason to remove the members.
         self.leave(group_id, [(member.member_id, member.instance_id) for member in group.members], now)
         self.offsets.cuts.restarts[group_id] += 1
         self.offsets.move_to_cuts(self.groups[group_id], cuts)
@@ -141,7 +148,10 @@ class GroupCoordinator:
     # ---- the log
 
     def load(self, key: bytes, value: bytes, now: Now) -> None:
-        """Load the last value of a key, in any order, before `start_groups`. Raises DecodeError."""
+        """Load the last value of one key of the log. Raises DecodeError.
+
+        The keys may come in any order. The driver calls `start_groups` after the last key.
+        """
         record = read_record(key, value)
         if isinstance(record, OffsetRecord):
             self.offsets.load(record, now)
@@ -154,10 +164,13 @@ class GroupCoordinator:
             self._loaded.setdefault(other.key.group_id, {}).setdefault(position, []).append(other)
 
     def start_groups(self, now: Callable[[], Now]) -> Iterable[int]:
-        """Build the loaded groups and start their sessions; yields the size of each, so that the driver can pause.
+        """Build the groups from the loaded records, and start the sessions of their members.
 
-        A conversion writes the records of the new kind before it deletes the old ones, so a classic record beside
-        others means that it was cut short, in either direction. The classic record is whole then, and it counts.
+        Yields each group's number of members, so that the driver can pause between groups.
+
+        A conversion writes the records of the new kind before it deletes the old records. So if an id has both a
+        classic record and records of another kind, a conversion in either direction was interrupted. The classic record
+        is complete in both cases, so the group is loaded as a classic group and its other records are deleted.
         """
         for group_id in list(dict.fromkeys([*self.groups, *self._loaded])):
             group = self.groups.get(group_id)
@@ -166,6 +179,7 @@ class GroupCoordinator:
                     self.context.journal.repair(kind_record(one.key, None) for one in records)
                     continue
                 loaded = self.groups[group_id] = KINDS[position].load(group_id, records, self.context, now())
+                # Loading an offset has created an empty classic group, which only served to hold the offsets.
                 loaded.offsets = loaded.offsets if group is None else group.offsets
                 loaded.stored_count, group = 1, loaded
             self.groups[group_id].start_sessions(now())
@@ -178,7 +192,7 @@ class GroupCoordinator:
         return group
 
     def _active_group(self, group_id: str) -> tuple[ClassicGroup | ConsumerGroup | None, ErrorCode]:
-        """A group that may have classic members, or the error code for a request by a member."""
+        """Return the group for a request of the classic protocol, or None and the error code for that request."""
         group = self.groups.get(group_id)
         if not isinstance(group, (ClassicGroup, ConsumerGroup)):
             return None, ErrorCode.UNKNOWN_MEMBER_ID if group_id else ErrorCode.INVALID_GROUP_ID

@@ -1,7 +1,8 @@
-"""Moves the commits of this broker's groups back after a log was cut: the driver of `cuts.py` (G4).
+"""Moves the commits of this broker's groups back after a log was cut (G4). This is the driver of `cuts.py`.
 
-It sleeps until a coordinator has an outdated commit. Then it asks the partition's leader where the cut is, and has the
-coordinator move the commit. It asks again until a leader answers. Each move is logged, and health names its group.
+The watch sleeps until a coordinator has an outdated commit. Then it asks the partition's leader for the offset of the
+cut, and has the coordinator move the commit. It repeats the question until a leader answers. Each move is logged, and
+health names the group.
 """
 
 from __future__ import annotations
@@ -37,11 +38,14 @@ FIRST_PAUSE_S: Final = 0.05
 LONGEST_PAUSE_S: Final = 2.0
 GROUP_ID_SHOWN_MAX: Final = 255
 NOTICE_MS: Final = 3_600_000
-"""How long health names a group after its last move."""
+"""How long health names a group after a commit of that group was last moved back."""
 
 
 class FindCuts(BrokerCall[list[int | None]], frozen=True):
-    """Asks for the offset of each cut; None where the broker does not lead. From metadata version 5 on."""
+    """Asks a broker for the offset of each cut. This call exists from metadata version 5 on.
+
+    The answer has None for a cut whose partition the broker does not lead.
+    """
 
     cuts: list[Cut]
 
@@ -55,7 +59,7 @@ class CutWatch:
         self._calls = calls
         self._is_due = asyncio.Event()
         self._moved: dict[str, tuple[MovedGroup, float]] = {}
-        """By group: its report, and the time of its last move."""
+        """For each group whose commits were moved back: its report for health, and the time of the last move."""
         groups.on_cut_due, groups.on_move = self._is_due.set, self._on_move
         calls.incoming.serve(FindCuts, self._find_cuts)
 
@@ -74,7 +78,10 @@ class CutWatch:
         return [shard for shard in self._groups.loaded_shards() if shard.offsets.cuts.due_topics]
 
     async def _check(self, shard: GroupShard) -> None:
-        """Check the outdated commits of one coordinator. Their topics stay due until a pass finds none."""
+        """Find the outdated commits of one coordinator, ask the leaders for the cuts, and move the commits back.
+
+        A topic stays in `due_topics` until a pass finds no outdated commit in it, so that a failed attempt is repeated.
+        """
         pace, cuts = Pace(), shard.offsets.cuts
         topics, cuts.due_topics = cuts.due_topics, {}
         outdated: dict[str, dict[Cut, None]] = {}
@@ -89,13 +96,14 @@ class CutWatch:
             group = shard.groups.get(group_id)
             if not shard.leads or group is None or cut_offsets.keys().isdisjoint(of_group):
                 continue
-            # A group of KIP-848 takes its members back if their removal can't be written, with their stale positions.
+            # A group with members waits until its log accepts writes. If the log refused the members' removal, a group
+            # of KIP-848 would take them back, and they could commit their positions from before the cut.
             if not group.members or shard.can_write():
                 shard.execute(partial(_move_to_cuts, group_id, cut_offsets))
             await pace.pause_if_due()
 
     async def _ask_leaders(self, cuts: Iterable[Cut]) -> dict[Cut, int]:
-        """Return the offsets of those cuts whose partitions have a leader that answers."""
+        """Ask the partitions' leaders for the offsets of these cuts. The result lacks the cuts that got no answer."""
         image, by_leader, cut_offsets = self._node.image, dict[int, list[Cut]](), dict[Cut, int]()
         for cut in cuts:
             topic = image.topics.get(cut.topic_id)
@@ -116,7 +124,10 @@ class CutWatch:
         return await Pace().collect(map(self._offset_of, call.cuts))
 
     def _offset_of(self, cut: Cut) -> int | None:
-        """Return the offset from which on this leader's log has only records that no group had read before the cut."""
+        """Return the offset of the cut in this broker's log, or None if this broker can't answer as the leader.
+
+        From that offset on, the log has only records that no group had read before the cut.
+        """
         try:
             replica = self._node.replica(cut.topic_id, cut.partition)
         except RefusedError:
@@ -128,6 +139,7 @@ class CutWatch:
         return None if topic is None else topic.before_forks(cut.partition, cut.leader_epoch - 1, end_offset)
 
     def _on_move(self, move: Move) -> None:
+        """Log that a commit was moved back, and note the group for health."""
         group_id, partition = move.group_id, f"{move.partition.topic}-{move.partition.partition}"
         logger().warning(
             "commit moved back to a cut",

@@ -1,11 +1,13 @@
-"""Which commits are older than a cut of their partition's log, and what becomes of them (G4). Pure.
+"""Decides which commits are older than a cut of their partition's log, and how they move back (G4). Pure.
 
-After a cut (`metadata/applying/cut_entries.py`) new records get the offsets of the lost ones. A group whose commit lies
-beyond the cut would skip them. The log's end does not reveal such a commit: the log may have grown again, and a client
-may commit beyond the end on purpose. So each commit stores the last cut that the coordinator knew when it was made.
+A *cut* is an event in which a log may have lost committed records (`metadata/applying/cut_entries.py`). New records
+then get the offsets of the lost records, so a group whose commit lies beyond the cut would skip the new records. The
+log's end does not reveal such a commit, because the log may have grown again, and a client may commit beyond the end on
+purpose. So each commit stores the last cut that the coordinator knew when the commit was made.
 
 A commit is *outdated* if the metadata has a later cut. The coordinator asks the partition's leader for the offset of
-that cut (`cut_watch.py`), moves the commit back if it lies beyond, and stores it with that cut, so it moves only once.
+that cut (`cut_watch.py`), and moves the commit back if it lies beyond that offset. The commit is then stored with the
+later cut, so that it moves only once.
 """
 
 from collections import Counter
@@ -19,13 +21,16 @@ from metadata.image import Image
 from wire.identifiers import NO_EPOCH
 
 STALE_POSITIONS_MS: Final = 300_000
-"""How long after a cut a consumer may commit a position that it had before: Kafka's `max.poll.interval.ms`.
+"""How long after finding a cut the coordinator moves back new commits whose leader epoch is from before the cut.
 
-There must be a limit, because some clients commit one leader epoch for ever, whatever they have read.
+The value is Kafka's default `max.poll.interval.ms`. There must be a limit, because some clients commit the same leader
+epoch for ever, whatever they have read.
 """
 
 
 class Cut(NamedTuple):
+    """Names one event in which a partition's log may have lost committed records."""
+
     topic_id: UUID
     partition: int
     leader_epoch: int
@@ -42,16 +47,16 @@ class Move(NamedTuple):
 
 
 class Cuts:
-    """What one coordinator knows about cuts. Its driver sets the two callbacks."""
+    """Finds the outdated commits of one coordinator. The driver sets the callbacks `on_due` and `on_move`."""
 
     def __init__(self, image: Callable[[], Image]) -> None:
         self._image = image
         self._recent: dict[Cut, tuple[int, float]] = {}
-        """The offset of each cut that was found lately, and until when stale positions are expected."""
+        """For each cut that was found lately: its offset, and the time at which `STALE_POSITIONS_MS` ends."""
         self.due_topics: dict[str, None] = {}
-        """The topics of which some group may have an outdated commit."""
+        """The topics in which some group may have an outdated commit, and which the driver must check."""
         self.restarts: Counter[str] = Counter()
-        """By group: how often its consumers had to give up their positions."""
+        """For each group, how often a cut has made its consumers give up their positions. HTTP consumers watch it."""
         self.on_due: Callable[[], object] = lambda: None
         self.on_move: Callable[[Move], object] = lambda _: None
 
@@ -69,10 +74,11 @@ class Cuts:
         return None if committed is None else self.first_after(partition, committed.cut_epoch)
 
     def must_wait(self, partition: TopicPartition, committed: CommittedOffset | None) -> bool:
-        """Whether the commit is outdated and about to be checked, so that no consumer should start at it.
+        """Whether a consumer must wait before it starts at this commit, because the commit may be about to move back.
 
-        That is not so while the partition has no leader. Kafka's clients ask for all their offsets at once, and one
-        partition that waits for a lost node must not keep them from reading the others.
+        That is the case if the commit is outdated and its partition has a leader. Without a leader the consumer does
+        not wait: Kafka's clients ask for all their offsets at once, and one partition that waits for a lost node must
+        not keep them from reading the other partitions.
         """
         if (cut := self.outdating(partition, committed)) is None:
             return False
@@ -86,7 +92,11 @@ class Cuts:
     def dated(
         self, group_id: str, partition: TopicPartition, new: CommittedOffset, old: CommittedOffset | None, now: Now
     ) -> CommittedOffset:
-        """Return the commit `new`, which replaces `old`, as it is to be stored."""
+        """Return the commit `new` as it must be stored, with the last cut that it takes into account (`cut_epoch`).
+
+        `old` is the commit that `new` replaces. If the leader epoch of `new` shows that its position is from before a
+        recent cut, the offset is also moved back to that cut.
+        """
         topic = self._image().topic(partition.topic)
         if topic is None or not (cut_epochs := topic.cuts_of(partition.partition)):
             return new
@@ -95,7 +105,8 @@ class Cuts:
             return new._replace(cut_epoch=old.cut_epoch)
         new = new._replace(cut_epoch=cut_epochs[-1])
         if topic.before_forks(partition.partition, new.leader_epoch, new.offset) < new.offset:
-            # A take-over has put records with earlier leader epochs behind its cut. Their readers are up to date.
+            # A take-over has put records with earlier leader epochs after its cut. A reader of those records commits
+            # such an epoch although its position is up to date, so the check below must not move it back.
             return new
         # A consumer outside of a group's membership can't be made to give up its position. But if it names the leader
         # epoch of its last record, that shows whether the position is from before the cut.
@@ -107,7 +118,7 @@ class Cuts:
         return new
 
     def learn(self, cut_offsets: dict[Cut, int], now: Now) -> None:
-        """Remember the offsets of these cuts for as long as stale positions are expected."""
+        """Remember the offsets of these cuts for `STALE_POSITIONS_MS`, so that `dated` can move late commits back."""
         recent = {cut: known for cut, known in self._recent.items() if now.monotonic_ms < known[1]}
         until_ms = now.monotonic_ms + STALE_POSITIONS_MS
         self._recent = recent | {cut: (cut_offset, until_ms) for cut, cut_offset in cut_offsets.items()}
@@ -115,7 +126,7 @@ class Cuts:
     def at_most(
         self, cut_offset: int, group_id: str, partition: TopicPartition, committed: CommittedOffset
     ) -> CommittedOffset:
-        """Return a commit from before a cut, moved back to the cut if it lies beyond."""
+        """Return the commit with its offset limited to `cut_offset`, and call `on_move` if that moves it back."""
         if committed.offset <= cut_offset:
             return committed
         self.on_move(Move(group_id, partition, committed.offset, cut_offset))

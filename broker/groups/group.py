@@ -1,8 +1,8 @@
-"""What all kinds of groups have in common: the interface through which listeners and the offset store see a group.
+"""The interface through which listeners and the offset store see a group of any kind.
 
-Pure. A kind of group, such as `classic/`, is a subclass with its own protocol for members and its own records. With
-this interface it is listed, described and deleted through both listeners, shows its lag, and has offsets that expire.
-Listeners only read a group: they change it through `GroupHost`.
+Pure. Each kind of group, such as `classic/`, is a subclass with its own protocol for members and its own records. This
+interface is enough for both listeners to list, describe and delete a group and to show its lag, and for the offset
+store to expire its offsets. Listeners only read a `Group`. They change a group through `GroupHost`.
 """
 
 from abc import ABC, abstractmethod
@@ -40,7 +40,7 @@ class GroupState(StrEnum):
 
 
 class Event(StrEnum):
-    """What a deadline is for."""
+    """The things that can time out in a group. Each deadline names one of them."""
 
     SESSION = "a member sent nothing for its session timeout"
     PENDING_JOIN = "a member did not join with the id that it was assigned"
@@ -77,11 +77,11 @@ class GroupMembers(Protocol):
 
 
 class Group(ABC):
-    """A group at its coordinator."""
+    """The base class of all kinds of groups: the state that a coordinator keeps for one group id."""
 
     type: ClassVar[GroupType]
     expires: ClassVar[bool] = True
-    """False: the group stays until it is deleted, however long it is idle."""
+    """Whether an idle group expires with its offsets. If False, the group stays until it is deleted."""
     members: GroupMembers
 
     def __init__(self, group_id: str, *, wall_ms: int) -> None:
@@ -90,19 +90,19 @@ class Group(ABC):
         self.state_since_ms = wall_ms
         self.generation_id = 0
         self.protocol_type: str | None = None
-        """None if the group never had members."""
+        """The protocol type of the members, such as `consumer`, or None if the group never had members."""
         self.offsets = GroupOffsets()
         self.stored_count = 0
-        """How often the members were written; 0: the log has no record of them."""
+        """A counter that rises when the group writes its members. 0 means that the log has at most its offsets."""
 
     @property
     def can_be_removed(self) -> bool:
-        """Whether the group has no members, offsets or records."""
+        """Whether the coordinator may forget the group, because it has no members, no offsets and no stored records."""
         return self.state is GroupState.EMPTY and not self.stored_count and not self.offsets
 
     @property
     def is_mixed(self) -> bool:
-        """Whether a group of another kind has classic members."""
+        """Whether the group has members of the classic protocol although it is not a classic group."""
         return False
 
     @property
@@ -116,7 +116,7 @@ class Group(ABC):
 
     @abstractmethod
     def assignment_of(self, member_id: str) -> Collection[TopicPartition]:
-        """The partitions that the member reads; none if they or the member are unknown."""
+        """Return the partitions that the member reads, or nothing if the member or its assignment is unknown."""
 
     @abstractmethod
     def encode_member(self, member_id: str) -> tuple[bytes, bytes]:
@@ -124,22 +124,22 @@ class Group(ABC):
 
     @abstractmethod
     def topics_in_use(self) -> Collection[str] | None:
-        """The topics to which members are subscribed, whose offsets must stay; None if they are unknown."""
+        """Return the topics to which members are subscribed, or None if the coordinator can't read the subscriptions.
+
+        The offsets of these topics must not expire or be deleted.
+        """
 
     @abstractmethod
     def commit_error(self, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
-        """The error code for a sender that may not commit these offsets (fencing); NONE if it may."""
+        """Return NONE if the sender may commit these offsets, or else the error code that fences the sender."""
 
     def fetch_error(self, _member_id: str | None, _epoch: int, /) -> ErrorCode:
-        """The error code for a member that may not read the committed offsets; NONE if it may."""
+        """Return NONE if a member with this epoch may read the committed offsets, or else the error code."""
         return ErrorCode.NONE
 
     @abstractmethod
     def renew_session(self, member_id: str, now: Now) -> None:
-        """Restart the member's session timeout: it has committed offsets, or the coordinator is new.
-
-        Has no effect if the member is unknown.
-        """
+        """Restart the member's session timeout, after a commit or at a new coordinator. Ignore an unknown member."""
 
     def start_sessions(self, now: Now) -> None:
         """Start the deadlines of a group that was loaded or converted."""
@@ -147,7 +147,7 @@ class Group(ABC):
             self.renew_session(member.member_id, now)
 
     def retire(self) -> None:  # noqa: B027 - for kinds that are converted
-        """Answer waiting requests and clear all deadlines: a group of another kind has taken this one's place."""
+        """Answer waiting requests and clear all deadlines, because a group of another kind has replaced this group."""
 
     @abstractmethod
     def on_deadline(self, deadline: Deadline, now: Now) -> None:
@@ -155,4 +155,4 @@ class Group(ABC):
 
     @abstractmethod
     def tombstones(self) -> list[LogRecord]:
-        """The records that delete the group from the log, apart from its offsets."""
+        """Return the records that delete the group from the log. They do not delete its offsets."""

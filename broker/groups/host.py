@@ -1,8 +1,8 @@
-"""The consumer groups of this broker: a `GroupShard` for each partition of `__consumer_offsets` that it leads.
+"""The groups that this broker coordinates, with a `GroupShard` for each partition of `__consumer_offsets` it leads.
 
-Listeners read and change groups of all kinds through the methods of `GroupHost`. A method whose answer may come later
-does not raise: the answer has the error code. The coordinator's own code is imported with the first shard, so a cluster
-without groups does not hold it.
+Listeners read and change groups of all kinds through the methods of `GroupHost`. A method that may return a future does
+not raise, and puts the error code into its answer instead. The coordinator's own code is imported with the first shard,
+so that it takes no memory in a cluster without groups.
 """
 
 from __future__ import annotations
@@ -48,7 +48,8 @@ if TYPE_CHECKING:
 OFFSETS_TOPIC: Final = topic_names.OFFSETS_TOPIC
 EXPIRING_AT_ONCE: Final = 20
 HEARTBEATS_AT_ONCE: Final = 20
-"""Of those that may change a group of KIP-848. In a rebalance all members of a large group send one."""
+"""How many heartbeats that may change a group of KIP-848 begin in one turn of the loop. There is a limit because all
+members of a large group send such a heartbeat in a rebalance."""
 
 Response = TypeVar("Response")
 
@@ -73,14 +74,14 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         self.on_cut_due: Callable[[], object] = lambda: None
         self.on_move: Callable[[Move], object] = lambda _: None
 
-    # ---- reading: these raise as `shard` and `shards`
+    # ---- reading: these methods raise the same errors as `shard` and `shards`
 
     def group(self, group_id: str) -> Group | None:
-        """The group, unless it is unknown or being deleted."""
+        """Return the group, or None if it is unknown or being deleted."""
         return self.shard(group_id).offsets.existing_group(group_id)
 
     async def groups(self, is_wanted: Callable[[Group], bool]) -> list[Group]:
-        """Return this broker's groups that pass the filter, except those being deleted; pauses between steps."""
+        """Return this broker's groups that pass `is_wanted` and are not being deleted. Other tasks run meanwhile."""
         groups = [group for shard in self.shards() for group in shard.groups.values()]
         return await keep(lambda group: group.state is not GroupState.DEAD and is_wanted(group), groups)
 
@@ -88,11 +89,11 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         return group_id in self.shard(group_id).core.shares.groups
 
     def serving_shards(self) -> list[GroupShard]:
-        """The shards that answer now; unlike `shards` it does not raise while others are loading."""
+        """Return the shards that can answer now. Unlike `shards`, this does not raise while a shard is loading."""
         return [one for one in self._shards.values() if one.leads and one.is_loaded and not one.replica.is_cut_off]
 
     def stable_offsets(self, group_id: str, partitions: Iterable[TopicPartition]) -> StableOffsets:
-        """The committed offsets of those partitions for which no commit or transaction is under way."""
+        """Return the group's offsets for these partitions, leaving out each partition whose offset may still change."""
         return self.shard(group_id).offsets.stable_offsets(group_id, partitions)
 
     def must_confirm(self, shard: GroupShard) -> bool:
@@ -102,10 +103,11 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         return shard.must_confirm(may_be_moved=has_followers and self._has_transactions())
 
     def confirm_offsets(self, shard: GroupShard, *, stable: bool) -> NowOrLater[ErrorCode]:
-        """NONE if the offsets that were just read from the shard include every acknowledged commit (S23).
+        """Confirm that the offsets which the caller has just read from the shard include every acknowledged commit.
 
-        `stable`: a consumer that reads transactions starts at them, so they are confirmed before metadata version 5
-        too, by a write (T5).
+        The answer is NONE if they do, and an error code if another broker may be the coordinator (S23). Set `stable` if
+        a consumer that reads transactions will start at these offsets. The shard then confirms its leadership with a
+        write where `must_confirm` demands it, which also works before metadata version 5 (T5).
         """
         if stable and self.must_confirm(shard):
             return asyncio.ensure_future(shard.confirm_leadership())
@@ -114,32 +116,43 @@ class GroupHost(CoordinatorHost["GroupShard"]):
     # ---- requests of members
 
     def join(self, joining: Joining) -> NowOrLater[JoinGroupResponse]:
-        """Answer when all members have joined. Cancel the future if the client disconnects."""
+        """Handle a JoinGroup request, which may wait for other members. Cancel the future if the client disconnects."""
         request = joining.request
         call: Call[JoinGroupResponse] = Call()
         answer = self._ask(request.group_id, call, lambda core, now: core.join(call, joining, now))
         return _or_refusal(answer, partial(JoinGroupResponse, member_id=request.member_id))
 
     def sync(self, request: SyncGroupRequest) -> NowOrLater[SyncGroupResponse]:
-        """Answer when the leader's assignments are in the log. Cancel the future if the client disconnects."""
+        """Handle a SyncGroup request, which waits until the member's assignment is committed in the log.
+
+        Cancel the future if the client disconnects.
+        """
         call: Call[SyncGroupResponse] = Call()
         answer = self._ask(request.group_id, call, lambda core, now: core.sync(call, request, now))
         return _or_refusal(answer, SyncGroupResponse)
 
     def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation_id: int) -> ErrorCode:
-        """Handle a heartbeat; raises as `shard`. A caller confirms a final refusal before it passes that on (S23)."""
+        """Handle a Heartbeat request of the classic protocol, and return its error code. Raises as `shard` does.
+
+        Before the caller passes a final refusal on to the client, it must confirm the shard's leadership (S23).
+        """
         shard = self.shard(group_id)
         code = shard.core.heartbeat(group_id, member_id, instance_id, generation_id, shard.now())
-        if code or shard.core.effects.writes:  # in a group of KIP-848 it may set a deadline, or assign
+        # Most heartbeats only postpone a deadline, and leave nothing to carry out. But in a group of KIP-848 a
+        # heartbeat may set a new deadline, or write a new assignment.
+        if code or shard.core.effects.writes:
             shard.execute(lambda *_: None)
         return code
 
     def renew_consumer(self, beat: Heartbeat) -> ConsumerGroupHeartbeatResponse | None:
-        """Answer a heartbeat that only renews a session; None if it needs `consumer_heartbeat`. Raises as `shard`."""
+        """Answer a heartbeat of KIP-848 at once if it only renews a session. Raises as `shard` does.
+
+        Returns None for any other heartbeat, which the caller must then pass to `consumer_heartbeat`.
+        """
         return self.shard(beat.request.group_id).execute(lambda core, now: core.consumers.renew(beat, now))
 
     def consumer_heartbeat(self, beat: Heartbeat) -> NowOrLater[ConsumerGroupHeartbeatResponse]:
-        """Answer when the log has committed what the answer reveals (KIP-848)."""
+        """Handle a heartbeat of KIP-848. An answer with a new epoch or assignment waits until the log commits it."""
         return self._heartbeats.run(partial(self._ask_heartbeat, beat))
 
     def _ask_heartbeat(self, beat: Heartbeat) -> NowOrLater[ConsumerGroupHeartbeatResponse]:
@@ -148,7 +161,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         return _or_refusal(answer, ConsumerGroupHeartbeatResponse)
 
     def pattern_of(self, group_id: str, member_id: str) -> str:
-        """The pattern to which a member of a group of KIP-848 is subscribed, if any; raises as `shard`."""
+        """Return the topic pattern of a member of a KIP-848 group, or "" if it has none. Raises as `shard` does."""
         return self.shard(group_id).core.consumers.pattern_of(group_id, member_id)
 
     def leave(self, group_id: str, members: Iterable[tuple[str, str | None]]) -> list[ErrorCode]:
@@ -156,7 +169,10 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         return self.shard(group_id).execute(lambda core, now: core.leave(group_id, members, now))
 
     def commit(self, commit: OffsetsToCommit, producer: Producer | None = None) -> NowOrLater[ChangeResult]:
-        """Answer when the log has the offsets; with a `producer` they are pending until its transaction ends."""
+        """Commit offsets, and answer when the log has committed them.
+
+        With a `producer`, the offsets stay pending until the producer's transaction ends.
+        """
         call: Call[ChangeResult] = Call()
         return self._ask(commit.group_id, call, lambda core, now: core.offsets.commit(call, commit, now, producer))
 
@@ -165,7 +181,11 @@ class GroupHost(CoordinatorHost["GroupShard"]):
     def set_offsets(
         self, commit: OffsetsToCommit, requester: Identity | None, *, connection: Hashable | None = None
     ) -> NowOrLater[ChangeResult]:
-        """Commit offsets without a member. `connection`: that of a client which may be a consumer."""
+        """Commit offsets that do not come from a member of the group, and write the change to the audit log.
+
+        Pass the client's `connection` if the client may commit all the time, as a consumer does. The audit log then
+        limits its lines for that connection.
+        """
         call: Call[ChangeResult] = Call()
         is_back = False
 
@@ -184,7 +204,8 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         call: Call[ChangeResult] = Call()
         answer = self._ask(group_id, call, lambda core, _: core.offsets.delete_offsets(call, group_id, partitions))
         if isinstance(answer, dict) and not any(answer.values()):
-            # S23: a success that has waited for no replica may have found nothing to delete, unlike a successor.
+            # An immediate success may mean that this shard has found nothing to delete, and so has written nothing. A
+            # successor might have the offsets, so the leadership must be confirmed first (S23).
             answer = self.shard(group_id).when_confirmed(answer)
         self.audit.delete_offsets(answer, group_id, partitions, requester)
         return answer
@@ -214,7 +235,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         return shard
 
     def _on_loaded(self, shard: GroupShard, seconds: float) -> None:
-        self._topics_deleted.set()  # perhaps before this broker led
+        self._topics_deleted.set()  # topics may have been deleted before this broker became the leader
         if shard.offsets.cuts.due_topics:
             self.on_cut_due()
         if shard.core.shares.groups:
@@ -256,7 +277,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
                     await shard.wait_until_written()
 
     async def run(self) -> None:
-        """Delete expired offsets and those of deleted topics, until cancelled."""
+        """Delete expired offsets and the offsets of deleted topics, until cancelled."""
         try:
             await asyncio.gather(self._expire_regularly(), self._clean_after_deletions())
         finally:

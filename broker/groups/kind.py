@@ -1,7 +1,8 @@
-"""How a kind of group other than the classic one is stored: in many records, each of a type of Kafka's coordinator.
+"""Describes how consumer groups (KIP-848) and share groups are stored. Unlike a classic group, each has many records.
 
-A key starts with its type (int16) and a value with its version. The class of a key declares its type as its only
-version, and has the field `group_id`. Pure; invalid bytes raise DecodeError.
+Each record has a type, numbered as in Kafka's coordinator. A key starts with the record's type (int16), and a value
+starts with its version. The class of a key declares the type as its only version, and has the field `group_id`. Pure.
+Invalid bytes raise DecodeError.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -15,20 +16,23 @@ from wire.schema import Message
 
 
 class KindRecord(NamedTuple):
-    """A decoded record; `value` None: it is a tombstone."""
+    """A decoded record of a consumer group or share group. `value` is None for a tombstone."""
 
     key: Any
     value: Any
 
 
 class Kind(NamedTuple):
+    """The record types of one kind of group, and the function that loads such a group."""
+
     values: Mapping[type[Message], type[Message]]
-    """The class of the value, by that of the key."""
+    """Maps the class of each key to the class of its value."""
     load: Callable[[str, Sequence[KindRecord], GroupContext, Now], Group]
-    """Builds a group from the last value of each of its keys: in any order, and perhaps of a part of a write."""
+    """Builds a group from the last value of each of its keys. The records come in any order, and may include only the
+    first part of a write."""
 
 
 def kind_record(key: Message, value: Message | None) -> LogRecord:
-    """The log record; None deletes the key."""
+    """Encode a key and its value as a log record. A value of None makes a tombstone."""
     encoded = None if value is None else encode_versioned(value, value.wire_versions.last)
     return LogRecord(encode_versioned(key, key.wire_versions.last), encoded)

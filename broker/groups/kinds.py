@@ -1,4 +1,4 @@
-"""The kinds of groups beside the classic one, and the decoding of their records. Pure."""
+"""Lists the kinds of groups other than the classic kind, and decodes their records. Pure."""
 
 from typing import Final
 
@@ -8,11 +8,15 @@ from broker.groups.kind import Kind, KindRecord
 from broker.groups.share.group import SHARE_KIND
 
 KINDS: Final[tuple[Kind, ...]] = (CONSUMER_KIND, SHARE_KIND)
-"""Where the log has several kinds under one id, a classic group counts, else the first of these."""
+"""The kinds in order of precedence. If the log has records of several kinds for one group id, a classic group wins, and
+otherwise the first kind in this list."""
 
 
 def read_kind_record(key: bytes, value: bytes | None) -> tuple[int, KindRecord] | None:
-    """The position of a record's kind in `KINDS`, and the record; None for an unknown type. Raises DecodeError."""
+    """Decode a record, and return the position of its kind in `KINDS` together with the record.
+
+    Returns None for a record of an unknown type. Raises DecodeError.
+    """
     known = _TYPES.get(version_of(key))
     if known is None:
         return None

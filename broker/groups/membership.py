@@ -1,10 +1,12 @@
-"""A member of a classic group inside the coordinator's process, for HTTP consumers.
+"""A member of a classic group that runs inside the coordinator's process, on behalf of an HTTP consumer.
 
-It behaves like a Kafka client with eager rebalancing (it revokes its partitions before it joins again): join, assign as
-the leader, sync, heartbeat, leave. It supports all protocols of `assignors.py`, so it can share a group with any
-client. If the group refuses it, it stores the code as `refusal` and tries again, since incompatible members may leave.
-Invariants: `assignment` is empty unless the member is in `generation_id`; it is revoked only after `revoking` returns;
-`is_over` is final, once this broker no longer coordinates the group.
+The member behaves like a Kafka client with eager rebalancing, so it revokes its partitions before it joins again. It
+joins, assigns the partitions if it is the leader, syncs, sends heartbeats and leaves. It supports all protocols of
+`classic/assignors.py`, so it can share a group with any client. If the group refuses the member, the member stores the
+error code in `refusal` and tries again, because the incompatible members may leave. Invariants:
+- `assignment` is empty unless the member belongs to the generation `generation_id`.
+- The assignment is revoked only after the callback `revoking` has returned.
+- `is_over` becomes true for good once this broker has stopped coordinating the group.
 """
 
 import asyncio
@@ -42,10 +44,11 @@ if TYPE_CHECKING:
     from broker.groups.offsets import TopicPartition
 
 HEARTBEAT_S: Final = 0.5
-"""How soon the member notices a rebalance. It can be short, since a heartbeat is a call within the process."""
+"""The heartbeat interval, within which the member notices a rebalance. It can be short, because a heartbeat is only a
+function call within the process."""
 RETRY_S: Final = 0.5
 SESSION_TIMEOUT_MS: Final = 6_000
-"""How long the next coordinator waits for a member whose process has died or is stopped."""
+"""The member's session timeout: how long the next coordinator waits for it after this process has died or stopped."""
 
 _REJOIN_AT_ONCE: Final = frozenset({ErrorCode.NONE, ErrorCode.REBALANCE_IN_PROGRESS})
 _NEEDS_NEW_ID: Final = frozenset(
@@ -63,7 +66,7 @@ class Identity(NamedTuple):
 
 
 class Membership:
-    """Runs as a task from `subscribe` to `leave`."""
+    """Keeps one HTTP consumer in its group. A background task does that from `subscribe` until `leave`."""
 
     def __init__(
         self,
@@ -74,7 +77,7 @@ class Membership:
         revoking: Callable[[], Awaitable[None]],
         changed: Callable[[], None],
     ) -> None:
-        """`revoking` is awaited before partitions are revoked; `changed` is called after every change."""
+        """The member awaits `revoking` before it gives up its partitions, and calls `changed` after each change."""
         self.member_id = NO_MEMBER
         self.generation_id = NO_GENERATION
         self.topics: frozenset[str] = frozenset()
@@ -88,7 +91,8 @@ class Membership:
         self._revoking = revoking
         self._changed = changed
         self._must_rejoin = asyncio.Event()
-        self._counts: dict[str, int] = {}  # partitions by topic, as assigned by this member as the leader
+        self._counts: dict[str, int] = {}
+        """The number of partitions of each topic when this member assigned them. Empty unless it is the leader."""
         self._task: asyncio.Task[None] | None = None
 
     def subscribe(self, topics: frozenset[str]) -> None:
@@ -99,7 +103,7 @@ class Membership:
             self._task = self._node.tasks.start(self._run(), f"member of {self._identity.group_id}")
 
     async def leave(self) -> None:
-        """Leave the group, so that it need not wait for the session timeout; no effect before `subscribe`."""
+        """Leave the group, so that the group need not wait for the session timeout. Does nothing before `subscribe`."""
         if self._task is None:
             return
         self._task.cancel()
@@ -133,6 +137,7 @@ class Membership:
             await self._react(code)
 
     async def _react(self, code: ErrorCode) -> None:
+        """Prepare the next attempt to join, according to the error code that ended the last attempt or generation."""
         if code in _REJOIN_AT_ONCE:
             return
         if code is ErrorCode.NOT_COORDINATOR:
@@ -152,7 +157,7 @@ class Membership:
         self._changed()
 
     async def _join(self) -> ErrorCode:
-        """Join and sync; NONE: the member is in the generation and has its assignment."""
+        """Send JoinGroup and SyncGroup. Return NONE if the member has got its assignment, or else the error code."""
         joined = await result_of(self._ask_to_join())
         if joined.error_code:
             return ErrorCode(joined.error_code)
@@ -169,7 +174,11 @@ class Membership:
         return ErrorCode.NONE
 
     async def _stay_until_rebalance(self) -> ErrorCode:
-        """Send heartbeats until the group rebalances or removes this member; returns the error code."""
+        """Send heartbeats until the member must join again, and return the error code that says why.
+
+        The code is NONE if the member itself wants a rebalance: its topics have changed, or it is the leader and a
+        topic's number of partitions has changed.
+        """
         group_id = self._identity.group_id
         while True:
             await self._pause(HEARTBEAT_S)
@@ -201,7 +210,7 @@ class Membership:
             client_id=identity.client_id,
             client_host=identity.client_host,
             new_member_id=f"{identity.client_id}-{uuid.uuid4()}",
-            requires_member_id=False,  # no connection can lose it
+            requires_member_id=False,  # the answer with the id can't get lost, because no connection carries it
         )
         return self._groups.join(joining)
 
@@ -232,6 +241,7 @@ class Membership:
         return {name: 0 if (topic := image.topic(name)) is None else len(topic.partitions) for name in topics}
 
     async def _pause(self, seconds: float) -> None:
+        """Sleep for `seconds`, or until `subscribe` is called."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._must_rejoin.wait()

@@ -1,8 +1,9 @@
-"""The rules for a group's offsets in topics that are mirrors. Pure.
+"""The rules for a group's offsets in mirrored topics. Pure.
 
-A mirror keeps no state, so it can't know whether an offset here is its own earlier copy, which it should move forward,
-or was set here, as for a replay. The coordinator therefore marks the offsets that consumers, workers and operators set
-in a mirrored topic as the group's *own*. M4: a copy never replaces such an offset, and never moves a group back.
+A mirror keeps no state. So it can't know whether an offset in this cluster is its own earlier copy, which it should
+move forward, or was set here on purpose, for example for a replay. The coordinator therefore marks the offsets that
+consumers, workers and operators set in a mirrored topic as the group's *own*. A copied offset never replaces such an
+offset, and never moves a group back (M4).
 """
 
 from typing import NamedTuple
@@ -12,7 +13,7 @@ from metadata.topic_configs import MIRROR_SOURCE
 
 
 class PresentOffset(NamedTuple):
-    """Where a group is in a partition here."""
+    """A group's current offset in a partition of this cluster. `is_own` is true if it was set here, not by a mirror."""
 
     offset: int
     is_own: bool
@@ -24,10 +25,17 @@ def is_mirror(image: Image, topic_name: str) -> bool:
 
 
 def marks_own_offsets(image: Image, topic_name: str) -> bool:
-    """Whether an offset that is set in this topic gets the mark. Older nodes would lose it, so it waits for them."""
+    """Whether an offset that is set in this topic is marked as the group's own, so that the mirror leaves it alone.
+
+    Only mirrored topics get the mark, and only from metadata version 5 on, because older nodes would lose it.
+    """
     return image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION and is_mirror(image, topic_name)
 
 
 def takes_copy(present: PresentOffset | None, offset: int, *, is_guess: bool) -> bool:
-    """Whether a mirror's offset replaces the present one. A guess counts only while the group has none."""
+    """Whether the `offset` that a mirror has copied may replace the group's `present` offset (M4).
+
+    A group without an offset takes any copy. Otherwise the copy must move the group forward, must not be a guess, and
+    must not replace an offset that was set in this cluster.
+    """
     return present is None or (present.offset < offset and not present.is_own and not is_guess)

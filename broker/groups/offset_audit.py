@@ -1,9 +1,9 @@
-"""Logs the changes that clients make to a group from outside: its offsets set or deleted, or the group deleted.
+"""Logs the changes that clients make to a group from outside: setting or deleting offsets, and deleting the group.
 
-Commits of members and of transactions are a consumer's work, and are not logged. Over Kafka's protocol an
-administrator's commit looks like that of a consumer which assigns its partitions itself and commits all the time. So
-one connection gets `LINES_MAX` lines for a group in `PERIOD_S`, and as many for commits that move an offset back. The
-last of the others is logged when the period ends, with their number.
+The commits of members and of transactions are a consumer's normal work, and are not logged. But in Kafka's protocol, an
+administrator's commit looks like the commit of a consumer that assigns its partitions itself and commits all the time.
+So one connection gets at most `LINES_MAX` lines for a group in `PERIOD_S`, and as many again for commits that move an
+offset back. When the period ends, one more line shows the last commit that was left out, and how many were left out.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from wire.errors import ErrorCode
 LINES_MAX: Final = 10
 PERIOD_S: Final = 3600.0
 SERIES_MAX: Final = 10_000
-"""The most pairs of connection and group whose lines are limited. Every commit of a further pair is logged."""
+"""The most series that the audit tracks in one period. Commits that would begin a further series are all logged."""
 
 Answer = NowOrLater[ChangeResult] | NowOrLater[ErrorCode]
 
@@ -34,12 +34,17 @@ class _Commit(NamedTuple):
 
 @dataclass(slots=True)
 class _Series:
+    """The commits of one period that share a limit of `LINES_MAX` lines, such as those of a connection for a group."""
+
     count: int = 0
     last: _Commit | None = None
 
 
 class OffsetAudit:
-    """Each method logs a change when the coordinator's `answer` is there. `requester` None: the node itself."""
+    """Writes the audit log's lines for changes of groups.
+
+    Each method logs its change once the coordinator's `answer` is known. A `requester` of None is the node itself.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -48,7 +53,7 @@ class OffsetAudit:
     def commit(
         self, answer: Answer, commit: OffsetsToCommit, requester: Identity | None, *, series: Hashable | None
     ) -> None:
-        """`series` is the same for commits that share their lines; None: every commit is logged."""
+        """Log a commit. Commits with the same `series` share a limit of lines. With None there is no limit."""
 
         def ended(outcome: str) -> None:
             found = None if series is None else self._series_of((series, commit.group_id, requester, outcome))
@@ -72,7 +77,7 @@ class OffsetAudit:
         _when_answered(answer, lambda outcome: log_change(change, outcome, requester))
 
     def end_period(self) -> None:
-        """Log the last commit of each series that had more than its lines."""
+        """Log the last commit of each series that went over its limit of lines, and reset all limits."""
         for series in self._series.values():
             if series.last is not None and series.count > LINES_MAX:
                 commit, requester, outcome = series.last
@@ -88,7 +93,7 @@ class OffsetAudit:
 
 
 def moves_back(commit: OffsetsToCommit, committed: GroupOffsets) -> bool:
-    """Whether it sets an offset below the committed one."""
+    """Whether the commit sets any partition to an offset below its committed offset."""
     return any(
         (old := committed.get(one)) is not None and new.offset < old.offset for one, new in commit.offsets.items()
     )
@@ -104,7 +109,8 @@ def _name(partition: TopicPartition) -> str:
 
 
 def _when_answered(answer: Answer, on_outcome: Callable[[str], None]) -> None:
-    if isinstance(answer, asyncio.Future):  # if the client leaves, the write goes on
+    # The write goes on if the client disconnects, so a cancelled answer means that the outcome is unknown.
+    if isinstance(answer, asyncio.Future):
         answer.add_done_callback(lambda done: on_outcome("unknown" if done.cancelled() else _outcome(done.result())))
     else:
         on_outcome(_outcome(answer))

@@ -1,12 +1,12 @@
-"""The committed offsets of the groups in one partition of the offsets topic, whatever their kind.
+"""Keeps the committed offsets of all groups in one partition of the offsets topic, whatever their kind.
 
-Pure; a part of `GroupCoordinator`, with whose `effects` it answers and writes. It also ends groups, since a group lasts
-as long as its offsets. Errors are Kafka's. Invariants:
-- committed offsets are what the log says below its high watermark, so a new coordinator has the same, and a commit
-  succeeds only then. A move back to a cut holds before it is written, since a new coordinator would make it too (G4);
-- a commit by a former member or generation has no effect (fencing), so it can't move an offset back;
-- T5: offsets of a transaction are pending until its marker is below the high watermark;
-- a group without members, offsets and records is removed, so that clients can't fill the memory with names.
+Pure. The store is a part of `GroupCoordinator`, and answers and writes through the coordinator's `effects`. It also
+deletes groups, because a group lasts as long as its offsets. Error codes are Kafka's. Invariants:
+- A commit takes effect and succeeds only when it is below the high watermark, so a new coordinator has the same
+  offsets. A move back to a cut takes effect before it is written, because a new coordinator would make it too (G4).
+- A commit of a former member or generation has no effect (fencing), so it can't move an offset back.
+- The offsets of a transaction are pending until the transaction's marker is below the high watermark (T5).
+- A group without members, offsets and records is removed, so that clients can't fill the memory with group ids.
 """
 
 from collections import Counter
@@ -35,14 +35,15 @@ from wire.errors import ErrorCode
 
 NO_OFFSETS: Final = GroupOffsets()
 RENEWALS_PER_RETENTION: Final = 10
-"""Of an offset in a mirrored topic. After the promotion it so has about nine tenths of its retention left."""
+"""How often within the retention time an offset in a mirrored topic is stored again with a new timestamp. When the
+topic is promoted, the offset therefore has about nine tenths of its retention time left."""
 
 
 class OffsetStore:
-    """Changes `Group.offsets` in the order of the log, and knows the changes that are still under way."""
+    """Applies commits and deletions to `Group.offsets` in the order of the log, and tracks those still under way."""
 
     def __init__(self, context: GroupContext, *, new_group: Callable[[str, Now], Group]) -> None:
-        """`new_group` adds a group without members to the context, for offsets of an unknown one."""
+        """`new_group` adds an empty group to the context. The store calls it for the offsets of an unknown group."""
         self._effects = context.effects
         self._settings = context.settings
         self._groups = context.groups
@@ -50,11 +51,11 @@ class OffsetStore:
         self._image = context.image
         self._new_group = new_group
         self._uncommitted: dict[str, Counter[TopicPartition]] = {}
-        """By group: partitions whose offsets are in the log and not committed yet."""
+        """For each group and partition, how many offsets are appended to the log but not committed yet."""
         self._pending: dict[str, PendingRecords[TopicPartition, CommittedOffset | None]] = {}
         """By group: the offsets of open transactions."""
         self._pending_groups: dict[int, dict[str, None]] = {}
-        """By producer id: the groups of its transaction."""
+        """For each producer id, the groups that have pending offsets in that producer's transaction."""
         self._deleting: Counter[str] = Counter()
         """By group: how many writes that delete offsets are in the log and not committed yet."""
         self._topic_offsets = TopicOffsets()
@@ -65,12 +66,15 @@ class OffsetStore:
     def commit(
         self, call: Call[ChangeResult], commit: OffsetsToCommit, now: Now, producer: Producer | None = None
     ) -> None:
-        """Answer with an error code for each partition when the offsets are committed in the log.
+        """Write the offsets, and answer with an error code for each partition once the log has committed them.
 
-        With a `producer` they are pending until its transaction ends. GROUP_ID_NOT_FOUND: an unknown group has no
-        generation.
+        With a `producer`, the offsets stay pending until the producer's transaction ends. A commit for an unknown group
+        creates the group, unless the commit names a generation. Outside of a transaction, the error is then
+        GROUP_ID_NOT_FOUND.
         """
-        self._forget_deleted(commit.group_id)  # first: the log must not have the deletion after this commit
+        # This comes first, because a later tombstone would delete this commit if its topic was deleted and created
+        # again.
+        self._forget_deleted(commit.group_id)
         refusal = self._commit_error(commit, in_transaction=producer is not None)
         if refusal is not ErrorCode.NONE:
             self._effects.answer(call, dict.fromkeys(commit.offsets, refusal))
@@ -96,7 +100,10 @@ class OffsetStore:
         self._write_offsets(group, accepted, answer=self._answer_once(call, codes), producer=producer)
 
     def _answer_once(self, call: Call[ChangeResult], codes: Codes) -> Callable[[ErrorCode], None]:
-        """Answer with `codes`; accepted partitions get the outcome of the write."""
+        """Return a function that takes the outcome of a write and answers `call`, at most once.
+
+        A partition that `codes` refuses keeps its error code, and every other partition gets the write's outcome.
+        """
         answer = self._effects.once(call)
 
         def ended(code: ErrorCode) -> None:
@@ -123,7 +130,11 @@ class OffsetStore:
         more: Iterable[LogRecord] = (),
         producer: Producer | None = None,
     ) -> None:
-        """Write offsets to the log and, once committed there, to the group; None deletes."""
+        """Write offsets to the log, and apply them to the group once they are committed. An offset of None deletes.
+
+        `answer` gets the outcome, and is called twice if the write is committed after its timeout. The records in
+        `more` go into the same write.
+        """
         kept = [partition for partition, offset in offsets.items() if offset is not None]
         deletes = len(kept) < len(offsets)
 
@@ -139,6 +150,7 @@ class OffsetStore:
             self._end_commits(group.group_id, kept)
             if deletes and (left := self._deleting.pop(group.group_id, 0) - 1) > 0:
                 self._deleting[group.group_id] = left
+            # The group may have been removed or converted to another kind while the write was under way.
             present = self._find_or_add(group.group_id, now)
             if producer is None:
                 self._supersede_pending(group.group_id, offsets)
@@ -156,7 +168,7 @@ class OffsetStore:
         self._effects.writes.append(Write([*records, *more], committed, failed, appended, producer))
 
     def _set_offsets(self, group: Group, offsets: Mapping[TopicPartition, CommittedOffset | None]) -> None:
-        """Take over committed offsets from the log; None: deleted."""
+        """Change the group's offsets in memory, and report any that a cut has outdated. An offset of None deletes."""
         for partition, offset in offsets.items():
             if offset is None:
                 group.offsets.forget(partition)
@@ -167,6 +179,7 @@ class OffsetStore:
         self._index_topics(group, offsets)
 
     def _index_topics(self, group: Group, changed: Iterable[TopicPartition]) -> None:
+        """Bring the index of groups by topic up to date, after the group's offsets in `changed` have changed."""
         under_way = {one.topic for one in self.changing_partitions(group.group_id)}
         for topic in {partition.topic for partition in changed}:
             if topic in group.offsets.by_topic:
@@ -181,18 +194,21 @@ class OffsetStore:
                 del self._uncommitted[group_id]
 
     def committed(self, group_id: str) -> GroupOffsets:
-        """The committed offsets of the group, without deleted topics; empty for an unknown group."""
+        """Return the group's committed offsets, without those of deleted topics. An unknown group has none."""
         self._forget_deleted(group_id)
         group = self._groups.get(group_id)
         return NO_OFFSETS if group is None else group.offsets
 
     def changing_partitions(self, group_id: str) -> Collection[TopicPartition]:
-        """The partitions whose offsets may change without another request: by a commit under way, or a transaction."""
+        """Return the partitions for which the group has a commit under way, or an offset in an open transaction."""
         uncommitted, pending = self._uncommitted.get(group_id, ()), self.unstable_partitions(group_id)
         return dict.fromkeys([*uncommitted, *pending]) if pending else uncommitted
 
     def stable_offsets(self, group_id: str, partitions: Iterable[TopicPartition]) -> StableOffsets:
-        """The committed offsets of those partitions that are not among `changing_partitions`, nor outdated."""
+        """Return the group's offsets for these partitions, leaving out each partition whose offset may still change.
+
+        An offset may change if its partition is among `changing_partitions`, or if a cut has outdated it (G4).
+        """
         offsets, changing = self.committed(group_id), self.changing_partitions(group_id)
         stable = {partition: offsets.get(partition) for partition in partitions if partition not in changing}
         return {partition: at for partition, at in stable.items() if self.cuts.outdating(partition, at) is None}
@@ -204,7 +220,7 @@ class OffsetStore:
         return self._topic_offsets.groups_of(topic)
 
     def outdated(self, group_id: str, topics: Iterable[str]) -> dict[TopicPartition, Cut]:
-        """The group's commits in these topics that are older than a cut, each with that cut."""
+        """Return the partitions of these topics in which the group's commit is older than a cut, each with that cut."""
         offsets = self.committed(group_id)
         cuts = (
             (partition, self.cuts.outdating(partition, offsets.get(partition)))
@@ -213,7 +229,10 @@ class OffsetStore:
         return {partition: cut for partition, cut in cuts if cut is not None}
 
     def move_to_cuts(self, group: Group, cuts: Mapping[TopicPartition, tuple[Cut, int]]) -> None:
-        """Bring the commits of these partitions up to date with their cut, which is given with its offset."""
+        """Move each commit back to its cut if it lies beyond, and mark it as checked against that cut (G4).
+
+        `cuts` has the cut and the cut's offset for each partition.
+        """
         checked = {}
         for partition, (cut, cut_offset) in cuts.items():
             committed = group.offsets.get(partition)
@@ -231,22 +250,24 @@ class OffsetStore:
     # ---- transactions
 
     def unstable_partitions(self, group_id: str) -> Collection[TopicPartition]:
-        """The partitions with offsets in open transactions: a consumer that starts there must wait (KIP-447)."""
+        """Return the partitions with offsets in open transactions. A consumer must wait to start there (KIP-447)."""
         pending = self._pending.get(group_id)
         return () if pending is None else pending.keys
 
     def _hold(self, group_id: str, producer_id: int, offsets: Mapping[TopicPartition, CommittedOffset | None]) -> None:
+        """Keep the offsets of a transaction pending until `end_transaction`."""
         self._pending.setdefault(group_id, PendingRecords()).add(producer_id, offsets)
         self._pending_groups.setdefault(producer_id, {})[group_id] = None
 
     def _supersede_pending(self, group_id: str, partitions: Iterable[TopicPartition]) -> None:
+        """Drop the pending offsets of these partitions, because a later record outside a transaction replaces them."""
         if (pending := self._pending.get(group_id)) is not None:
             pending.supersede(partitions)
             if not pending.keys:
                 del self._pending[group_id]
 
     def end_transaction(self, producer_id: int, *, commits: bool) -> None:
-        """Apply or drop the producer's pending offsets, now that its marker is below the high watermark."""
+        """Apply or drop the producer's pending offsets. Call this when its marker is below the high watermark."""
         for group_id in self._pending_groups.pop(producer_id, ()):
             self._forget_deleted(group_id)
             if (pending := self._pending.get(group_id)) is None:
@@ -261,7 +282,10 @@ class OffsetStore:
     # ---- administration
 
     def delete_offsets(self, call: Call[ChangeResult], group_id: str, partitions: Iterable[TopicPartition]) -> None:
-        """Answer with an error code for each partition, or with one for the whole group."""
+        """Delete the group's offsets for these partitions, except in topics to which a member is subscribed.
+
+        The answer has an error code for each partition, or is one error code for the whole group.
+        """
         group = self.existing_group(group_id)
         if group is None or group.type is GroupType.SHARE:
             self._effects.answer(call, ErrorCode.GROUP_ID_NOT_FOUND)
@@ -282,7 +306,7 @@ class OffsetStore:
             self._effects.answer(call, codes)
 
     def delete_group(self, call: Call[ErrorCode], group_id: str) -> None:
-        """Answer with an error code when the deletion is in the log."""
+        """Delete an empty group with its offsets. Answer when the log has committed the deletion, or with a refusal."""
         group = self.existing_group(group_id)
         if group is None or group.type is GroupType.SHARE:  # `ShareCoordinator` deletes those
             self._effects.answer(call, ErrorCode.GROUP_ID_NOT_FOUND)
@@ -293,28 +317,31 @@ class OffsetStore:
             self._delete(group, offsets, self._effects.once(call))
 
     def _delete(self, group: Group, offsets: Iterable[TopicPartition], answer: Callable[[ErrorCode], None]) -> None:
-        """Delete the group with these offsets; it can't be used meanwhile."""
+        """Write the tombstones of the group and of these offsets. The group is DEAD until the outcome is known."""
         group.state = GroupState.DEAD
         stored_count = group.stored_count
 
         def ended(code: ErrorCode) -> None:
             if group.state is GroupState.DEAD:
                 group.state = GroupState.EMPTY
+            # After a timeout the group is usable again. If it has stored members since, the log has their records after
+            # the tombstones.
             if code is ErrorCode.NONE and group.stored_count == stored_count:
                 group.stored_count = 0
             answer(code)
 
-        self._journal.repeat_repairs()  # or records that were left over would bring the group back
+        # Records that a refused repair has left in the log would bring the group back at the next load.
+        self._journal.repeat_repairs()
         self._write_offsets(group, dict.fromkeys(offsets), answer=ended, more=group.tombstones())
 
     def existing_group(self, group_id: str) -> Group | None:
-        """The group, unless it is unknown or being deleted."""
+        """Return the group, or None if it is unknown or being deleted."""
         self._forget_deleted(group_id)
         group = self._groups.get(group_id)
         return None if group is None or group.state is GroupState.DEAD else group
 
     def remove_if_unused(self, group: Group) -> None:
-        """Forget a group of which nothing is left, unless offsets of it are being written."""
+        """Forget a group that has no members, offsets or records, unless it has a commit or transaction under way."""
         can_be_removed = group.can_be_removed and not self.changing_partitions(group.group_id)
         if can_be_removed and self._groups.get(group.group_id) is group:
             del self._groups[group.group_id]
@@ -322,10 +349,10 @@ class OffsetStore:
     # ---- expiry, and deleted topics
 
     def expire(self, group_ids: Iterable[str], now: Now) -> None:
-        """Delete expired offsets of these groups, and groups without content.
+        """Delete the expired offsets of these groups, and each empty group that has no offsets left.
 
-        Offsets that are being committed stay: the log would have the deletion after the commit. Offsets in
-        mirrored topics stay too, because their group may still run at the source, or be kept longer there (M5).
+        An offset that is being committed stays, because its tombstone would follow the new commit in the log. Offsets
+        in mirrored topics stay too, because the group may still run at the source, or be kept longer there (M5).
         """
         for group in filter(None, map(self.existing_group, group_ids)):
             if not group.expires:
@@ -344,7 +371,7 @@ class OffsetStore:
         self._effects.merge_writes()
 
     def _renew(self, group: Group, partitions: Iterable[TopicPartition], now: Now) -> None:
-        """Store old offsets again with the present time, so that they do not expire as soon as a topic is promoted."""
+        """Store old offsets of mirrored topics again with the current time, so that they outlast a promotion."""
         due_ms = now.wall_ms - self._settings.offsets_retention_ms // RENEWALS_PER_RETENTION
         renewed = {
             partition: committed._replace(commit_timestamp_ms=now.wall_ms)
@@ -355,16 +382,17 @@ class OffsetStore:
             self._write_offsets(group, renewed, answer=lambda _: None)
 
     def forget_topics(self, names: Iterable[str]) -> None:
-        """Delete the offsets of deleted topics, so that new topics of the same name don't get them (S17).
+        """Note that these topics were deleted, so that new topics with the same names don't get their offsets (S17).
 
-        Includes offsets that are being committed: the log has the deletion after them. `forget_deleted` does the work.
+        `forget_deleted` then deletes the offsets. That includes offsets that are being committed, because the
+        tombstones follow those commits in the log.
         """
         self._topic_offsets.delete(names)
 
     def forget_deleted(self, groups_max: int) -> bool:
-        """Delete the offsets of deleted topics in up to `groups_max` groups; returns False when none is left.
+        """Delete the offsets of deleted topics in up to `groups_max` groups. Return False if no group had any.
 
-        A request for a group does the same for that group first.
+        A request for a group does not wait for this method, but first deletes such offsets of that group itself.
         """
         group_ids = self._topic_offsets.groups_with_deleted(groups_max)
         for group_id in group_ids:
@@ -381,9 +409,11 @@ class OffsetStore:
             self._delete_unused(group, offsets)
             self._supersede_pending(group_id, offsets)
             for partition in offsets:
-                group.offsets.forget(partition)  # a new topic's consumers must not read it before the write
+                # Do not wait for the write, or a consumer of a new topic with this name could read the offset.
+                group.offsets.forget(partition)
 
     def _delete_unused(self, group: Group, offsets: list[TopicPartition]) -> None:
+        """Delete these offsets, and the group with them if it is empty and has no other offsets."""
         has_all = {one for one, _ in group.offsets} <= set(offsets)
         if has_all and group.state is GroupState.EMPTY and (offsets or group.stored_count):
             self._delete(group, offsets, lambda _: None)
@@ -405,7 +435,7 @@ class OffsetStore:
         self._hold(record.group_id, producer_id, {record.partition: record.committed})
 
     def on_loaded(self, *, topics: Mapping[str, object]) -> None:
-        """Delete the offsets of topics that no longer exist, after the log is loaded."""
+        """Mark the offsets of all topics that are not in `topics` for deletion. Call this after loading the log."""
         self.forget_topics([topic for topic in self._topic_offsets.topics if topic not in topics])
 
     def _find_or_add(self, group_id: str, now: Now) -> Group:

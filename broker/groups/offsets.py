@@ -1,9 +1,12 @@
-"""The committed offsets of one group and their retention.
+"""The committed offsets of one group, and the rules for when they expire.
 
-Pure. Has only offsets that are committed in the log: the coordinator adds an offset when its record is below the high
-watermark, in the order of the log, so it survives the coordinator (L1). Only a cut moves it back (G4).
-Retention is by wall time (S20), as in Kafka (KIP-211, KIP-496). In an empty group it counts from the time at which the
-last member left; members keep the offsets of their topics; without group membership it counts from the commit.
+Pure. A group has only offsets that are committed in the log. The coordinator adds each offset when its record is below
+the high watermark, in the order of the log, so the offset survives a change of the coordinator (L1). The coordinator
+itself moves an offset back only after a cut (G4).
+
+Retention uses the wall clock (S20), and follows Kafka's rules (KIP-211, KIP-496). In an empty group it counts from the
+time at which the last member left. While a group has members, the offsets of their topics do not expire. In a group
+that never had members, retention counts from the commit.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -18,24 +21,27 @@ class TopicPartition(NamedTuple):
 
 
 class CommittedOffset(NamedTuple):
-    """The next offset to read, with the leader epoch of the record before it (-1: unknown).
-
-    `expire_timestamp_ms` is set only for commits with their own retention (versions 2 to 4). `cut_epoch` names the
-    last cut of the partition's log that the offset takes into account (`cuts.py`); -1: none. `is_own`: it was set
-    here in a mirrored topic, so the mirror leaves it alone (`mirrored_offsets.py`).
-    """
+    """A group's position in one partition: the offset of the next record to read."""
 
     offset: int
     leader_epoch: int = -1
+    """The leader epoch of the record before `offset`, or -1 if it is unknown."""
     metadata: str = ""
     commit_timestamp_ms: int = 0
     expire_timestamp_ms: int | None = None
+    """When the offset expires, if its commit had a retention of its own (OffsetCommit versions 2 to 4)."""
     cut_epoch: int = -1
+    """The leader epoch of the last cut that the offset takes into account (see `cuts.py`), or -1 for no cut."""
     is_own: bool = False
+    """Whether the offset was set here in a mirrored topic, so that the mirror leaves it alone
+    (`mirrored_offsets.py`)."""
 
 
 class OffsetsToCommit(NamedTuple):
-    """A commit and its sender; a consumer that assigns its partitions itself has generation -1 and no member id."""
+    """A request to commit offsets, with the identity of its sender.
+
+    A consumer that assigns its partitions itself sends the generation -1 and no member id.
+    """
 
     group_id: str
     member_id: str
@@ -43,20 +49,20 @@ class OffsetsToCommit(NamedTuple):
     generation_id: int
     offsets: Mapping[TopicPartition, CommittedOffset]
     retention_ms: int | None = None
-    """From the request; None: the cluster's (`offsets.retention.minutes`)."""
+    """The retention that the request asks for, or None for the cluster's `offsets.retention.minutes`."""
     is_copy: bool = False
-    """Whether a mirror has read the offsets at its source."""
+    """Whether the sender is a mirror, which has copied the offsets from its source cluster."""
 
 
 StableOffsets = dict[TopicPartition, CommittedOffset | None]
-"""The offsets of partitions for which no commit is under way; None: the group has none."""
+"""The offsets of the partitions for which no commit is under way. None means that the group has no offset there."""
 Codes = Mapping[TopicPartition, ErrorCode]
 ChangeResult = Codes | ErrorCode
 """The answer to a change of offsets: an error code for each partition, or one for all."""
 
 
 def first_error(result: ChangeResult) -> ErrorCode:
-    """NONE if no partition was refused."""
+    """Return the first error code in the result, or NONE if nothing was refused."""
     return result if isinstance(result, ErrorCode) else next(filter(None, result.values()), ErrorCode.NONE)
 
 
@@ -104,10 +110,11 @@ class GroupOffsets:
     def expired_partitions(
         self, *, wall_ms: int, retention_ms: int, idle_since_ms: int | None, in_use: Collection[str] | None
     ) -> list[TopicPartition]:
-        """The partitions whose offsets have expired.
+        """Return the partitions whose offsets have expired at `wall_ms`.
 
-        `idle_since_ms`: when the group became empty; None if unknown, or if it has no membership. `in_use`: the topics
-        of its members; None if unknown, so that none expires.
+        `idle_since_ms` is the time at which the group became empty. It is None if that time is unknown, or if the group
+        has members or never had any. `in_use` has the topics to which members are subscribed, whose offsets do not
+        expire. If `in_use` is None, those topics are unknown, and no offset expires.
         """
         found = []
         for partition, committed in self:

@@ -1,7 +1,7 @@
-"""Records of the offsets topic whose transactions have not ended yet (T5).
+"""Holds back the records of the offsets topic whose transactions have not ended yet (T5).
 
-Pure. A key has the value of its last record in the log that is not aborted or pending, whatever the order of the
-markers: that is the record which compaction keeps.
+Pure. The value of a key is that of its last record in the log that is neither aborted nor pending. The order of the
+transactions' markers does not matter, because compaction also keeps the last such record.
 """
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
@@ -12,13 +12,13 @@ Value = TypeVar("Value")
 
 
 class PendingRecords(Generic[Key, Value]):
-    """Takes records and markers in the order of the log."""
+    """The records of open transactions. The caller must pass all records and markers in the order of the log."""
 
     def __init__(self) -> None:
         self._values: dict[Key, dict[int, Value]] = {}
-        """By key and producer id, oldest first."""
+        """The pending values of each key, by producer id. The oldest value comes first."""
         self._keys: dict[int, dict[Key, None]] = {}
-        """By producer id; also keys whose value is superseded."""
+        """The keys that each producer's transaction has written, including keys whose value was superseded since."""
 
     @property
     def keys(self) -> Collection[Key]:
@@ -31,7 +31,7 @@ class PendingRecords(Generic[Key, Value]):
                 yield producer_id, key, value
 
     def add(self, producer_id: int, records: Mapping[Key, Value]) -> None:
-        """Take records of the producer's transaction."""
+        """Hold these records back until the producer's transaction ends."""
         for key, value in records.items():
             values = self._values.setdefault(key, {})
             values.pop(producer_id, None)
@@ -39,12 +39,12 @@ class PendingRecords(Generic[Key, Value]):
             self._keys.setdefault(producer_id, {})[key] = None
 
     def supersede(self, keys: Iterable[Key]) -> None:
-        """Take records outside of transactions."""
+        """Drop the pending values of these keys, because a later record outside of a transaction has replaced them."""
         for key in keys:
             self._values.pop(key, None)
 
     def end(self, producer_id: int, *, commits: bool) -> dict[Key, Value]:
-        """Take a marker; returns the records that take effect."""
+        """End the producer's transaction, and return the records that take effect. An abort returns none."""
         committed = {}
         for key in self._keys.pop(producer_id, ()):
             values = self._values.get(key, {})
@@ -52,6 +52,7 @@ class PendingRecords(Generic[Key, Value]):
                 continue
             if commits:
                 committed[key] = values[producer_id]
+                # Values that other transactions wrote earlier in the log can't take effect after this value.
                 while (oldest := next(iter(values))) != producer_id:
                     del values[oldest]
             del values[producer_id]

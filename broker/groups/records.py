@@ -1,13 +1,14 @@
-"""Encoding of the records in `__consumer_offsets`, as Kafka's, so that tools can read the topic.
+"""Encodes and decodes the offsets and classic groups in `__consumer_offsets`.
 
-A key and a value start with their version (int16), followed by the fields of that version. Keys: 0, 1 an offset (group,
-topic, partition); 2 a group. Values are written as Kafka 4 does: offsets in version 3 (1 if the commit has its own
-expiry), groups in version 3; versions up to 4 are read. A value of None is a tombstone. Source: OffsetCommitKey,
-OffsetCommitValue, GroupMetadataKey, GroupMetadataValue of Kafka's coordinator. Invalid bytes raise DecodeError; other
-keys (Kafka's newer kinds of groups) are skipped.
+The format is Kafka's, so that Kafka's tools can read the topic. Its source is OffsetCommitKey, OffsetCommitValue,
+GroupMetadataKey and GroupMetadataValue of Kafka's coordinator. A key or value starts with its version (int16), followed
+by the fields of that version. A key of version 0 or 1 names an offset (group, topic, partition), and a key of version 2
+names a group. Other keys belong to the newer kinds of groups, which `kinds.py` decodes. A value of None is a tombstone.
+Invalid bytes raise DecodeError.
 
-An offset of a partition whose log was cut (G4), and a group's own one in a mirrored topic (M4), are written in version
-4, with tagged fields that Kafka's tools skip.
+Values are read up to version 4, and written as Kafka 4 writes them: in version 3, or in version 1 for a commit that has
+its own expiry. Two kinds of offsets are written in version 4, with tagged fields that Kafka's tools skip: an offset of
+a partition whose log was cut (G4), and a group's own offset in a mirrored topic (M4).
 """
 
 import struct
@@ -50,7 +51,7 @@ class OffsetCommitValue(Message, frozen=True):
     expire_timestamp: Annotated[Int64, between(1, 1)] = -1
     cut_epoch: Annotated[Int32, since(4), tag(100)] = -1
     tagged_expire_timestamp: Annotated[Int64, since(4), tag(101)] = -1
-    """Version 4 has no `expire_timestamp`."""
+    """The expiry time of a commit in version 4, which lacks the field `expire_timestamp`."""
     is_own: Annotated[bool, since(4), tag(102)] = False
 
 
@@ -85,7 +86,7 @@ class GroupMetadataValue(Message, frozen=True):
 
 
 class OffsetRecord(NamedTuple):
-    """`committed` None: the offset is deleted."""
+    """A decoded record with a group's offset for one partition. `committed` is None if the record deletes it."""
 
     group_id: str
     partition: TopicPartition
@@ -93,16 +94,17 @@ class OffsetRecord(NamedTuple):
 
 
 class GroupRecord(NamedTuple):
-    """`value` None: the group is deleted."""
+    """A decoded record with the state of a classic group. `value` is None if the record deletes the group."""
 
     group_id: str
     value: GroupMetadataValue | None
 
 
 def offset_record(group_id: str, partition: TopicPartition, committed: CommittedOffset | None) -> LogRecord:
-    """The log record for a committed offset; None deletes it.
+    """Return the log record for a committed offset, or its tombstone if `committed` is None.
 
-    A commit of 10,000 offsets is encoded in one step, so the usual versions are written without the codec.
+    The usual version is packed directly instead of with the codec, which is slower. That matters because a commit of
+    10,000 offsets is encoded without a pause.
     """
     group, topic = group_id.encode(), partition.topic.encode()
     start = _VERSION_AND_LENGTH.pack(OFFSET_KEY_VERSION, len(group))
@@ -123,13 +125,13 @@ def offset_record(group_id: str, partition: TopicPartition, committed: Committed
 
 
 def group_record(group_id: str, value: GroupMetadataValue | None) -> LogRecord:
-    """The log record for a group; None deletes it."""
+    """Return the log record for a classic group, or its tombstone if `value` is None."""
     key = encode_versioned(GroupMetadataKey(group_id), GROUP_KEY_VERSION)
     return LogRecord(key, None if value is None else encode_versioned(value, GROUP_VALUE_VERSION))
 
 
 def read_record(key: bytes | None, value: bytes | None) -> OffsetRecord | GroupRecord | None:
-    """Decode a record of the topic; None for unsupported kinds of groups. Raises DecodeError."""
+    """Decode the record of an offset or a classic group, and return None for any other record. Raises DecodeError."""
     if key is None:
         raise DecodeError("a record of the offsets topic has no key")
     version = version_of(key)

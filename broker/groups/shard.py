@@ -1,4 +1,4 @@
-"""The groups of one partition of the offsets topic, which this broker leads."""
+"""The driver of `GroupCoordinator`, for one partition of the offsets topic that this broker leads."""
 
 import asyncio
 from collections.abc import Iterable, Mapping
@@ -24,6 +24,7 @@ FORGETTING_AT_ONCE: Final = 50
 NO_CHANGE: Final = offset_record("", TopicPartition("", 0), None)
 """A record that changes nothing, since it deletes an offset that cannot exist. `confirm_leadership` writes it."""
 NO_CHANGE_BYTES: Final = 128
+"""The size of the append with which `can_write` tests the log."""
 FINAL_CODES: Final = frozenset(
     {
         ErrorCode.FENCED_INSTANCE_ID,
@@ -38,11 +39,12 @@ FINAL_CODES: Final = frozenset(
         ErrorCode.UNRELEASED_INSTANCE_ID,
     }
 )
-"""Refusals that end a client, take its partitions away or fail a command, and that depend on the group's state."""
+"""The refusals that a shard sends only after it has confirmed its leadership (S23). Each depends on the group's state,
+and stops a client, takes its partitions away or fails a command."""
 
 
 class GroupShard(Shard[GroupCoordinator]):
-    """The groups of one partition in one leader epoch."""
+    """Drives the coordinator of the groups in one partition of the offsets topic, during one leader epoch."""
 
     events = EVENTS
 
@@ -59,10 +61,12 @@ class GroupShard(Shard[GroupCoordinator]):
             write_timeout_ms=settings.offsets_commit_timeout_ms,
         )
         self.groups, self.offsets = self.core.groups, self.core.offsets
-        """For readers that stay with one leader epoch; changes go through `GroupHost`."""
+        """The core's groups and offsets, for readers that stay with one leader epoch. Change them through
+        `GroupHost`."""
         self._undecided: PendingRecords[bytes, bytes | None] = PendingRecords()
+        """While the shard loads: the records of transactions whose markers it has not read yet."""
         self._deleted_topics: list[str] = []
-        """Topics deleted since loading began: a topic with such a name is a new one (S17)."""
+        """The topics that were deleted during loading. Their offsets must go even if the name is used again (S17)."""
 
     # ---- loading
 
@@ -100,7 +104,10 @@ class GroupShard(Shard[GroupCoordinator]):
     # ---- events
 
     def append_marker(self, marker: Marker, *, bumps_epoch: bool) -> AppendResult:
-        """As `Replica.append_marker`; the transaction's offsets take effect when the marker is committed (T5)."""
+        """Append a transaction's marker as `Replica.append_marker` does.
+
+        The transaction's pending offsets are applied or dropped when the marker is committed (T5).
+        """
         appended = self.replica.append_marker(marker, bumps_epoch=bumps_epoch)
 
         def committed(_: Now) -> None:
@@ -111,7 +118,7 @@ class GroupShard(Shard[GroupCoordinator]):
         return appended
 
     def _deliver(self, call: Call[Any], answer: object) -> None:
-        """Hold a final refusal back until it is certain that no successor knows the group better (S23)."""
+        """Send an answer. A final refusal first waits until this broker has confirmed that it still leads (S23)."""
         deliver = super()._deliver
         if _is_final(answer) and (confirmation := self.replica.confirmation()) is not None:
             confirmation.add_done_callback(
@@ -127,12 +134,12 @@ class GroupShard(Shard[GroupCoordinator]):
         return then(confirmation, lambda is_confirmed: answer if is_confirmed else ErrorCode.NOT_COORDINATOR)
 
     def must_confirm(self, *, may_be_moved: bool) -> bool:
-        """Whether another broker may coordinate by now, and have offsets that this shard lacks (T5).
+        """Whether another broker may be the coordinator by now, and have offsets that this shard lacks (T5).
 
         That is possible if this broker has lost contact with the controller. With `may_be_moved` it is possible at any
-        time, since a reassignment elects another leader without waiting for a session to end. In that second case a
-        shard that cannot write is trusted without confirmation: the confirmation is a write, and consumers must be able
-        to start on a full disk (S19).
+        time, because a reassignment elects another leader without waiting for a session to end. In that second case the
+        result is False for a shard that can't write, because the confirmation is a write, and consumers must be able to
+        start on a full disk (S19).
         """
         return self.replica.may_be_replaced or (may_be_moved and self.can_write())
 
@@ -145,7 +152,10 @@ class GroupShard(Shard[GroupCoordinator]):
         return self.replica.has_enough_in_sync
 
     async def confirm_leadership(self) -> ErrorCode:
-        """Write a record that changes nothing; NONE if it is committed, so that this shard still leads (T5)."""
+        """Prove that this shard still leads, by writing a record that changes nothing (T5).
+
+        Returns NONE if the record is committed, and an error code otherwise.
+        """
         call: Call[ErrorCode] = Call()
 
         def write(core: GroupCoordinator, _: Now) -> None:
@@ -157,7 +167,7 @@ class GroupShard(Shard[GroupCoordinator]):
         return await result_of(self.ask("", call, write)) if self.leads else ErrorCode.NOT_COORDINATOR
 
     def forget_topics(self, names: Iterable[str]) -> None:
-        """Drop the offsets of deleted topics; `forget_deleted` removes them from the log."""
+        """Note that these topics were deleted. `forget_deleted` then removes their offsets from the log."""
         if self.is_loaded:
             self.offsets.forget_topics(names)
         else:
@@ -170,13 +180,16 @@ class GroupShard(Shard[GroupCoordinator]):
             await self.wait_until_written()
 
     def _cancel_call(self, group_id: str, call: Call[Any], /) -> None:
-        """The client of this call has disconnected."""
+        """Forget a waiting call whose client has disconnected, and let its group react to that."""
         if self._futures.pop(call, None) is not None and not self.is_over:
             self.execute(lambda core, now: core.cancel_call(group_id, call, now))
 
 
 def _is_final(answer: object) -> bool:
-    """Whether an answer of the core has one of `FINAL_CODES`: as itself, for a partition, or as an attribute."""
+    """Whether an answer of the core contains one of `FINAL_CODES`.
+
+    The answer may be an error code, a dict of codes by partition, a RefusedError or a response with an `error_code`.
+    """
     if isinstance(answer, dict):
         return not FINAL_CODES.isdisjoint(answer.values())
     if isinstance(answer, RefusedError):

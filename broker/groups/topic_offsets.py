@@ -1,6 +1,7 @@
-"""Which groups have offsets of which topics, including deleted topics whose offsets remain.
+"""An index from each topic to the groups that have offsets of it, including deleted topics whose offsets remain.
 
-Pure. Finds the groups of a deleted topic without searching all groups, so that their offsets can be deleted in steps.
+Pure. The index finds the groups of a deleted topic without a search through all groups, so that their offsets can be
+deleted in steps.
 """
 
 from collections.abc import Iterable
@@ -8,7 +9,7 @@ from itertools import chain, islice
 
 
 class TopicOffsets:
-    """The groups with offsets of each topic, committed or in progress."""
+    """Maps each topic to the groups that have offsets of it, whether committed or still under way."""
 
     def __init__(self) -> None:
         self._groups: dict[str, dict[str, None]] = {}
@@ -33,7 +34,7 @@ class TopicOffsets:
                 del self._groups[topic]
 
     def delete(self, topics: Iterable[str]) -> None:
-        """Mark these topics as deleted; `take_deleted` returns them for each group."""
+        """Mark these topics as deleted. `take_deleted` then returns each once for every group that had its offsets."""
         for topic in topics:
             if (groups := self._groups.pop(topic, None)) is not None:
                 self._left_over[topic] = groups | self._left_over.get(topic, {})

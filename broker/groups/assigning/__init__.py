@@ -1,1 +1,1 @@
-"""Assignments that a coordinator computes: the subscriptions of members, and the assignors."""
+"""The assignors that a coordinator runs for groups of KIP-848, and the subscriptions that they work on."""

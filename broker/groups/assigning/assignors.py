@@ -1,8 +1,11 @@
-"""The assignors with which a coordinator divides partitions among members, by Kafka's names (KIP-848).
+"""The assignors with which a coordinator divides partitions among members. They have Kafka's names (KIP-848).
 
-Pure. Invariant: each partition of a subscribed topic goes to exactly one of its subscribers. Members with the same
-subscription, and topics with the same subscribers, are handled together, so the usual group costs time in proportion
-to its members plus its partitions. Each distinct subscription adds time in proportion to its topics.
+Pure. Invariant: each partition of a subscribed topic goes to exactly one of the topic's subscribers.
+
+Members with the same subscription are handled together, and so are topics with the same subscribers. The usual group
+therefore takes time in proportion to its members plus its partitions. Each distinct subscription adds time in
+proportion to its topics. Inside this module, a member is named by its *position* in `Members`, and its *load* is its
+number of partitions.
 """
 
 import heapq
@@ -15,27 +18,27 @@ from typing import Final, NamedTuple
 from broker.groups.assigning.subscriptions import Names, Partition, Topics, TopicSize
 
 Members = Mapping[str, Names]
-"""The subscriptions by member id."""
+"""The names of the topics to which each member is subscribed, by member id."""
 Owners = Mapping[Partition, str]
-"""The member that each partition should stay with if it can; also of former members and partitions."""
+"""The member with which each partition should stay if possible. It may name members and partitions that are gone."""
 Assignments = dict[str, list[Partition]]
-"""By member id, for all members."""
+"""The partitions of each member, by member id. Every member has an entry, which may be empty."""
 Assignor = Callable[[Members, Topics, Owners], Assignments]
 
 ROUNDS_MAX: Final = 10
-"""Of balancing. One is enough unless subscriptions differ."""
+"""The most rounds of balancing in `assign_uniform`. One round is enough unless the subscriptions differ."""
 _NO_OWNER: Final = -1
 
 
 class _Pool(NamedTuple):
-    """Topics with the same subscribers, which are positions among the members."""
+    """Topics that have exactly the same subscribers. `subscribers` has the positions of those members."""
 
     topics: dict[str, TopicSize]
     subscribers: list[int]
 
 
 def _pools(members: Members, topics: Topics) -> list[_Pool]:
-    """The pools, those with the fewest subscribers first."""
+    """Group the subscribed topics by their subscribers. The pools with the fewest subscribers come first."""
     alike: dict[Names, list[int]] = {}
     for position, names in enumerate(members.values()):
         alike.setdefault(names, []).append(position)
@@ -53,9 +56,10 @@ def _pools(members: Members, topics: Topics) -> list[_Pool]:
 
 
 def assign_ranges(members: Members, topics: Topics, _: Owners) -> Assignments:
-    """Give each subscriber of a topic a range of its partitions, in the order of the members; the first get one more.
+    """Give each subscriber of a topic a range of its partitions, in the order of the members.
 
-    So topics with the same size and subscribers have their partitions of one number at one member, as joins need.
+    If the partitions do not divide evenly, the first subscribers get one more. For topics with the same size and
+    subscribers, the partitions with the same number go to the same member, which a join of those topics needs.
     """
     assigned: list[list[Partition]] = [[] for _ in members]
     for pool in _pools(members, topics):
@@ -70,7 +74,10 @@ def assign_ranges(members: Members, topics: Topics, _: Owners) -> Assignments:
 
 
 def assign_uniform(members: Members, topics: Topics, owners: Owners) -> Assignments:
-    """Give all members about as many partitions, and move one only to a subscriber with at least two fewer."""
+    """Give all members about the same number of partitions, and move as few partitions as that needs.
+
+    An owner that is still subscribed loses a partition only to a subscriber that has at least two partitions fewer.
+    """
     pools, loads = _pools(members, topics), [0] * len(members)
     positions = {member_id: position for position, member_id in enumerate(members)}
     holdings: list[dict[int, list[Partition]]] = []
@@ -80,7 +87,8 @@ def assign_uniform(members: Members, topics: Topics, owners: Owners) -> Assignme
         free.append(held.pop(_NO_OWNER, []))
         holdings.append(held)
         for position, partitions in held.items():
-            partitions.sort(key=itemgetter(1))  # they leave from the end, and so from all topics alike
+            # `_balance` takes partitions from the end, so sorting by number makes it take from all topics evenly.
+            partitions.sort(key=itemgetter(1))
             loads[position] += len(partitions)
     for pool, held, unowned in zip(pools, holdings, free, strict=True):
         _deal(unowned, pool.subscribers, held, loads)
@@ -95,7 +103,7 @@ def assign_uniform(members: Members, topics: Topics, owners: Owners) -> Assignme
 
 
 def _keep(pool: _Pool, members: Members, positions: Mapping[str, int], owners: Owners) -> dict[int, list[Partition]]:
-    """The partitions of a pool by the position of the owner that can keep them."""
+    """Group a pool's partitions by the position of their owner. Those without a subscribed owner get `_NO_OWNER`."""
     held: dict[int, list[Partition]] = defaultdict(list)
     for name, (topic_id, count) in pool.topics.items():
         for index in range(count):
@@ -106,7 +114,7 @@ def _keep(pool: _Pool, members: Members, positions: Mapping[str, int], owners: O
 
 
 def _deal(free: list[Partition], subscribers: list[int], held: dict[int, list[Partition]], loads: list[int]) -> None:
-    """Give each free partition to the subscriber with the fewest."""
+    """Give each free partition to the subscriber that has the fewest partitions at that moment."""
     if free:
         takers = [(loads[position], position) for position in sorted(subscribers, key=loads.__getitem__)[: len(free)]]
         for partition in free:
@@ -114,7 +122,7 @@ def _deal(free: list[Partition], subscribers: list[int], held: dict[int, list[Pa
 
 
 def _balance(subscribers: list[int], held: dict[int, list[Partition]], loads: list[int]) -> bool:
-    """Move partitions of a pool from the members with the most to those with the fewest; returns whether any moved."""
+    """Move a pool's partitions from the members with the most to those with the fewest. Return whether any moved."""
     fewest = min(map(loads.__getitem__, subscribers))
     givers = [(-loads[position], position) for position, own in held.items() if own and loads[position] > fewest + 1]
     if not givers:
@@ -135,7 +143,7 @@ def _balance(subscribers: list[int], held: dict[int, list[Partition]], loads: li
 def _give(
     partition: Partition, takers: list[tuple[int, int]], held: dict[int, list[Partition]], loads: list[int]
 ) -> None:
-    """Give the partition to the first of `takers`, a heap of (load, position)."""
+    """Give the partition to the member with the lowest load in `takers`, which is a heap of (load, position)."""
     taker = takers[0][1]
     held[taker].append(partition)
     loads[taker] += 1

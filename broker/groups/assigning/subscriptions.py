@@ -1,7 +1,7 @@
-"""The topics to which the members of a group subscribe.
+"""Tracks the topics to which the members of a group are subscribed.
 
-Pure. Most members of a group have the same subscription, so each distinct one is kept once, and the work on topics does
-not grow with the number of members.
+Pure. Most members of a group have the same subscription. So each distinct subscription is kept only once, and the work
+on topics does not grow with the number of members.
 """
 
 from collections import Counter
@@ -13,7 +13,7 @@ from metadata.image import Image
 
 Names = frozenset[str]
 Partition = tuple[UUID, int]
-"""By topic id, so that a topic that is created again has other partitions (S17)."""
+"""A topic id and a partition number. With the id, a topic that is created again has other partitions (S17)."""
 
 
 class TopicSize(NamedTuple):
@@ -22,10 +22,12 @@ class TopicSize(NamedTuple):
 
 
 Topics = Mapping[str, TopicSize]
-"""By name, in alphabetical order."""
+"""The id and the number of partitions of each topic, by name and in alphabetical order."""
 
 
 class Subscriptions:
+    """The distinct subscriptions in one group, with the number of members that have each."""
+
     __slots__ = ("_counts", "_shared", "_topics", "names_bytes")
 
     def __init__(self) -> None:
@@ -33,23 +35,23 @@ class Subscriptions:
         self._counts: Counter[Names] = Counter()
         self._topics: Counter[str] = Counter()
         self.names_bytes = 0
-        """The size of the distinct subscriptions."""
+        """The total length of the topic names in all distinct subscriptions."""
 
     def __contains__(self, names: Names) -> bool:
         return names in self._shared
 
     @property
     def topic_names(self) -> Collection[str]:
-        """The topics of all members, whether they exist or not."""
+        """The names of all topics to which any member is subscribed, including topics that do not exist."""
         return self._topics.keys()
 
     @property
     def names_count(self) -> int:
-        """Of all distinct subscriptions together."""
+        """The total number of topic names in all distinct subscriptions."""
         return sum(map(len, self._shared))
 
     def add(self, names: Names) -> Names:
-        """Count a member's subscription; returns the equal set that the member should keep in its place."""
+        """Add a member's subscription. Return an equal, shared set, which the member should keep instead of `names`."""
         shared = self._shared.setdefault(names, names)
         self._counts[shared] += 1
         if self._counts[shared] == 1:
@@ -68,13 +70,13 @@ class Subscriptions:
                     del self._topics[name]
 
     def existing_topics(self, image: Image) -> Topics:
-        """The subscribed topics that exist; a new assignment is due when they differ from those of the last one."""
+        """Return the subscribed topics that exist, with their sizes. A change of the result needs a new assignment."""
         topics = filter(None, map(image.topic, sorted(self._topics)))
         return {topic.name: TopicSize(topic.topic_id, len(topic.partitions)) for topic in topics}
 
 
 def by_topic(partitions: Iterable[Partition]) -> dict[UUID, list[int]]:
-    """The partitions as messages and records list them, each topic's in ascending order."""
+    """Group the partition numbers by topic id, in ascending order, as messages and records list them."""
     topics: dict[UUID, list[int]] = {}
     for topic_id, index in partitions:
         topics.setdefault(topic_id, []).append(index)

@@ -1,8 +1,8 @@
-"""The assignors with which the leader of a classic group divides partitions among its members, by Kafka's names.
+"""The assignors that an HTTP consumer runs when it is the leader of a classic group. They have Kafka's names.
 
-Pure. `range` and `roundrobin` assign as Kafka's do. `cooperative-sticky` lets members keep their partitions where it
-can, and assigns a partition to another member only after its owner has revoked it and joined again (KIP-429).
-Invariants: no partition is assigned twice; `range` and `roundrobin` assign all subscribed partitions.
+Pure. `range` and `roundrobin` assign as Kafka's assignors do. `cooperative-sticky` lets members keep their partitions
+where it can. It gives a partition to another member only after the owner has revoked the partition and joined again
+(KIP-429). Invariants: no partition is assigned twice, and `range` and `roundrobin` assign all subscribed partitions.
 """
 
 import bisect
@@ -14,18 +14,18 @@ from broker.groups.offsets import TopicPartition
 from wire.identifiers import NO_GENERATION
 
 Subscriptions = Mapping[str, Subscription]
-"""By member id."""
+"""The subscription of each member, by member id."""
 PartitionCounts = Mapping[str, int]
-"""By topic; a missing topic has no partitions."""
+"""The number of partitions of each topic. A topic that is missing has no partitions."""
 Assignments = dict[str, list[TopicPartition]]
-"""By member id, for all members."""
+"""The partitions of each member, by member id. Every member has an entry, which may be empty."""
 Order = list[tuple[int, str]]
-"""(number of partitions, member id), always sorted."""
+"""The members as pairs of (number of partitions, member id). The list is always kept sorted."""
 Assignor = Callable[[Subscriptions, PartitionCounts], Assignments]
 
 
 def assign_ranges(members: Subscriptions, counts: PartitionCounts) -> Assignments:
-    """Assign each subscriber of a topic a range of its partitions; the first ones get one more."""
+    """Give each subscriber of a topic a range of its partitions. If some are left over, the first get one more."""
     assignments: Assignments = {member_id: [] for member_id in members}
     for topic in _topics(members):
         readers = sorted(member_id for member_id, subscription in members.items() if topic in subscription.topics)
@@ -39,7 +39,7 @@ def assign_ranges(members: Subscriptions, counts: PartitionCounts) -> Assignment
 
 
 def assign_round_robin(members: Subscriptions, counts: PartitionCounts) -> Assignments:
-    """Assign all partitions in turn, skipping members that don't subscribe to the topic."""
+    """Deal the partitions to the members in turn, skipping members that don't subscribe to a partition's topic."""
     assignments: Assignments = {member_id: [] for member_id in members}
     turn, order = 0, sorted(members)
     for partition in _partitions(members, counts):
@@ -51,7 +51,11 @@ def assign_round_robin(members: Subscriptions, counts: PartitionCounts) -> Assig
 
 
 def assign_sticky(members: Subscriptions, counts: PartitionCounts) -> Assignments:
-    """Assign evenly with as few moves as possible; a moving partition is assigned after its owner revoked it."""
+    """Assign the partitions evenly, with as few moves as possible.
+
+    A partition that must move is left out of this assignment. Its owner then revokes it and joins again, and the next
+    rebalance gives it to the new member.
+    """
     partitions = _partitions(members, counts)
     owners = _owners(members, partitions)
     wanted: Assignments = {member_id: [] for member_id in members}
@@ -73,7 +77,10 @@ def assign_sticky(members: Subscriptions, counts: PartitionCounts) -> Assignment
 
 
 def _owners(members: Subscriptions, partitions: list[TopicPartition]) -> dict[TopicPartition, str]:
-    """The owner of each partition, as members claim; of two claims, that of the later generation."""
+    """Return the owner of each partition, according to the owned partitions in the members' subscriptions.
+
+    If two members claim a partition, the later generation wins. With equal generations the partition has no owner.
+    """
     known = set(partitions)
     claims: dict[TopicPartition, tuple[int, str]] = {}
     disputed: set[TopicPartition] = set()
@@ -93,6 +100,7 @@ def _owners(members: Subscriptions, partitions: list[TopicPartition]) -> dict[To
 def _change(
     order: Order, wanted: Assignments, member_id: str, *, gives: TopicPartition | None, takes: TopicPartition | None
 ) -> None:
+    """Remove the partition `gives` from a member or add the partition `takes`, and keep `order` sorted."""
     own = wanted[member_id]
     del order[bisect.bisect_left(order, (len(own), member_id))]
     if gives is not None:
@@ -103,7 +111,10 @@ def _change(
 
 
 def _next_move(members: Subscriptions, wanted: Assignments, order: Order) -> tuple[str, str, TopicPartition] | None:
-    """The next partition to move: from a member with many to a subscriber with at least two fewer; None at the end."""
+    """Return the next move as (giver, taker, partition), or None if the assignment is balanced.
+
+    The taker is a subscriber of the partition's topic that has at least two partitions fewer than the giver.
+    """
     for giver_count, giver in reversed(order):
         for taker_count, taker in order:
             if giver_count - taker_count < 2:
@@ -128,4 +139,4 @@ ASSIGNORS: Final[Mapping[str, Assignor]] = {
     "roundrobin": assign_round_robin,
     "cooperative-sticky": assign_sticky,
 }
-"""In the order in which this broker's own members prefer them."""
+"""The assignors by name, in the order in which the members for HTTP consumers prefer them."""

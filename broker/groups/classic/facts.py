@@ -1,4 +1,4 @@
-"""What readers see of a classic group. Pure; only `ClassicGroup` changes it."""
+"""The read-only view of a classic group. Pure. Only the subclass `ClassicGroup` changes the state."""
 
 from collections.abc import Collection
 
@@ -10,10 +10,11 @@ from wire.codec import DecodeError
 
 
 class ClassicFacts(Group):
-    """The protocol and the assignments are shown only while the group is stable.
+    """The state of a classic group, with the methods that only read it.
 
-    The bytes of members are opaque to a coordinator, except those of consumers: their topics keep administrators from
-    deleting offsets in use (KIP-496).
+    The assignor and the assignments are shown only while the group is stable. A coordinator treats the members'
+    metadata as opaque bytes, unless the members are consumers. It decodes their topics, so that administrators can't
+    delete offsets that are in use (KIP-496).
     """
 
     type = GroupType.CLASSIC

@@ -1,7 +1,7 @@
-"""Checks that a request comes from a current member of its group.
+"""Checks that a request comes from a current member of its classic group.
 
-Pure. A member that was replaced (KIP-345), removed or missed a rebalance gets the error code after which its client
-gives up its partitions. So it can't commit offsets for partitions that another member has by now.
+Pure. A member that was replaced (KIP-345), was removed or has missed a rebalance gets an error code after which its
+client gives up its partitions. So it can't commit offsets for partitions that another member has by now.
 """
 
 from broker.groups.classic.facts import ClassicFacts
@@ -12,7 +12,10 @@ from wire.errors import ErrorCode
 
 
 def find_member(group: ClassicFacts, member_id: str, instance_id: str | None) -> tuple[Member | None, ErrorCode]:
-    """The member with both ids, or None and the error code."""
+    """Return the member that has this member id and, if one is given, this instance id.
+
+    If there is no such member, return None and the error code. The code has no meaning when a member is found.
+    """
     if instance_id is None:
         return group.members.get(member_id), ErrorCode.UNKNOWN_MEMBER_ID
     static = group.members.of_instance(instance_id)
@@ -24,7 +27,7 @@ def find_member(group: ClassicFacts, member_id: str, instance_id: str | None) ->
 def find_current_member(
     group: ClassicFacts, member_id: str, instance_id: str | None, generation_id: int
 ) -> tuple[Member | None, ErrorCode]:
-    """As `find_member`, and only in the group's current generation; NONE with a member."""
+    """Return the member and NONE if it exists and `generation_id` is current, or else None and an error code."""
     member, refusal = find_member(group, member_id, instance_id)
     if member is None:
         return None, refusal
@@ -34,11 +37,12 @@ def find_current_member(
 
 
 def commit_error(group: ClassicFacts, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
-    """The error code for the sender of a commit; NONE if it may commit.
+    """Return NONE if the sender may commit these offsets, or else the error code.
 
-    Consumers that assign partitions themselves, and administrators, commit without member and generation (-1): allowed
-    only while the group has no members. Producers from before KIP-447 name no member either, but their transactional
-    id fences them. A producer can't take part in a rebalance, so it never gets REBALANCE_IN_PROGRESS.
+    Administrators, and consumers that assign partitions themselves, commit without a member and with the generation -1.
+    That is allowed only while the group has no members. Transactional producers from before KIP-447 name no member
+    either, but may always commit, because their transactional id fences them. A producer can't take part in a
+    rebalance, so it never gets REBALANCE_IN_PROGRESS.
     """
     if commit.generation_id < 0 and group.state is GroupState.EMPTY:
         return ErrorCode.NONE

@@ -1,13 +1,13 @@
 """One classic consumer group: its members, their generation and their assignments.
 
-A pure state machine. It takes requests and the time, and puts answers, records and deadlines into its `Effects`. Rules
-and error codes are Kafka's. Eager and cooperative rebalancing are the same to a coordinator (KIP-429), members get
-their id first (KIP-394), static members keep their place (KIP-345). Requests of unknown, replaced or outdated members
-are refused (fencing). Invariants:
-- a generation has one leader, and its assignments are in the log before any member gets them;
-- each call is answered once, with its result or an error;
-- a member is alive while it waits for an answer; otherwise it must send a request within its session timeout;
-- a generation starts with the members that joined in time, and static members, which may be away for a while.
+The group is a pure state machine. It takes requests and the time, and puts answers, records and deadlines into its
+`Effects`. Rules and error codes are Kafka's. A coordinator treats eager and cooperative rebalancing alike (KIP-429). A
+new member first gets its id and then joins with it (KIP-394). A static member keeps its place across restarts
+(KIP-345). Requests of unknown, replaced or outdated members are refused (fencing). Invariants:
+- A generation has one leader, and its assignments are in the log before any member gets them.
+- Each call is answered once, with its result or an error.
+- A member counts as alive while it waits for an answer. Otherwise it must send a request within its session timeout.
+- A generation starts with the members that joined in time, and with the static members, which may be away for a while.
 """
 
 from collections.abc import Mapping
@@ -30,10 +30,10 @@ from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
 
 class Gathering:
-    """How long a new group waits for members: a delay after each new one, at most the rebalance timeout.
+    """Decides how long an empty group waits for more members, so that members that start together share a generation.
 
-    So members that start together join the same generation (`group.initial.rebalance.delay.ms`, KIP-134). The caller
-    keeps the deadline: first `delay_ms`, then what `more_ms` returns.
+    The group first waits `delay_ms` (`group.initial.rebalance.delay.ms`, KIP-134). If a member has joined meanwhile, it
+    waits again, up to `timeout_ms` in total. The caller keeps the deadline, and calls `more_ms` when it passes.
     """
 
     __slots__ = ("_delay_ms", "_left_ms", "has_newcomer")
@@ -44,7 +44,7 @@ class Gathering:
         self.has_newcomer = False
 
     def more_ms(self) -> int:
-        """How much longer to wait at the deadline; 0: no longer."""
+        """Return how much longer the group should wait now that the deadline has passed. 0 or less ends the wait."""
         if not self.has_newcomer:
             return 0
         more_ms = min(self._delay_ms, self._left_ms)
@@ -54,7 +54,7 @@ class Gathering:
 
 
 class ClassicGroup(ClassicFacts):
-    """A group whose members join and sync, and whose leader assigns the partitions."""
+    """A group of the classic protocol: members send JoinGroup and SyncGroup, and their leader assigns partitions."""
 
     def __init__(self, group_id: str, effects: Effects[Deadline], settings: GroupSettings, *, wall_ms: int) -> None:
         super().__init__(group_id, wall_ms=wall_ms)
@@ -92,7 +92,8 @@ class ClassicGroup(ClassicFacts):
 
     def start_sessions(self, now: Now) -> None:
         super().start_sessions(now)
-        if self.state is GroupState.STABLE and self.leader_id is None:  # it was converted
+        # A group that was converted from KIP-848 has no leader, and needs a rebalance to elect one.
+        if self.state is GroupState.STABLE and self.leader_id is None:
             self._rebalance(now)
 
     def retire(self) -> None:
@@ -127,7 +128,10 @@ class ClassicGroup(ClassicFacts):
             self._add(call, joining.as_member(joining.new_member_id, knows_its_id=False), now, request.protocol_type)
 
     def _has_capacity(self, request: JoinGroupRequest, protocols: tuple[Protocol, ...]) -> bool:
-        """Whether the group's limits allow this member; during a rebalance the first ones may join, as in Kafka."""
+        """Whether the group's limits on members and on metadata bytes let this member join.
+
+        During a rebalance only the members that have joined it count, so the first to join get the places, as in Kafka.
+        """
         member_id, instance_id, limit = request.member_id, request.group_instance_id, self._settings.members_max
         member = self.members.get(member_id) if instance_id is None else self.members.of_instance(instance_id)
         if self.members.bytes_with(member, protocols) > self._settings.group_metadata_bytes_max:
@@ -140,10 +144,12 @@ class ClassicGroup(ClassicFacts):
         return member is not None or len(self.members) < limit
 
     def _supports(self, protocol_type: str, protocols: tuple[Protocol, ...]) -> bool:
+        """Whether a joining member has the group's protocol type, and a protocol that all members support."""
         is_same_type = not len(self.members) or protocol_type == self.protocol_type
         return bool(protocol_type) and is_same_type and self.members.all_support_one_of(protocols)
 
     def _join_again(self, call: Call[JoinGroupResponse], joining: Joining, now: Now) -> None:
+        """Handle a JoinGroup with a member id, from a known member or from a new member that has just got its id."""
         request = joining.request
         member_id, instance_id = request.member_id, request.group_instance_id
         if member_id in self._pending and instance_id is None:
@@ -156,9 +162,11 @@ class ClassicGroup(ClassicFacts):
             self._refuse_join(call, refusal, member_id)
             return
         has_changed = member.protocols != joining.protocols
+        # In a stable group the leader's join always starts a rebalance, because that is how a leader asks for a new
+        # assignment when topics have changed.
         is_stable = self.state is GroupState.STABLE and member_id != self.leader_id
         if not has_changed and (is_stable or self.state is GroupState.COMPLETING_REBALANCE):
-            self._renew_session(member, now)  # its client lost the answer
+            self._renew_session(member, now)  # the client may have lost the answer, so it gets the answer again
             self._effects.answer(call, join_response(self, member))
             return
         self.members.update(member, joining.as_member(member_id, knows_its_id=True))
@@ -188,7 +196,7 @@ class ClassicGroup(ClassicFacts):
     # ---- static members (KIP-345)
 
     def _join_as_instance(self, call: Call[JoinGroupResponse], joining: Joining, instance_id: str, now: Now) -> None:
-        """Join a static member. If it is known, the new process takes its place and the old one is fenced."""
+        """Join a static member without a member id. If its instance id is known, replace and fence the old process."""
         member = self.members.of_instance(instance_id)
         new = joining.as_member(joining.new_member_id, knows_its_id=True)
         if member is None:
@@ -206,6 +214,7 @@ class ClassicGroup(ClassicFacts):
         self._store_replacement(call, member, joining, old_leader)
 
     def _fence(self, member: Member, now: Now) -> None:
+        """Answer the waiting JoinGroup and SyncGroup of a static member's old process with FENCED_INSTANCE_ID."""
         code = ErrorCode.FENCED_INSTANCE_ID
         if (call := self.members.end_join(member)) is not None:
             self._refuse_join(call, code, member.member_id)
@@ -224,9 +233,10 @@ class ClassicGroup(ClassicFacts):
     def _store_replacement(
         self, call: Call[JoinGroupResponse], member: Member, joining: Joining, old_leader: str | None
     ) -> None:
-        """Continue the generation with the member's new id, once that is in the log.
+        """Store the new id of a static member that has returned, and then answer its JoinGroup without a rebalance.
 
-        If the write fails, the old id stays fenced, since the log may have the new one after all; the client retries.
+        If the write fails, the client gets an error and retries. The old id stays fenced, because the log may have the
+        new id after all.
         """
         member_id, response = member.member_id, rejoin_response(self, member, joining, old_leader)
         answer = self._effects.once(call)
@@ -243,12 +253,13 @@ class ClassicGroup(ClassicFacts):
     # ---- rebalancing
 
     def _rebalance(self, now: Now, *, is_needed: bool = True) -> None:
-        """Start a rebalance unless one is under way, and complete it if all members have joined."""
+        """Start a rebalance if one is needed and none is under way. End its joining phase if all have joined."""
         if is_needed and self.state is not GroupState.PREPARING_REBALANCE:
             self._prepare(now)
         self._complete_if_all_joined(now)
 
     def _prepare(self, now: Now) -> None:
+        """Enter PREPARING_REBALANCE, and set the deadline by which the members must join."""
         was_empty = self.state is GroupState.EMPTY
         if self.state is GroupState.COMPLETING_REBALANCE:
             self._forget_assignments(ErrorCode.REBALANCE_IN_PROGRESS, now)
@@ -261,7 +272,7 @@ class ClassicGroup(ClassicFacts):
         self._set_deadline(Event.REBALANCE, now.monotonic_ms + (timeout_ms if self._gathering is None else delay_ms))
 
     def rebalance_due(self, now: Now) -> None:
-        """The time to join, or to wait for more members of a new group, is over."""
+        """Handle the deadline for joining: start the next generation, unless a new group waits for more members."""
         more_ms = 0 if self._gathering is None else self._gathering.more_ms()
         if more_ms > 0:
             self._set_deadline(Event.REBALANCE, now.monotonic_ms + more_ms)
@@ -275,13 +286,13 @@ class ClassicGroup(ClassicFacts):
             self._complete(now)
 
     def _complete(self, now: Now) -> None:
-        """Start the next generation with all members that joined, and static members that are away."""
+        """Start the next generation with the members that have joined and all static members. Remove the others."""
         for member in [one for one in self.members if one.joining is None and one.instance_id is None]:
             self._remove(member)
         self._clear_deadline(Event.REBALANCE)
         if len(self.members) and not self._elect_leader():
             self._set_deadline(Event.REBALANCE, now.monotonic_ms + self._rebalance_timeout_ms())
-            return  # all members are static and away: they return, or their sessions end
+            return  # all members are static and away, so wait until one returns or their sessions end
         self.generation_id += 1
         if not len(self.members):
             self._become_empty(now)
@@ -298,6 +309,7 @@ class ClassicGroup(ClassicFacts):
         self._set_deadline(Event.SYNC, now.monotonic_ms + self._rebalance_timeout_ms())
 
     def _elect_leader(self) -> bool:
+        """Keep the leader if it has joined, or else elect a member that has. Return False if no member has joined."""
         leader = self.members.get(self.leader_id or NO_MEMBER)
         if leader is None or leader.joining is None:
             leader = next((one for one in self.members if one.joining is not None), None)
@@ -350,9 +362,11 @@ class ClassicGroup(ClassicFacts):
         return ErrorCode.NONE if is_same else ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
     def _store_assignments(self, assignments: Mapping[str, bytes]) -> None:
+        """Write the leader's assignments, and send them to the members once committed. Rebalance if the write fails."""
         generation_id = self._storing = self.generation_id
 
         def is_awaited() -> bool:
+            # Another rebalance may have begun while the write was under way. The write's outcome is then ignored.
             if self._storing == generation_id:
                 self._storing = None
             return self.generation_id == generation_id and self.state is GroupState.COMPLETING_REBALANCE
@@ -395,7 +409,7 @@ class ClassicGroup(ClassicFacts):
         self._effects.writes.append(Write([record], committed, failed))
 
     def restore(self, value: GroupMetadataValue | None) -> None:
-        """Load a record of the log; later ones may follow, and no session runs yet."""
+        """Replace the group's state with the value of a log record. Sessions do not start before `start_sessions`."""
         self.stored_count = 0 if value is None else 1
         self.members = Members()
         value = value or GroupMetadataValue()
@@ -420,7 +434,7 @@ class ClassicGroup(ClassicFacts):
         return ErrorCode.NONE
 
     def leave(self, member_id: str, instance_id: str | None, now: Now) -> ErrorCode:
-        """Remove a member; an administrator names a static one by its instance id only."""
+        """Remove a member and rebalance. An administrator may name a static member by its instance id alone."""
         if member_id in self._pending:
             self.pending_join_due(member_id, now)
             return ErrorCode.NONE
@@ -435,7 +449,7 @@ class ClassicGroup(ClassicFacts):
         return ErrorCode.NONE
 
     def session_due(self, member_id: str, now: Now) -> None:
-        """The member's session has timed out."""
+        """Remove a member whose session has timed out, and rebalance."""
         member = self.members.get(member_id)
         if member is not None:
             assert member.joining is None, member
@@ -443,13 +457,17 @@ class ClassicGroup(ClassicFacts):
             self._remove_and_rebalance(member, now)
 
     def pending_join_due(self, member_id: str, now: Now) -> None:
-        """No member joined in time with the id that was assigned."""
+        """Forget a member id that was handed out but not used to join, so that a rebalance stops waiting for it."""
         self._pending.pop(member_id, None)
         self._clear_deadline(Event.PENDING_JOIN, member_id)
         self._complete_if_all_joined(now)
 
     def cancel_call(self, call: Call[Any], now: Now) -> None:
-        """The client disconnected while it waited: the member's session starts, unless it never got its id."""
+        """End the waiting JoinGroup or SyncGroup of a client that has disconnected.
+
+        The member's session timeout then starts. A member that never got its id is removed at once, because no client
+        can come back with that id.
+        """
         for member in self.members:
             if member.joining == call:
                 self.members.end_join(member)
@@ -487,7 +505,7 @@ class ClassicGroup(ClassicFacts):
             self.leader_id = next((one.member_id for one in self.members), None)
 
     def _renew_session(self, member: Member, now: Now) -> None:
-        """Restart the session timeout; a member that waits for an answer has none."""
+        """Restart the member's session timeout, unless the member waits for an answer and so can't time out."""
         if member.joining is None and member.syncing is None:
             self._set_deadline(Event.SESSION, now.monotonic_ms + member.session_timeout_ms, member.member_id)
 

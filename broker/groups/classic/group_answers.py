@@ -1,4 +1,4 @@
-"""The answers to the members of a classic group. Pure; decides nothing."""
+"""Builds the answers to the JoinGroup and SyncGroup requests of a classic group. Pure, and decides nothing."""
 
 from msgspec.structs import replace
 
@@ -10,7 +10,7 @@ from wire.messages.sync_group import SyncGroupResponse
 
 
 def join_response(group: ClassicFacts, member: Member) -> JoinGroupResponse:
-    """The answer to JoinGroup for the next generation; only the leader gets all members, to assign partitions."""
+    """Return the answer to a member's JoinGroup. Only the leader gets the list of members, to assign partitions."""
     return JoinGroupResponse(
         generation_id=group.generation_id,
         protocol_type=group.protocol_type,
@@ -22,10 +22,10 @@ def join_response(group: ClassicFacts, member: Member) -> JoinGroupResponse:
 
 
 def rejoin_response(group: ClassicFacts, member: Member, joining: Joining, old_leader: str | None) -> JoinGroupResponse:
-    """The answer to a static member that returns while its generation continues.
+    """Return the answer to the JoinGroup of a static member that returns without a rebalance.
 
-    A leader learns that it need not assign partitions (KIP-814). An older client could not understand that: it gets its
-    old id as the leader's, so that it acts as a follower.
+    A returning leader gets `skip_assignment`, so that it does not assign partitions (KIP-814). An older client does not
+    know that field. It gets its old member id as the leader's id, so that it acts as a follower.
     """
     response = join_response(group, member)
     if joining.may_skip_assignment:

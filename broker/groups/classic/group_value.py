@@ -1,7 +1,7 @@
-"""Converts a classic group to its record in the log and back.
+"""Converts a classic group to its record in the log, and a stored member back to a member.
 
-Pure. The record has completed assignments only. A rebalance in progress starts again when members find that the new
-coordinator has another generation.
+Pure. The record has only completed assignments. If the coordinator changes during a rebalance, the members find that
+the new coordinator has another generation, and so the rebalance starts again.
 """
 
 from collections.abc import Mapping
@@ -12,7 +12,7 @@ from broker.groups.records import GroupMetadataValue, MemberMetadata
 
 
 def stored_value(group: ClassicFacts, assignments: Mapping[str, bytes]) -> GroupMetadataValue:
-    """The group's current state with these assignments, by member id."""
+    """Return the value of the group's record: its current state with `assignments`, which are keyed by member id."""
     members = [
         MemberMetadata(
             one.member_id,
@@ -37,7 +37,7 @@ def stored_value(group: ClassicFacts, assignments: Mapping[str, bytes]) -> Group
 
 
 def stored_member(value: GroupMetadataValue, one: MemberMetadata) -> Member:
-    """A member from the log, with only the protocol in use."""
+    """Build a member from the group's record. It supports only the group's protocol, because no other is stored."""
     return Member(
         member_id=one.member_id,
         instance_id=one.group_instance_id,

@@ -1,8 +1,8 @@
 """The members of a classic group.
 
-`Members` keeps counts (waiting members, supported protocols), so that a join costs the same in a group of any size.
-Invariants: `joining_count` is the number of members that wait for a join; an instance id belongs to one member
-(KIP-345).
+`Members` counts the waiting members and the supporters of each protocol, so that a join costs the same in a group of
+any size. Invariants: `joining_count` is the number of members whose JoinGroup waits for an answer, and an instance id
+belongs to one member (KIP-345).
 """
 
 from collections import Counter
@@ -19,7 +19,7 @@ NO_BYTES = b""
 
 
 class Protocol(NamedTuple):
-    """An assignment protocol that a member supports, with its metadata for it (its topics)."""
+    """An assignment protocol that a member supports, with the member's metadata for it (a consumer's subscription)."""
 
     name: str
     metadata: bytes
@@ -27,15 +27,14 @@ class Protocol(NamedTuple):
 
 @dataclass(eq=False, slots=True, kw_only=True)
 class Member(GroupMember):
-    """One member. `joining` and `syncing`: the calls that wait for its JoinGroup and SyncGroup answers."""
+    """A member of a classic group. `joining` and `syncing` are its unanswered JoinGroup and SyncGroup calls, if any."""
 
     protocols: tuple[Protocol, ...]
     assignment: bytes = NO_BYTES
     joining: Call[JoinGroupResponse] | None = None
     syncing: Call[SyncGroupResponse] | None = None
     knows_its_id: bool = True
-    """False until an answer has carried the member's id. If the connection ends before that, no client will use the
-    id."""
+    """Whether the client has been sent its member id. If it disconnects before that, no client will use the id."""
 
     def metadata_for(self, protocol: str | None) -> bytes:
         return next((one.metadata for one in self.protocols if one.name == protocol), NO_BYTES)
@@ -46,16 +45,16 @@ class Member(GroupMember):
 
 
 class Joining(NamedTuple):
-    """A JoinGroup request and its context. `new_member_id` is used if the request has none."""
+    """A JoinGroup request with its client. The member gets `new_member_id` if the request has no member id."""
 
     request: JoinGroupRequest
     client_id: str
     client_host: str
     new_member_id: str
     requires_member_id: bool = True
-    """Version 4 on: a member without an id gets one first (KIP-394)."""
+    """Whether a new member must first get its id and then join again with it (KIP-394). True from version 4 on."""
     may_skip_assignment: bool = True
-    """Version 9 on: a leader understands that it need not assign partitions (KIP-814)."""
+    """Whether the client understands `skip_assignment` in the answer (KIP-814). True from version 9 on."""
 
     @property
     def protocols(self) -> tuple[Protocol, ...]:
@@ -85,6 +84,7 @@ class Members:
         self._by_id: dict[str, Member] = {}
         self._by_instance: dict[str, Member] = {}
         self._speakers: Counter[str] = Counter()
+        """For each protocol name, how many members support it."""
         self.joining_count = 0
         self.metadata_bytes = 0
 
@@ -112,7 +112,7 @@ class Members:
         self._count(member, 1)
 
     def remove(self, member: Member) -> None:
-        """Remove a member, which must not wait for an answer."""
+        """Remove a member. The caller must have answered the member's waiting calls."""
         assert self._by_id.pop(member.member_id) is member
         assert member.joining is None, member
         assert member.syncing is None, member
@@ -121,7 +121,7 @@ class Members:
         self._count(member, -1)
 
     def update(self, member: Member, new: Member) -> None:
-        """Take over everything but the ids and the assignment from `new`."""
+        """Copy the client, timeouts and protocols from `new` to `member`, which keeps its ids and its assignment."""
         self._count(member, -1)
         member.client_id, member.client_host = new.client_id, new.client_host
         member.session_timeout_ms = new.session_timeout_ms
@@ -130,19 +130,19 @@ class Members:
         self._count(member, 1)
 
     def rename(self, member: Member, member_id: str) -> None:
-        """Give a static member that returned its new id."""
+        """Change the member id of a static member whose new process has joined."""
         assert self._by_id.pop(member.member_id) is member
         member.member_id = member_id
         self._by_id[member_id] = member
 
     def wait_for_join(self, member: Member, call: Call[JoinGroupResponse]) -> Call[JoinGroupResponse] | None:
-        """Let `call` wait for the join; returns the call that it replaces."""
+        """Make `call` the member's waiting JoinGroup. Return the call that waited before, if there was one."""
         before, member.joining = member.joining, call
         self.joining_count += before is None
         return before
 
     def end_join(self, member: Member) -> Call[JoinGroupResponse] | None:
-        """End the wait for the join; returns the call that waited."""
+        """Take the waiting JoinGroup call away from the member and return it, or return None if there is none."""
         before, member.joining = member.joining, None
         self.joining_count -= before is not None
         return before
@@ -154,12 +154,12 @@ class Members:
         return any(self._speakers[one.name] == len(self._by_id) for one in protocols)
 
     def bytes_with(self, member: Member | None, protocols: Sequence[Protocol]) -> int:
-        """The size of all metadata if `member` (None: a new one) has these protocols."""
+        """Return the total size of the members' metadata if `member` (None: a new member) had these protocols."""
         before = 0 if member is None else member.metadata_bytes
         return self.metadata_bytes - before + sum(len(one.metadata) for one in protocols)
 
     def voted_protocol(self) -> str:
-        """The protocol with the most votes; a member votes for its first one that all support."""
+        """Return the protocol with the most votes. Each member votes for its first protocol that all support."""
         votes: Counter[str] = Counter()
         for member in self:
             votes[next(one.name for one in member.protocols if self.all_support(one.name))] += 1

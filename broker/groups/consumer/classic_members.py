@@ -1,8 +1,9 @@
-"""The classic protocol in a group of KIP-848, for the members that have not moved yet. Pure; error codes are Kafka's.
+"""Serves the members that still use the classic protocol in a group of KIP-848. Pure. Error codes are Kafka's.
 
-The group has no leader and waits for no member. JoinGroup is a member's step towards its target, with the owned
-partitions of its subscription; its generation is its epoch. SyncGroup gets its assignment, and Heartbeat sends it to
-JoinGroup again whenever it has a step to take.
+Such a group has no leader, and a request never waits for other members. JoinGroup moves a member one step toward its
+target assignment, and the member's subscription says which partitions it still owns. The member's epoch serves as its
+generation. SyncGroup returns the member's assignment. Heartbeat answers REBALANCE_IN_PROGRESS whenever the member has
+another step to take, so that the member joins again.
 """
 
 from collections.abc import Callable
@@ -22,6 +23,7 @@ from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
 
 def join(group: ConsumerGroup, joining: Joining, answer: Callable[[JoinGroupResponse], None], now: Now) -> None:
+    """Handle a JoinGroup: add or update the member, move it toward its target, and answer once that is committed."""
     request = joining.request
     member_id, instance_id = request.member_id or joining.new_member_id, request.group_instance_id
     subscription = _subscription(joining)
@@ -39,7 +41,8 @@ def join(group: ConsumerGroup, joining: Joining, answer: Callable[[JoinGroupResp
     known_epoch, before = member.holding.epoch, member
     member = group.reconcile(member, set(group.by_id(subscription.owned)), known_epoch, now)
     if member is before:
-        group.store_holding(member, now)  # its commit proves that no other broker coordinates the group (G1)
+        # Write the unchanged record again, because only a commit proves that no other broker is the coordinator (G1).
+        group.store_holding(member, now)
     if not member.holding.revoking:
         group.end_wait(member_id)
     group.await_member(member, now)
@@ -55,7 +58,7 @@ def join(group: ConsumerGroup, joining: Joining, answer: Callable[[JoinGroupResp
 
 
 def _subscription(joining: Joining) -> Subscription | None:
-    """None unless the member is a consumer."""
+    """Decode a joining member's subscription. Return None if the member is no consumer or the bytes are invalid."""
     if joining.request.protocol_type != CONSUMER or not joining.request.protocols:
         return None
     try:
@@ -77,7 +80,8 @@ def _join_error(group: ConsumerGroup, joining: Joining, old: Member | None) -> E
     if is_full or members.classic_bytes + more_bytes > settings.group_metadata_bytes_max:
         return ErrorCode.GROUP_MAX_SIZE_REACHED
     if not any(members.protocols[one.name] == members.classic_count for one in request.protocols):
-        return ErrorCode.INCONSISTENT_GROUP_PROTOCOL  # they could not become a classic group again
+        # Without a protocol that all classic members share, the group could never become a classic group again.
+        return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
     needs_id = not request.member_id and request.group_instance_id is None and joining.requires_member_id
     return ErrorCode.MEMBER_ID_REQUIRED if needs_id else ErrorCode.NONE
 
@@ -140,7 +144,10 @@ def heartbeat(group: ConsumerGroup, member_id: str, instance_id: str | None, gen
 
 
 def _has_step(group: ConsumerGroup, member: Member) -> bool:
-    """A member that waits joins when all its partitions are free, since each join may stop it for a moment."""
+    """Whether the member must join again now, to get a new epoch or to give up or receive partitions.
+
+    A member that waits for partitions joins only when all of them are free, because each join may pause the member.
+    """
     holding, holders = member.holding, group.members.holders
     if holding.epoch < group.assignment_epoch or holding.revoking:
         return True
@@ -151,7 +158,7 @@ def _has_step(group: ConsumerGroup, member: Member) -> bool:
 
 
 def leave(group: ConsumerGroup, member_id: str, instance_id: str | None, now: Now) -> ErrorCode:
-    """Remove a member of either protocol; an administrator names a static one by its instance id only."""
+    """Remove a member of either protocol. An administrator may name a static member by its instance id alone."""
     if not member_id and instance_id is not None and (static := group.members.of_instance(instance_id)) is not None:
         member_id = static.member_id
     member, refusal = group.find_member(member_id, instance_id)

@@ -1,7 +1,8 @@
-"""Converts a classic group to one of KIP-848 and back, while its members go on reading.
+"""Converts a classic group to a group of KIP-848 and back, while its members go on reading.
 
-Pure. Offsets and epochs continue. The records of the new kind are written before the old ones are deleted (see
-`GroupCoordinator.start_groups`). Invariant (G1): each member holds afterwards all that it may still be reading.
+Pure. The group keeps its offsets, and its epochs continue. The records of the new kind are written before the old
+records are deleted (see `GroupCoordinator.start_groups`). Invariant (G1): after a conversion, each member holds all
+partitions that it may still be reading.
 """
 
 from typing import Final
@@ -28,11 +29,15 @@ from wire.codec import DecodeError
 from wire.errors import ErrorCode, RefusedError
 
 USUAL_ASSIGNORS: Final = frozenset({"range", "roundrobin", "sticky", "cooperative-sticky"})
-"""Their members need no user data in assignments, though librdkafka and sarama put some there."""
+"""The classic assignors whose members do not need the user data in their assignments. A conversion may drop that data,
+which librdkafka and sarama send all the same."""
 
 
 def from_classic(classic: ClassicGroup, context: GroupContext, now: Now) -> ConsumerGroup:
-    """Put a group of KIP-848 in the place of a classic one; raises RefusedError(GROUP_ID_NOT_FOUND)."""
+    """Replace a classic group with a group of KIP-848 that has the same members, and return the new group.
+
+    Raises RefusedError(GROUP_ID_NOT_FOUND) if the group can't be converted.
+    """
     members = [one for one in classic.members if one.knows_its_id]
     if members and classic.protocol_type != CONSUMER:
         raise _not_converted(f"its members are of the type {classic.protocol_type!r}")
@@ -52,7 +57,11 @@ def from_classic(classic: ClassicGroup, context: GroupContext, now: Now) -> Cons
 
 
 def _add_members(group: ConsumerGroup, classic: ClassicGroup, members: list[ClassicMember]) -> None:
-    """A member holds its last assignment. In a rebalance it may still own more, which its subscription names."""
+    """Add the classic members to the new group, each with the partitions that it may be reading.
+
+    A member holds its last assignment. During a rebalance it may still own more partitions, which its subscription
+    names. It holds those too, unless another member already does.
+    """
     epoch, holders = classic.generation_id, dict[Partition, str]()
 
     def claim(member: ClassicMember, partitions: list[Partition]) -> dict[Partition, int]:
@@ -87,13 +96,16 @@ def _not_converted(reason: str) -> RefusedError:
 
 
 def can_be_classic(group: ConsumerGroup) -> bool:
-    """Whether all members are classic, and have one epoch that can be the generation of them all."""
+    """Whether all members use the classic protocol and have the same epoch, which can become the group's generation."""
     members = group.members
     return members.classic_count == len(members) and len({one.holding.epoch for one in members}) <= 1
 
 
 def to_classic(group: ConsumerGroup, now: Now) -> ClassicGroup:
-    """Put a classic group in the place of one that `can_be_classic`. It has no leader, and so begins to rebalance."""
+    """Replace a group of KIP-848 with a classic group, and return the new group. Check `can_be_classic` first.
+
+    The classic group has no leader yet, so it begins a rebalance if it has members.
+    """
     context = group.context
     classic = ClassicGroup(group.group_id, context.effects, context.settings, wall_ms=group.state_since_ms)
     classic.protocol_type, classic.stored_count = CONSUMER, 1

@@ -1,6 +1,7 @@
-"""What readers see of a group of KIP-848, and whose commits it accepts. Pure; only `ConsumerGroup` changes it.
+"""The read-only view of a group of KIP-848, and the rules for which commits the group accepts.
 
-`generation_id` is the group's epoch, which rises with each change that needs a new assignment.
+Pure. Only the subclass `ConsumerGroup` changes the state. `generation_id` is the group's epoch, which rises with each
+change that needs a new assignment.
 """
 
 from collections.abc import Collection, Iterable
@@ -17,7 +18,8 @@ from metadata.group_configs import CONSUMER_SESSION_TIMEOUT
 from wire.errors import ErrorCode
 
 FIRST_EPOCH: Final = 1
-"""Members join with epoch 0, and must get another one even before they are part of an assignment."""
+"""The epoch of a new group. It is not 0, because members join with epoch 0 and must get another epoch even before they
+are part of an assignment."""
 NO_TARGET: Final[frozenset[Partition]] = frozenset()
 
 
@@ -32,9 +34,9 @@ class ConsumerFacts(Group):
         self.members = Members()
         self.generation_id = self.assignment_epoch = FIRST_EPOCH
         self.targets: dict[str, frozenset[Partition]] = {}
-        """By member id, the assignment of `assignment_epoch`."""
+        """The target assignment of each member, by member id. It was computed for the epoch `assignment_epoch`."""
         self.assigned_topics: Topics | None = None
-        """The topics of that assignment; None until this coordinator has made or checked it."""
+        """The topics for which `targets` was computed. None until this coordinator has computed or checked it."""
 
     def __repr__(self) -> str:
         return f"Group({self.group_id!r}, {self.state}, epoch {self.generation_id}, {len(self.members)} members)"
@@ -45,13 +47,13 @@ class ConsumerFacts(Group):
 
     @property
     def session_timeout_ms(self) -> int:
-        """Of the members that do not use the classic protocol."""
+        """The session timeout of the members that use KIP-848. A classic member brings its own timeout."""
         default = self.context.settings.consumer_session_timeout_ms
         return self.context.number(self.group_id, CONSUMER_SESSION_TIMEOUT, default)
 
     @property
     def assignor(self) -> str:
-        """The one that most members ask for."""
+        """The name of the assignor that most members ask for, or the default if no member asks for one."""
         votes = self.members.assignors
         return max(ASSIGNORS, key=votes.__getitem__) if votes else DEFAULT_ASSIGNOR
 
@@ -63,12 +65,12 @@ class ConsumerFacts(Group):
         return () if member is None else self.by_name(member.holding.partitions())
 
     def by_name(self, partitions: Iterable[Partition]) -> list[TopicPartition]:
-        """The partitions whose topics exist."""
+        """Convert partitions from topic ids to topic names, leaving out the topics that do not exist."""
         topics = self.context.image().topics
         return [TopicPartition(topic.name, index) for topic_id, index in partitions if (topic := topics.get(topic_id))]
 
     def by_id(self, partitions: Iterable[TopicPartition]) -> list[Partition]:
-        """The partitions whose topics exist."""
+        """Convert partitions from topic names to topic ids, leaving out the topics that do not exist."""
         topic_ids = self.context.image().topic_ids
         return [(topic_ids[name], index) for name, index in partitions if name in topic_ids]
 
@@ -82,14 +84,18 @@ class ConsumerFacts(Group):
     # ---- fencing
 
     def find_member(self, member_id: str, instance_id: str | None) -> tuple[Member | None, ErrorCode]:
-        """The member with both ids, or None and the error code."""
+        """Return the member that has this member id and any given instance id, or else None and the error code."""
         member = self.members.get(member_id) if instance_id is None else self.members.of_instance(instance_id)
         if member is None:
             return None, ErrorCode.UNKNOWN_MEMBER_ID
         return (member, ErrorCode.NONE) if member.member_id == member_id else (None, ErrorCode.FENCED_INSTANCE_ID)
 
     def commit_error(self, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
-        """Commits without a member are treated as in a classic group; a member's must pass `_may_commit` (G2)."""
+        """Return NONE if the sender may commit these offsets, or else the error code (G2).
+
+        A commit without a member is treated as in a classic group. A member's commit must pass `_may_commit`, and in a
+        transaction it must not name a partition that belongs to another member.
+        """
         has_no_member = not commit.member_id and commit.instance_id is None
         if commit.generation_id < 0 and (not self.members or (in_transaction and has_no_member)):
             return ErrorCode.NONE
@@ -101,10 +107,11 @@ class ConsumerFacts(Group):
         return ErrorCode.ILLEGAL_GENERATION if member.is_classic else ErrorCode.STALE_MEMBER_EPOCH
 
     def _may_commit(self, member: Member, commit: OffsetsToCommit) -> bool:
-        """An older epoch counts for the partitions that the member has held since then (KIP-1251).
+        """Whether the member may commit these partitions with the epoch that the commit has.
 
-        The present one counts for any partition, as in Kafka and in a classic group. Many applications commit all that
-        they have ever read, and most clients raise an exception if one partition of a commit is refused.
+        An older epoch is accepted if the member has held all the partitions since that epoch (KIP-1251). The current
+        epoch is accepted for any partition, as in Kafka and in a classic group. That is because many applications
+        commit all partitions that they have ever read, and most clients raise an exception if one partition is refused.
         """
         epoch, holding, topic_ids = commit.generation_id, member.holding, self.context.image().topic_ids
         if not 0 <= epoch < holding.epoch:
@@ -113,12 +120,16 @@ class ConsumerFacts(Group):
         return all(since is not None and since <= epoch for since in held)
 
     def _names_lost_partition(self, member: Member, commit: OffsetsToCommit) -> bool:
-        """A transaction with such a partition must abort: the next owner processes the same records (G2)."""
+        """Whether the commit has a partition that belongs to another member.
+
+        A transaction with such a commit must abort, because the partition's next owner processes the same records (G2).
+        """
         topic_ids = self.context.image().topic_ids
         known = ((one, (topic_ids[one.topic], one.partition)) for one in commit.offsets if one.topic in topic_ids)
         return any(self._is_of_another(member, one.topic, partition) for one, partition in known)
 
     def _is_of_another(self, member: Member, topic: str, partition: Partition) -> bool:
+        """Whether another member holds the partition, or it is free, subscribed to and not in this member's target."""
         if partition in self.members.holders:
             return member.holding.held_since(partition) is None
         return topic in self.topics_in_use() and partition not in self.targets.get(member.member_id, NO_TARGET)

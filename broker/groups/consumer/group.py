@@ -1,10 +1,11 @@
 """One group of KIP-848: its members, its target assignment, and their records.
 
-Pure. These are the changes of which both protocols of members are made (`heartbeats.py`, `classic_members.py`). Each
-goes to the journal with its records and its undoing, so the group is always what its log says. Invariants:
-- G1: a member gets a partition only while no other holds it;
-- G3: the target assignment is made again, at a request, when subscriptions or their topics have changed;
-- a member is removed when its session ends, or when it takes longer than its rebalance timeout to give up partitions.
+Pure. This module has the basic changes, from which `heartbeats.py` and `classic_members.py` build the two protocols for
+members. Each change goes to the journal with its records and a function that undoes it, so the group always matches its
+log. Invariants:
+- A member gets a partition only while no other member holds it (G1).
+- When the subscriptions or their topics have changed, a later request computes the target assignment again (G3).
+- A member is removed when its session ends, or when it takes longer than its rebalance timeout to give up partitions.
 """
 
 from collections.abc import Mapping
@@ -26,26 +27,31 @@ from metadata.group_configs import CONSUMER_ASSIGNMENT_INTERVAL
 from wire.messages.consumer_group_heartbeat import STATIC_LEAVE_EPOCH
 
 ASSIGNED_PER_MS: Final = 10
-"""After an assignment a group waits 1 ms for so many members and partitions. That is some 20 times as long as the work
-took, so members that join together share one assignment."""
+"""After computing an assignment, a group pauses 1 ms for this many members and partitions before it computes the next.
+The pause is some 20 times as long as the work, so members that join together share one assignment."""
 NAMES_PER_MS: Final = 100
-"""And 1 ms for so many topic names in its distinct subscriptions, which are most of the work if members differ."""
+"""The pause between two assignments also grows by 1 ms for this many topic names in the distinct subscriptions. These
+names are most of the work if the members' subscriptions differ."""
 
 
 class ConsumerGroup(ConsumerFacts):
     def __init__(self, group_id: str, context: GroupContext, *, wall_ms: int) -> None:
         super().__init__(group_id, context, wall_ms=wall_ms)
         self.unsent: set[str] = set()
-        """The members that may not have got their latest assignment."""
+        """The ids of the members that may not have received their latest assignment."""
         self.matched_at: dict[str, int] = {}
-        """By member id, the `Matches.version` of its last heartbeat."""
-        self._checked_index = -1  # of the image with which `assigned_topics` was compared
+        """For each member with a pattern, the `Matches.version` that came with its last heartbeat."""
+        self._checked_index = -1
+        """The `applied_index` of the last image with which `assigned_topics` was compared."""
         self._next_assignment_ms = 0.0
 
     # ---- members
 
     def put(self, member: Member, now: Now) -> Member:
-        """Add a member, or store what has changed about it; a new interest needs a new assignment."""
+        """Add or update a member, and return the member that the group has afterwards.
+
+        A new member or a changed `interest` raises the group's epoch, so that a new assignment becomes due.
+        """
         old = self.members.get(member.member_id)
         if old is not None and _metadata(old) == _metadata(member):
             return old
@@ -56,7 +62,7 @@ class ConsumerGroup(ConsumerFacts):
         return member
 
     def hand_over(self, old: Member, member_id: str, now: Now) -> Member:
-        """Give a static member's place, with its assigned partitions, to its next process."""
+        """Replace a static member with its next process, which gets the assigned partitions and the target."""
         holding = old.holding._replace(
             epoch=0, previous_epoch=0, progress=AssignmentState.WAITING, assigned=dict.fromkeys(old.holding.assigned, 0)
         )
@@ -68,7 +74,10 @@ class ConsumerGroup(ConsumerFacts):
         return new
 
     def keep_place(self, member: Member, now: Now) -> None:
-        """A static member has stopped. Until its session ends, the partitions of its target wait for its return."""
+        """Keep the place of a static member that has stopped, until it returns or its session ends.
+
+        The member keeps the partitions that it has of its target. Its other partitions are free at once.
+        """
         target = self.targets.get(member.member_id, NO_TARGET)
         assigned = {one: since for one, since in member.holding.assigned.items() if one in target}
         holding = member.holding._replace(
@@ -83,16 +92,21 @@ class ConsumerGroup(ConsumerFacts):
         self._forget_unused_pattern(member)
         self._raise_epoch(now)
         if not self.members:
-            self._finish_assignment({}, now)  # its time is that from which the offsets expire
+            # This record's timestamp stores when the group became empty. The retention of the offsets counts from then.
+            self._finish_assignment({}, now)
 
     def reconcile(self, member: Member, owned: AbstractSet[Partition] | None, known_epoch: int, now: Now) -> Member:
-        """Move a member towards its target. It has sent `known_epoch`, and `owned` as in `next_holding`."""
+        """Move a member one step toward its target assignment, and return the updated member.
+
+        `known_epoch` is the epoch in the member's request. `owned` has the partitions that the member says it owns, or
+        is None if the request does not say.
+        """
         member_id, holders = member.member_id, self.members.holders
         topics, subscribed = self.context.image().topics, self.members.topics[member_id]
         target = {
             one
             for one in self.targets.get(member_id, NO_TARGET)
-            if (topic := topics.get(one[0])) and topic.name in subscribed  # the next assignment may be still to come
+            if (topic := topics.get(one[0])) and topic.name in subscribed  # the target may predate the subscription
         }
         holding = next_holding(
             member.holding,
@@ -113,15 +127,16 @@ class ConsumerGroup(ConsumerFacts):
         self._store(member, now, records.holding_record(self.group_id, member))
 
     def is_settled(self, member: Member) -> bool:
-        """Whether the member has all of an assignment that is up to date."""
+        """Whether the member has exactly its target assignment, and that target is for the group's current epoch."""
         return member.holding.progress is AssignmentState.SETTLED and member.holding.epoch == self.generation_id
 
     # ---- patterns
 
     def store_matches(self, member: Member, before: frozenset[str], version: int, now: Now) -> None:
-        """Store the member's new matches of its pattern, and presume them for those that had the same `before`.
+        """Store the topics that match the member's pattern, and copy them to members with the same pattern.
 
-        So a new topic is divided among all at once. A member with other rights corrects that with its own heartbeat.
+        Only members whose matches were `before` get the copy. This lets the group divide a new topic among all members
+        at once. A member with other rights corrects its matches with its own next heartbeat.
         """
         interest = member.interest
         value = records.ConsumerGroupRegularExpressionValue(
@@ -140,11 +155,11 @@ class ConsumerGroup(ConsumerFacts):
     # ---- the target assignment
 
     def is_up_to_date(self) -> bool:
-        """Whether the assignment is known to fit the members and the topics."""
+        """Whether the target assignment is for the group's current epoch, and was checked against the current image."""
         return self.generation_id <= self.assignment_epoch and self.context.image().applied_index == self._checked_index
 
     def assign_if_due(self, now: Now) -> None:
-        """Make a new assignment if members or their topics have changed, unless the last one is too recent."""
+        """Compute a new target assignment if members or their topics have changed, unless the last is too recent."""
         if now.monotonic_ms < self._next_assignment_ms or self.is_up_to_date():
             return
         image, is_outdated = self.context.image(), self.generation_id > self.assignment_epoch
@@ -158,6 +173,7 @@ class ConsumerGroup(ConsumerFacts):
         interval_ms = self.context.number(self.group_id, CONSUMER_ASSIGNMENT_INTERVAL, default_ms)
         pause_ms = size // ASSIGNED_PER_MS + self.members.subscriptions.names_count // NAMES_PER_MS
         self._next_assignment_ms = now.monotonic_ms + max(interval_ms, pause_ms)
+        # If no target has changed, the epoch stays. So a new coordinator's first check causes no rebalance.
         if not is_outdated and not changed:
             self.assigned_topics = topics
             return
@@ -169,7 +185,9 @@ class ConsumerGroup(ConsumerFacts):
             self.keep_place(member, now)
 
     def _changed_targets(self, topics: Topics) -> dict[str, frozenset[Partition]]:
-        owners = dict(self.members.holders)  # so a partition stays if the member that it was meant for has left
+        """Run the assignor, and return the new target of each member whose target differs from its present one."""
+        # Start from the holders, so that a partition stays where it is if the member that it was meant for has left.
+        owners = dict(self.members.holders)
         for member_id, target in self.targets.items():
             owners.update(dict.fromkeys(target, member_id))
         ordered = sorted(self.members, key=lambda one: (one.instance_id is None, one.instance_id or one.member_id))
@@ -193,6 +211,7 @@ class ConsumerGroup(ConsumerFacts):
         self.update_state(now)
 
     def _finish_assignment(self, topics: Topics, now: Now) -> None:
+        """Store that the target assignment is complete for the group's current epoch and these topics."""
         before = self.assignment_epoch
 
         def undo(now: Now) -> None:
@@ -213,7 +232,11 @@ class ConsumerGroup(ConsumerFacts):
                 self.await_member(member, now)
 
     def renew_session(self, member_id: str, now: Now) -> None:
-        """Only for classic members: another one that commits and sends no heartbeats would never give anything up."""
+        """Restart the session timeout of a classic member that has committed offsets.
+
+        A commit does not renew the session of other members. Such a member would never give up a partition if it kept
+        committing without sending heartbeats.
+        """
         if (member := self.members.get(member_id)) is not None and member.is_classic:
             self.restart_session(member, now)
 
@@ -224,11 +247,12 @@ class ConsumerGroup(ConsumerFacts):
         self.context.effects.deadlines.set(deadline, now.monotonic_ms + member.session_timeout_ms)
 
     def await_member(self, member: Member, now: Now) -> None:
-        """Remove the member after its rebalance timeout, unless `end_wait` comes first."""
+        """Start the member's rebalance timeout, unless it runs already. At its end the member is removed."""
         deadline = Deadline(Event.REVOCATION, self.group_id, member.member_id)
         self.context.effects.deadlines.set_if_earlier(deadline, now.monotonic_ms + member.rebalance_timeout_ms)
 
     def end_wait(self, member_id: str) -> None:
+        """Stop the rebalance timeout that `await_member` has started."""
         self.context.effects.deadlines.clear(Deadline(Event.REVOCATION, self.group_id, member_id))
 
     def on_deadline(self, deadline: Deadline, now: Now) -> None:
@@ -247,7 +271,7 @@ class ConsumerGroup(ConsumerFacts):
     # ---- the log
 
     def all_records(self, now: Now) -> list[LogRecord]:
-        """The records of a group that was converted, and so has no patterns."""
+        """Return all records of a group that was just converted. Its members are classic, so it has no patterns."""
         group_id, written = self.group_id, [records.epoch_record(self.group_id, self.generation_id)]
         for member in self.members:
             target = records.target_record(group_id, member.member_id, self.targets[member.member_id])
@@ -255,7 +279,11 @@ class ConsumerGroup(ConsumerFacts):
         return [*written, records.assignment_record(group_id, self.assignment_epoch, now.wall_ms)]
 
     def tombstones(self) -> list[LogRecord]:
-        """A group is deleted or converted only without patterns, which go with their last member."""
+        """Return the records that delete the group and its members from the log.
+
+        Patterns need no tombstones here. A pattern is deleted with its last member, and no member has a pattern when a
+        group is deleted or converted.
+        """
         members = (records.member_tombstones(self.group_id, member.member_id) for member in self.members)
         return [*(record for one in members for record in one), *records.group_tombstones(self.group_id)]
 
@@ -287,7 +315,7 @@ class ConsumerGroup(ConsumerFacts):
         self._write(records.member_tombstones(self.group_id, member_id), undo)
 
     def _place(self, member_id: str, new: Member | None, now: Now) -> None:
-        """Change a member in memory with its deadlines, both to make a change and to undo one."""
+        """Set a member in memory, or remove it if `new` is None, and adjust its deadlines. This writes no record."""
         old = self.members.get(member_id)
         self.members.put(member_id, new)
         if new is None:
@@ -310,7 +338,7 @@ class ConsumerGroup(ConsumerFacts):
 
 
 def _metadata(member: Member) -> tuple[object, ...]:
-    """All that a member says about itself."""
+    """Return all that a member says about itself, so that `put` can see whether anything has changed."""
     timeouts = (member.rebalance_timeout_ms, member.session_timeout_ms if member.is_classic else None)
     client = (member.instance_id, member.client_id, member.client_host, member.rack_id)
     return timeouts, client, member.interest, member.protocols

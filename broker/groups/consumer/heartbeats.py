@@ -1,7 +1,7 @@
-"""The protocol of the members that send ConsumerGroupHeartbeat (KIP-848). Pure; rules and error codes are Kafka's.
+"""Handles the requests of members that send ConsumerGroupHeartbeat (KIP-848). Pure. Rules and error codes are Kafka's.
 
-A refusal (RefusedError) comes before any change. Invariant (G1): an answer with a new epoch or new partitions waits for
-the commit of a write, which also proves that no other broker coordinates the group.
+A function that raises RefusedError does so before it changes anything. Invariant (G1): an answer with a new epoch or
+new partitions waits until a write is committed, which also proves that no other broker coordinates the group.
 """
 
 from collections.abc import Callable
@@ -28,10 +28,13 @@ from wire.messages.consumer_group_heartbeat import (
 )
 
 WAITING_INTERVAL_MS: Final = 500
-"""The longest interval of a member that waits for partitions. Kafka keeps its 5 s, for each step of a rebalance."""
+"""The heartbeat interval of a member that has not reached its target yet. Kafka keeps the usual 5 s, so that each step
+of a rebalance takes that long there."""
 WAITING_MS_PER_MEMBER: Final = 3
-"""A large group waits longer, or its heartbeats would take most of a core whenever it rebalances."""
+"""In a large group, a member that has not reached its target gets an interval of this many ms for each member. With
+`WAITING_INTERVAL_MS` alone, the heartbeats of a rebalance would take most of a core."""
 UNCHANGED: Final = -1
+"""The `rebalance_timeout_ms` of a heartbeat that leaves the timeout as it is."""
 
 Answer = Callable[[ConsumerGroupHeartbeatResponse], None]
 
@@ -42,17 +45,17 @@ class Matches(NamedTuple):
     pattern: str
     topics: Names
     version: int
-    """Changes whenever topics or rights do."""
+    """A number that changes whenever the topics or the access rights change."""
 
 
 class Heartbeat(NamedTuple):
-    """A request with a member id, and its context."""
+    """A ConsumerGroupHeartbeat request with its client. The request always has a member id."""
 
     request: ConsumerGroupHeartbeatRequest
     client_id: str
     client_host: str
     matches: Matches | None = None
-    """For the pattern in the request, or else for the member's."""
+    """The topics that match the request's pattern, or the member's stored pattern if the request has none."""
 
 
 def refusal_of(refused: RefusedError) -> ConsumerGroupHeartbeatResponse:
@@ -60,7 +63,7 @@ def refusal_of(refused: RefusedError) -> ConsumerGroupHeartbeatResponse:
 
 
 def check_request(request: ConsumerGroupHeartbeatRequest, settings: GroupSettings) -> None:
-    """Refuse a request that is invalid in any group."""
+    """Raise RefusedError if the request is invalid whatever the state of its group."""
     for name in ("group_id", "member_id", "instance_id", "rack_id"):
         text = getattr(request, name)
         if text is not None and (not text.strip() or len(text.encode()) > TEXT_BYTES_MAX):
@@ -71,7 +74,8 @@ def check_request(request: ConsumerGroupHeartbeatRequest, settings: GroupSetting
     if request.rebalance_timeout_ms < UNCHANGED:
         raise _invalid(f"rebalance_timeout_ms can't be {request.rebalance_timeout_ms}")
     if epoch == JOIN_EPOCH and request.rebalance_timeout_ms == UNCHANGED:
-        # librdkafka sends this if it has left in the middle of a rebalance. Kafka's INVALID_REQUEST ends the client.
+        # librdkafka sends this if it has left in the middle of a rebalance. Kafka answers INVALID_REQUEST, which stops
+        # the client for good. After this error the client joins again instead.
         raise RefusedError(ErrorCode.FENCED_MEMBER_EPOCH, "a member joins with its rebalance_timeout_ms: join again")
     if epoch == JOIN_EPOCH and request.topic_partitions != []:
         raise _invalid("a member that joins owns nothing: topic_partitions must be empty")
@@ -92,7 +96,10 @@ def _invalid(message: str) -> RefusedError:
 
 
 def join(group: ConsumerGroup, beat: Heartbeat, answer: Answer, now: Now) -> None:
-    """Add a member, or let one begin again without partitions; a static one takes the place of its predecessor."""
+    """Handle a heartbeat with epoch 0: add the member, or let a known member that owns nothing begin again.
+
+    A static member takes the place of the former member with its instance id.
+    """
     request = beat.request
     member = group.members.get(request.member_id)
     former = None if request.instance_id is None else group.members.of_instance(request.instance_id)
@@ -111,13 +118,17 @@ def join(group: ConsumerGroup, beat: Heartbeat, answer: Answer, now: Now) -> Non
 
 
 def stay(group: ConsumerGroup, beat: Heartbeat, answer: Answer, now: Now) -> None:
+    """Handle a heartbeat with a positive epoch, which comes from a member that is already in the group."""
     request = beat.request
     member = _find(group, request)
     holding, epoch = member.holding, request.member_epoch
-    if epoch == holding.epoch != holding.previous_epoch:  # so a late copy of an earlier request confirms nothing
+    # The member has received its epoch, so stop accepting the previous epoch. Otherwise a late copy of an earlier
+    # request could seem to confirm that the member has given up partitions.
+    if epoch == holding.epoch != holding.previous_epoch:
         member.holding = holding._replace(previous_epoch=epoch)
     elif epoch != holding.epoch:
         owned = _owned(request)
+        # The previous epoch is accepted in case an answer was lost, if the member owns only what it holds.
         has_lost_answer = epoch == holding.previous_epoch and holding.epoch != STATIC_LEAVE_EPOCH
         if not has_lost_answer or owned is None or not owned <= set(holding.partitions()):
             raise RefusedError(
@@ -129,7 +140,10 @@ def stay(group: ConsumerGroup, beat: Heartbeat, answer: Answer, now: Now) -> Non
 
 
 def renew(group: ConsumerGroup, beat: Heartbeat, now: Now) -> ConsumerGroupHeartbeatResponse | None:
-    """A short way to the answer of `stay`, if nothing but the session changes; else None, and nothing has changed."""
+    """Answer a heartbeat that only renews the member's session. This is a fast path for `stay`.
+
+    For any other heartbeat, return None and change nothing.
+    """
     request = beat.request
     member = group.members.get(request.member_id)
     if member is None or member.protocols or member.interest.pattern or member.member_id in group.unsent:
@@ -152,6 +166,7 @@ def renew(group: ConsumerGroup, beat: Heartbeat, now: Now) -> ConsumerGroupHeart
 
 
 def leave(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest, answer: Answer, now: Now) -> None:
+    """Handle a heartbeat with a negative epoch: -1 removes the member, and -2 keeps a static member's place."""
     member = _find(group, request)
     if request.member_epoch == STATIC_LEAVE_EPOCH:
         group.keep_place(member, now)
@@ -190,6 +205,7 @@ def _owned(request: ConsumerGroupHeartbeatRequest) -> AbstractSet[Partition] | N
 
 
 def _answer_member(group: ConsumerGroup, before: Member | None, beat: Heartbeat, answer: Answer, now: Now) -> None:
+    """Apply a heartbeat to its member, move the member toward its target, and answer. `before` is None if it is new."""
     request, member_id = beat.request, beat.request.member_id
     member = _update(group, before, beat, now)
     group.restart_session(member, now)
@@ -201,6 +217,7 @@ def _answer_member(group: ConsumerGroup, before: Member | None, beat: Heartbeat,
     if not group.is_settled(member) or member_id in group.unsent:
         member = group.reconcile(member, owned, request.member_epoch, now)
     has_subscription = request.subscribed_topic_names is not None or request.subscribed_topic_regex is not None
+    # A client sends all fields when it joins or after an error, and then needs its assignment again.
     is_full = has_subscription and owned is not None and request.rebalance_timeout_ms != UNCHANGED
     has_assignment = is_full or member_id in group.unsent
     response = _response(group, member, has_assignment=has_assignment)
@@ -209,6 +226,7 @@ def _answer_member(group: ConsumerGroup, before: Member | None, beat: Heartbeat,
         group.unsent.discard(member_id)
         answer(response)
         return
+    # Write the unchanged record again, because only a commit proves that no other broker is the coordinator (G1).
     if member is before:
         group.store_holding(member, now)
 
@@ -221,7 +239,7 @@ def _answer_member(group: ConsumerGroup, before: Member | None, beat: Heartbeat,
 
 
 def _update(group: ConsumerGroup, old: Member | None, beat: Heartbeat, now: Now) -> Member:
-    """Take over what the heartbeat says about its member."""
+    """Create or update the member with the fields of the heartbeat, and return the member."""
     request, matches = beat.request, beat.matches
     before = Interest() if old is None else old.interest
     interest = _interest(Interest() if request.member_epoch == JOIN_EPOCH else before, beat)

@@ -1,8 +1,9 @@
-"""The partitions that one member holds, and its steps towards its target assignment (KIP-848).
+"""The partitions that one member holds, and the member's steps toward its target assignment (KIP-848).
 
-Pure. A member first gives up what its target lacks, and keeps its epoch meanwhile. When it has confirmed that, it gets
-the epoch of the target, and each partition of it as soon as no other member holds it. Invariant (G1): a partition stays
-in its holder's `assigned` or `revoking` until the holder's owned partitions lack it.
+Pure. A member first gives up the partitions that are not in its target, and keeps its epoch meanwhile. When it has
+confirmed that, it gets the epoch of the target. It then gets each partition of the target as soon as no other member
+holds that partition. Invariant (G1): a partition stays in a member's `assigned` or `revoking` until the member reports
+owned partitions that do not include it.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -19,18 +20,20 @@ NO_GRANTS: Final[Grants] = MappingProxyType({})
 
 
 class AssignmentState(IntEnum):
-    """With the numbers of Kafka's records."""
+    """How far a member has come toward its target assignment. The numbers are those in Kafka's records."""
 
     SETTLED = 0
     REVOKING = 1
     WAITING = 2
-    """For partitions that other members hold."""
+    """The member waits for partitions of its target that other members still hold."""
 
 
 class CurrentAssignment(NamedTuple):
+    """A member's *holding*: its epoch, the partitions that it may read, and those that it must still give up."""
+
     epoch: int = 0
     previous_epoch: int = 0
-    """The epoch of the request that made this holding: the member still has it if the answer was lost."""
+    """The epoch in the request that led to this holding. The member sends that epoch again if the answer was lost."""
     progress: AssignmentState = AssignmentState.SETTLED
     assigned: Grants = NO_GRANTS
     revoking: Grants = NO_GRANTS
@@ -52,7 +55,11 @@ def next_holding(
     owned: AbstractSet[Partition] | None,
     is_free: Callable[[Partition], bool],
 ) -> CurrentAssignment:
-    """The holding after a request of the member; `owned`: what it says that it has, None if it does not say."""
+    """Return the member's holding after one step toward `target`.
+
+    `owned` has the partitions that the member's request says it owns, or is None if the request does not say. `is_free`
+    returns whether no other member holds a partition.
+    """
     if _may_own(owned, holding.revoking):
         return holding
     kept = {one: since for one, since in holding.assigned.items() if one in target}
@@ -65,4 +72,5 @@ def next_holding(
 
 
 def _may_own(owned: AbstractSet[Partition] | None, partitions: Grants) -> bool:
+    """Whether the member may still own any of `partitions`. A member that does not say what it owns may own all."""
     return bool(partitions) and (owned is None or not owned.isdisjoint(partitions))

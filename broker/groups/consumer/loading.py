@@ -1,8 +1,10 @@
 """Builds a group of KIP-848 from the last value of each of its keys.
 
-Pure. A new coordinator may have only the first part of a long write, which no member was answered about. So any mix of
-records makes a valid group: a member counts if it has its own record; a partition that two members hold stays with the
-one that has held it longer (G1); and the first heartbeat checks the target assignment (G3).
+Pure. A new coordinator may find only the first part of a long write, about which no member has got an answer. So any
+mix of records must make a valid group:
+- A member exists only if the log has its metadata record.
+- If two members hold a partition, it stays with the member that has held it longer (G1).
+- The first heartbeat checks the target assignment (G3).
 """
 
 from collections import defaultdict
@@ -21,7 +23,10 @@ from broker.groups.kind import Kind, KindRecord, kind_record
 
 
 def load(group_id: str, loaded: Sequence[KindRecord], context: GroupContext, now: Now) -> ConsumerGroup:
-    """The group; the records that do not count are deleted, and the holdings that were corrected are stored."""
+    """Build the group from its records, and repair the log where the records do not fit together.
+
+    The repairs delete the records of unknown members and unused patterns, and store the corrected holdings.
+    """
     values: dict[type, dict[str, Any]] = defaultdict(dict)
     for key, value in loaded:
         values[type(key)][_name_of(key)] = value
@@ -48,7 +53,7 @@ def load(group_id: str, loaded: Sequence[KindRecord], context: GroupContext, now
 
 
 def _name_of(key: Any) -> str:
-    """The member id or the pattern of a key; empty for a key of the whole group."""
+    """Return the member id or the pattern in a key, or "" if the key belongs to the whole group."""
     return getattr(key, "member_id", None) or getattr(key, "regular_expression", "")
 
 
@@ -61,11 +66,13 @@ def _members(values: dict[type, dict[str, Any]]) -> list[Member]:
         member = records.read_member(member_id, value, patterns.get(value.subscribed_topic_regex, ()))
         if (holding := values[records.ConsumerGroupCurrentMemberAssignmentKey].get(member_id)) is not None:
             member.holding = records.read_holding(holding)
+        # If two stored members have the same instance id, only the first is kept.
         members.setdefault((member.instance_id is None, member.instance_id or member_id), member)
     return list(members.values())
 
 
 def _first_holders(members: list[Member]) -> dict[Partition, str]:
+    """Return for each partition the id of the member that has held it the longest."""
     first: dict[Partition, tuple[int, str]] = {}
     for member in members:
         for grants in (member.holding.assigned, member.holding.revoking):
@@ -76,6 +83,8 @@ def _first_holders(members: list[Member]) -> dict[Partition, str]:
 
 
 def _only_own(member: Member, holders: dict[Partition, str]) -> CurrentAssignment:
+    """Return the member's holding without the partitions that `holders` gives to another member."""
+
     def own(grants: Grants) -> Grants:
         return {one: since for one, since in grants.items() if holders[one] == member.member_id}
 
@@ -88,6 +97,7 @@ def _only_own(member: Member, holders: dict[Partition, str]) -> CurrentAssignmen
 
 
 def _counts(key: Any, group: ConsumerGroup) -> bool:
+    """Whether a key belongs to the loaded group itself, to one of its members or to a pattern that is in use."""
     if isinstance(key, records.ConsumerGroupRegularExpressionKey):
         return key.regular_expression in group.members.patterns
     return not hasattr(key, "member_id") or group.members.get(key.member_id) is not None

@@ -19,7 +19,7 @@ Counted = TypeVar("Counted", bound=Hashable)
 
 
 class Interest(NamedTuple):
-    """What the assignment of a member depends on."""
+    """What a member has subscribed to, and which assignor it asks for. A change of it needs a new assignment."""
 
     names: Names = NO_NAMES
     pattern: str = ""
@@ -34,12 +34,16 @@ class Interest(NamedTuple):
 
 @dataclass(eq=False, slots=True, kw_only=True)
 class Member(GroupMember):
-    """A change makes a new object, so that the old one can come back if the log refuses the change."""
+    """A member of a group of KIP-848, which may use either protocol.
+
+    The group replaces the object to change a member, so that it can put the old object back if the log refuses the
+    change.
+    """
 
     rack_id: str | None = None
     interest: Interest = Interest()  # noqa: RUF009 - immutable
     protocols: tuple[Protocol, ...] = ()
-    """Only of a member that uses the classic protocol."""
+    """The assignment protocols of a member that uses the classic protocol. Empty for other members."""
     holding: CurrentAssignment = CurrentAssignment()  # noqa: RUF009 - immutable
 
     @property
@@ -54,14 +58,15 @@ class Members:
         self._by_id: dict[str, Member] = {}
         self._by_instance: dict[str, str] = {}
         self.topics: dict[str, Names] = {}
-        """By member id."""
+        """The topics to which each member is subscribed, by name or by pattern. The key is the member id."""
         self.subscriptions = Subscriptions()
         self.holders: dict[Partition, str] = {}
+        """The id of the member that holds each partition, also while that member is revoking the partition."""
         self.patterns: Counter[str] = Counter()
         self.assignors: Counter[str] = Counter()
         self.protocols: Counter[str] = Counter()
         self.settled: Counter[int] = Counter()
-        """By epoch, the members that have all of their target."""
+        """For each epoch, how many members with that epoch have their whole target."""
         self.classic_count = 0
         self.classic_bytes = 0
 
@@ -79,7 +84,7 @@ class Members:
         return None if member_id is None else self._by_id[member_id]
 
     def put(self, member_id: str, new: Member | None) -> None:
-        """Add or replace a member; None removes it."""
+        """Add or replace a member, or remove it if `new` is None. This keeps all indexes and counts up to date."""
         old = self._by_id.get(member_id)
         if old is None or new is None or old.interest is not new.interest:
             self._subscribe(member_id, new)

@@ -1,7 +1,8 @@
-"""The records of a group of KIP-848 in `__consumer_offsets`, as Kafka's, so that tools can read the topic.
+"""The records of a group of KIP-848 in `__consumer_offsets`. The format is Kafka's, so that its tools can read them.
 
-Pure. By type: 3 the group's epoch, 5 a member, 6 the epoch of the target assignment, 7 a member's target, 8 what a
-member holds, 16 the topics of a pattern. Source: the `ConsumerGroup*Key` and `Value` schemas of Kafka's coordinator.
+Pure. The source is the `ConsumerGroup*Key` and `Value` schemas of Kafka's coordinator. Type 3 stores the group's epoch,
+type 5 a member, and type 6 the epoch of the target assignment. Type 7 stores a member's target, type 8 the partitions
+that a member holds, and type 16 the topics that match a pattern.
 """
 
 from collections.abc import Iterable, Mapping
@@ -178,7 +179,10 @@ def pattern_record(group_id: str, pattern: str, value: ConsumerGroupRegularExpre
 
 
 def member_tombstones(group_id: str, member_id: str) -> list[LogRecord]:
-    """The member's own record goes first: without it the others do not count."""
+    """Return the tombstones that delete a member.
+
+    The member's metadata is deleted first, because loading ignores the other two records without it.
+    """
     keys = (
         ConsumerGroupMemberMetadataKey,
         ConsumerGroupCurrentMemberAssignmentKey,
@@ -196,7 +200,7 @@ def group_tombstones(group_id: str) -> list[LogRecord]:
 
 
 def read_member(member_id: str, value: ConsumerGroupMemberMetadataValue, matches: Iterable[str]) -> Member:
-    """A member that holds nothing."""
+    """Build a member without partitions from its metadata record. `matches` has the topics that match its pattern."""
     classic = value.classic_member_metadata or ClassicMemberMetadata()
     names, pattern = frozenset(value.subscribed_topic_names), value.subscribed_topic_regex or ""
     return Member(

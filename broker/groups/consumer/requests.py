@@ -1,7 +1,7 @@
-"""Takes the requests of members to their groups of KIP-848, which it creates and converts.
+"""Passes the requests of members to their groups of KIP-848, and creates and converts these groups.
 
-Pure; a part of `GroupCoordinator`. The first member of the new protocol converts a classic group, and a group becomes
-classic again when only classic members are left. An empty group takes the kind of its next member.
+Pure, and a part of `GroupCoordinator`. The first member that uses KIP-848 converts a classic group. The group becomes
+classic again when only classic members are left. An empty group takes the kind of the next member that joins.
 """
 
 from collections.abc import Iterable
@@ -31,7 +31,7 @@ class ConsumerRequests:
         self._context = context
 
     def heartbeat(self, call: Call[ConsumerGroupHeartbeatResponse], beat: Heartbeat, now: Now) -> None:
-        """Answer once the log has committed what the answer reveals."""
+        """Handle a ConsumerGroupHeartbeat. An answer with a new epoch or assignment waits until the log commits it."""
         request, answer = beat.request, partial(self._context.effects.answer, call)
         try:
             heartbeats.check_request(request, self._context.settings)
@@ -47,12 +47,12 @@ class ConsumerRequests:
             answer(heartbeats.refusal_of(refused))
 
     def renew(self, beat: Heartbeat, now: Now) -> ConsumerGroupHeartbeatResponse | None:
-        """The answer to a heartbeat that only renews a session, as nearly all do; None if it needs `heartbeat`."""
+        """Answer a heartbeat that only renews a session, as nearly all do. Return None if it needs `heartbeat`."""
         group = self._context.groups.get(beat.request.group_id)
         return heartbeats.renew(group, beat, now) if isinstance(group, ConsumerGroup) else None
 
     def _find(self, request: ConsumerGroupHeartbeatRequest, now: Now) -> ConsumerGroup:
-        """The group of the request; a member that joins creates or converts it."""
+        """Return the request's group, or raise RefusedError. A joining member creates the group or converts it."""
         group = self._context.groups.get(request.group_id)
         if group is not None and not isinstance(group, ConsumerGroup | ClassicGroup):
             raise RefusedError(ErrorCode.GROUP_ID_NOT_FOUND, f"this is a {group.type} group: use another group.id")
@@ -63,7 +63,9 @@ class ConsumerRequests:
         if isinstance(group, ConsumerGroup):
             return group
         if request.member_epoch != JOIN_EPOCH:
-            raise heartbeats.unknown_member()  # Kafka's GROUP_ID_NOT_FOUND ends a client that was only paused
+            # Kafka answers GROUP_ID_NOT_FOUND here, which stops a client that was only paused. After this error the
+            # client joins again.
+            raise heartbeats.unknown_member()
         if group is not None:
             return from_classic(group, self._context, now)
         group = ConsumerGroup(request.group_id, self._context, wall_ms=now.wall_ms)
@@ -85,6 +87,7 @@ class ConsumerRequests:
     # ---- classic members
 
     def join(self, call: Call[JoinGroupResponse], group: ConsumerGroup, joining: Joining, now: Now) -> None:
+        """Handle a classic member's JoinGroup. A group without members first becomes a classic group."""
         answer, member_id = partial(self._context.effects.answer, call), joining.request.member_id
         if group.members:
             classic_members.join(group, joining, answer, now)
@@ -107,6 +110,9 @@ class ConsumerRequests:
         return codes
 
     def convert_if_classic(self, group: Group, now: Now) -> None:
-        """Members with different epochs first catch up: in a classic group all but one epoch would be fenced."""
+        """Convert a group of KIP-848 to a classic group if only classic members are left, all with the same epoch.
+
+        Members with different epochs must first catch up, because a classic group would fence all epochs but one.
+        """
         if isinstance(group, ConsumerGroup) and group.members and can_be_classic(group):
             to_classic(group, now)

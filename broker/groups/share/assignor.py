@@ -1,9 +1,11 @@
-"""Divides the members of a share group among the leaders of its partitions. Pure.
+"""Assigns partitions to the members of a share group, by dividing the members among the partitions' leaders. Pure.
 
-Java's share consumer sends a fetch to each leader of its assignment at once, and each leader locks records for it. The
-worker runs those of one answer, while the locks of the others run out in its buffer. So a member gets the partitions of
-only one leader if there are members enough. It gets all partitions of that leader, because one fetch serves them all,
-and then any free member there takes the next job. Invariant: each partition has a member that is subscribed to it.
+Java's share consumer sends a fetch to all leaders of its assignment at once, and each leader locks records for it. The
+worker runs the records of one answer, while the locks of the other answers run out in its buffer. So a member gets the
+partitions of only one leader, if there are enough members. It gets all partitions of that leader, because one fetch
+serves them all, and then any free member at that leader takes the next job.
+
+Invariant: each partition is assigned to at least one member that is subscribed to its topic.
 """
 
 import heapq
@@ -12,15 +14,16 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 PAIRS_MAX: Final = 10_000
-"""The most pairs of member and partition in one topic, unless that would leave one of them without a pair."""
+"""The limit on the total size of all members' assignments in one topic, counted in partitions. It is exceeded only so
+that every member has a partition and every partition has a member."""
 NO_LEADER: Final = -1
 
 Placement = dict[str, dict[int, tuple[int, ...]]]
-"""The partitions by topic and leader."""
+"""The partition numbers of each topic, by topic name and then by the broker id of their leader."""
 
 
 class Plan:
-    """The leaders of each member, for one set of members and one placement."""
+    """Decides from which leaders each member fetches, for one set of members and one placement of the partitions."""
 
     def __init__(
         self,
@@ -28,7 +31,10 @@ class Plan:
         placement: Placement,
         former: Mapping[str, Collection[int]],
     ) -> None:
-        """`subscriptions`: the members by their topics. `former`: their leaders so far, which they keep if they can."""
+        """Compute the plan. `subscriptions` maps each list of topics to the ids of the members that subscribe to it.
+
+        `former` has the leaders that each member had so far. A member keeps its leader if it can.
+        """
         self.placement = placement
         self.leaders: dict[str, list[int]] = {}
         self._subscribers: dict[str, list[str]] = {name: [] for name in placement}
@@ -40,12 +46,14 @@ class Plan:
         self._ranks: dict[tuple[str, int], dict[str, int]] = {}
         for names in sorted(subscriptions):
             self._seat([name for name in names if name in placement], sorted(subscriptions[names]), former)
+        # Partitions that have no member yet, as when there are fewer members than leaders, go to the least busy
+        # subscriber.
         for (name, leader), holders in self._holders.items():
             if not holders and self._subscribers[name]:
                 self._add_leader(self._least_busy(self._subscribers[name], leader, former), leader)
 
     def _seat(self, names: list[str], member_ids: list[str], former: Mapping[str, Collection[int]]) -> None:
-        """Give one leader to each of the members, which are subscribed to these topics."""
+        """Give one leader to each of these members, which all subscribe to the topics `names`."""
         seats, unseated = self._seats(names, len(member_ids)), []
         for name in names:
             self._subscribers[name] += member_ids
@@ -62,7 +70,10 @@ class Plan:
             self._add_leader(member_id, leader)
 
     def _seats(self, names: list[str], count: int) -> Counter[int]:
-        """How many of `count` new members each leader gets: one if it lacks any, then by its share of partitions."""
+        """Return how many of `count` new members each leader of these topics gets.
+
+        A leader without members gets a member first. The rest are divided in proportion to the leaders' partitions.
+        """
         sizes, staff = Counter[int](), dict[int, int]()
         for name in names:
             for leader, partitions in self.placement[name].items():
@@ -81,6 +92,7 @@ class Plan:
         return seats
 
     def _least_busy(self, member_ids: Iterable[str], leader: int, former: Mapping[str, Collection[int]]) -> str:
+        """Return the member with the fewest leaders. Among equals, prefer a member that had this leader before."""
         return min(
             member_ids, key=lambda member_id: (len(self.leaders[member_id]), leader not in former.get(member_id, ()))
         )
@@ -98,7 +110,10 @@ class Plan:
         return tuple(sorted(index for part in parts for index in part))
 
     def _part(self, member_id: str, name: str, leader: int) -> tuple[int, ...]:
-        """All partitions at the leader; in a large group only some, so that its assignments stay small."""
+        """Return the member's partitions of one topic at one leader.
+
+        Usually these are all the leader's partitions. In a large group they are a slice, to keep within `PAIRS_MAX`.
+        """
         partitions, holders = self.placement[name][leader], self._holders[name, leader]
         count = len(partitions)
         own_count = max(PAIRS_MAX // len(self._subscribers[name]), -(-count // len(holders)))
@@ -107,4 +122,5 @@ class Plan:
         if (name, leader) not in self._ranks:
             self._ranks[name, leader] = {holder: rank for rank, holder in enumerate(sorted(holders))}
         first = self._ranks[name, leader][member_id] * count // len(holders)
+        # The slice wraps around at the end of the partitions.
         return partitions[: max(0, first + own_count - count)] + partitions[first : first + own_count]

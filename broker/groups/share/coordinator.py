@@ -1,11 +1,13 @@
-"""The share groups of one coordinator: heartbeats of members, reads and writes of leaders, resets and deletions.
+"""Coordinates share groups: the heartbeats of members, the reads and writes of leaders, resets and deletions.
 
-Pure; a part of `GroupCoordinator`. A method that changes a group returns its result, or raises RefusedError before it
-has changed anything. The driver runs such a method through `answer_when_committed`. Invariant (Q1, Q3): a state is
-written only by the last leader that has opened it, in the order of that leader's writes, and not at all after a reset.
+Pure, and a part of `GroupCoordinator`. A method that changes a group returns its result, or raises RefusedError before
+it has changed anything. The driver runs such a method through `answer_when_committed`.
 
-An epoch is at least the `position`, which is the end of the coordinator's log. So it never repeats, also not in a group
-that is deleted and made again.
+Invariant (Q1, Q3): only the last leader that has opened a partition's state can write it, and that leader's writes take
+effect in their order. After a reset, that leader can't write either.
+
+A state's new epoch is at least `position`, which is the end offset of the coordinator's log. So an epoch never repeats,
+even if the group is deleted and created again.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -35,12 +37,12 @@ LEAVE_EPOCH: Final = -1
 STARTING_INTERVAL_MS: Final = 100
 """The heartbeat interval while leaders choose where the group starts in a new topic."""
 WAITING_INTERVAL_MS: Final = 500
-"""That of a member without partitions, or with some whose leader has not chosen yet."""
+"""The heartbeat interval of a member that has no partitions, or that still waits for a leader to choose the start."""
 NAME_SHOWN_MAX: Final = 249
 
 Result = TypeVar("Result")
 ShareAnswer: TypeAlias = Result | RefusedError | ErrorCode
-"""An ErrorCode means that the write is not committed, so its outcome is unknown."""
+"""The result of a change, or its refusal, or an ErrorCode if the write was not committed and its outcome is unknown."""
 
 
 class Heartbeat(NamedTuple):
@@ -50,14 +52,15 @@ class Heartbeat(NamedTuple):
 
 
 class ShareCoordinator:
-    """The share groups whose records lie in one partition of the offsets topic."""
+    """Holds the share groups of one partition of the offsets topic, and makes all changes to them."""
 
     def __init__(self, context: GroupContext) -> None:
         self.context = context
         self.groups: dict[str, ShareGroup] = {}
         """All share groups among `GroupContext.groups`."""
         self.unstarted: dict[str, None] = {}
-        """The groups with new partitions, for the driver to take: their leaders must choose where they start."""
+        """The ids of groups whose leaders may still have to choose the start offset in a partition. The driver takes
+        the ids out and asks the leaders."""
 
     def on_loaded(self) -> None:
         self.groups = {name: group for name, group in self.context.groups.items() if isinstance(group, ShareGroup)}
@@ -65,7 +68,7 @@ class ShareCoordinator:
     def answer_when_committed(
         self, call: Call[ShareAnswer[Result]], change: Callable[["ShareCoordinator", Now], Result], now: Now
     ) -> None:
-        """Run `change`, and answer with its result or refusal when the log has committed all that this reveals."""
+        """Run `change`, and answer `call` with its result or refusal once all writes so far are committed."""
         result: ShareAnswer[Result]
         try:
             result = change(self, now)
@@ -75,7 +78,7 @@ class ShareCoordinator:
         self.context.journal.when_committed(lambda code: effects.answer(call, code or result))
 
     def _find(self, group_id: str) -> ShareGroup | None:
-        """The share group; raises RefusedError if the id is that of another kind of group."""
+        """Return the share group, or None if the id is unused. Raise RefusedError if another kind of group has it."""
         if (group := self.groups.get(group_id)) is None and group_id in self.context.groups:
             kind = self.context.groups[group_id].type
             reason = f"group {group_id[:NAME_SHOWN_MAX]!r} is a {kind} group, not a share group: use another name"
@@ -83,7 +86,7 @@ class ShareCoordinator:
         return group
 
     def require(self, group_id: str) -> ShareGroup:
-        """The share group; raises RefusedError(GROUP_ID_NOT_FOUND)."""
+        """Return the share group, or raise RefusedError(GROUP_ID_NOT_FOUND) if there is none with this id."""
         if (group := self._find(group_id)) is None:
             raise RefusedError(ErrorCode.GROUP_ID_NOT_FOUND, f"there is no share group {group_id[:NAME_SHOWN_MAX]!r}")
         return group
@@ -123,7 +126,7 @@ class ShareCoordinator:
         return self._update(group, member, request, now)
 
     def would_get_presets(self, request: ShareGroupHeartbeatRequest) -> bool:
-        """Whether this heartbeat would begin its group with the presets. Raises as `heartbeat` does."""
+        """Whether this heartbeat would give its group the safe presets. Raises RefusedError as `heartbeat` does."""
         if request.member_epoch != JOIN_EPOCH or not presets_are_for_all(self.context.image(), self.context.settings):
             return False
         _check_heartbeat(request, self.context.settings.member_metadata_bytes_max)
@@ -145,6 +148,7 @@ class ShareCoordinator:
     def _update(
         self, group: ShareGroup, member: ShareMember, request: ShareGroupHeartbeatRequest, now: Now
     ) -> ShareGroupHeartbeatResponse:
+        """Apply a heartbeat to its member, bring the member's assignment up to date, and return the answer."""
         names, member_id = request.subscribed_topic_names, request.member_id
         topics = member.topics if names is None else tuple(sorted(set(names)))
         rack_id = member.rack_id if request.rack_id is None else request.rack_id
@@ -168,7 +172,7 @@ class ShareCoordinator:
         )
 
     def _add_topics(self, group: ShareGroup, names: Iterable[str], *, is_new: bool) -> int:
-        """Let the group read those of the topics that exist; returns the member's heartbeat interval."""
+        """Add the topics that exist among `names` to the group, and return the member's heartbeat interval in ms."""
         context = self.context
         interval_ms = context.number(
             group.group_id, SHARE_HEARTBEAT_INTERVAL, context.settings.share_heartbeat_interval_ms
@@ -184,7 +188,11 @@ class ShareCoordinator:
     # ---- HTTP workers
 
     def enlist(self, group_id: str, topic_ids: Iterable[UUID], presets: Presets | None, now: Now) -> Presets | None:
-        """See `EnlistWorkers`."""
+        """Add these topics to the group for HTTP workers, and return the group's presets (see `EnlistWorkers`).
+
+        A group that is new or has no presets gets `presets`. If `presets` is None too, nothing changes and the result
+        is None.
+        """
         group, topics = self._find(group_id), self.context.image().topics
         if not all(topic_id in topics for topic_id in topic_ids):
             raise RefusedError(ErrorCode.UNKNOWN_TOPIC_ID, "the group's coordinator does not know a topic yet")
@@ -201,7 +209,10 @@ class ShareCoordinator:
     # ---- leaders
 
     def open(self, group_id: str, partition: SharedPartition, leader: tuple[UUID, int], position: int) -> Opened:
-        """See `OpenShare`; `leader`: the quorum id and the leader epoch."""
+        """Give a leader the partition's stored state with a new epoch, which fences earlier leaders (see `OpenShare`).
+
+        `leader` is the pair of the caller's quorum id and leader epoch. `position` is the end of the coordinator's log.
+        """
         group, (quorum_id, leader_epoch) = self.require(group_id), leader
         if partition.topic_id not in group.states:
             raise RefusedError(ErrorCode.GROUP_ID_NOT_FOUND, f"share group {group_id!r} does not read this topic")
@@ -218,14 +229,18 @@ class ShareCoordinator:
         return Opened(state, group.presets)
 
     def save(self, group_id: str, shares: Sequence[SavedShare], now: Now) -> list[bool]:
-        """See `SaveShares`."""
+        """Store the states that a leader has sent, and return False for each that is fenced (see `SaveShares`).
+
+        A late write with a lower sequence is ignored, and counts as a success.
+        """
         group, outcomes = self.groups.get(group_id), []
         for partition, state, http_use in shares:
             stored = None if group is None else group.state_of(partition)
             is_current = stored is not None and stored.epoch == state.epoch
             outcomes.append(is_current)
             if group is not None and stored is not None and is_current and state.sequence >= stored.sequence:
-                group.put_state(partition, state)  # also an equal one: the write proves that this coordinator leads
+                # An unchanged state is written too, because its commit proves that this broker still coordinates.
+                group.put_state(partition, state)
                 group.note_http_use(partition, http_use, now)
         return outcomes
 
@@ -254,9 +269,10 @@ class ShareCoordinator:
         position: int,
         now: Now,
     ) -> None:
-        """Start again with these states, which have no locks; makes the group if there is none.
+        """Replace the group's states in these partitions, and fence their leaders. Create the group if there is none.
 
-        Only a group without presets gets `presets`.
+        The new `states` have no locks. The group gets `presets` only if it has none yet. Raises RefusedError if the
+        group is in use.
         """
         self.check_unused(group_id, now)
         image = self.context.image()
@@ -276,7 +292,7 @@ class ShareCoordinator:
             )
 
     def delete_topics(self, group_id: str, topic_ids: Iterable[UUID], now: Now) -> None:
-        """Let the group forget topics."""
+        """Delete the group's states in these topics. Raises RefusedError if the group is unknown or in use."""
         self.check_unused(group_id, now)
         group = self.require(group_id)
         for topic_id in topic_ids:
@@ -289,7 +305,7 @@ class ShareCoordinator:
         self.context.journal.write(group.tombstones(), lambda _: self._put(group_id, group))
 
     def follow_topics(self, group: ShareGroup) -> None:
-        """Delete the states of deleted topics (S17), and add those of new partitions."""
+        """Delete the group's states in topics that were deleted (S17), and add states for new partitions."""
         topics = self.context.image().topics
         for topic_id in list(group.states) if self.groups.get(group.group_id) is group else ():
             if topic_id in topics:
@@ -299,7 +315,10 @@ class ShareCoordinator:
 
 
 def _with_letters(state: ShareState, old: ShareState) -> ShareState:
-    """Let dead letters wait on after a reset, unless the reset makes all jobs of their range run again anyway."""
+    """Return the new `state` of a reset, with the dead letters of the `old` state that must keep waiting.
+
+    A range of letters stops waiting only if the reset makes all jobs of that range run again anyway.
+    """
     if state.seal_key:  # a backup brings its own letters
         return state
     waiting = [letters for letters in old.waiting_letters if letters.lowest_offset < state.next_offset]

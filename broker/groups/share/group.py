@@ -1,9 +1,10 @@
 """A share group at its coordinator: its members, its presets, and the stored state of its partitions.
 
-Pure. Every change is made in memory and handed to the journal with its undoing. `assignor.py` says which
-partitions a member gets. Invariants:
-- a partition is assigned only when the offset at which the group starts there is stored;
-- a topic that the group reads has a state for its last partition, so that later partitions are known to be new.
+Pure. Every change is made in memory, and goes to the journal with a function that undoes it. `assignor.py` decides
+which partitions a member gets. Invariants:
+- A partition is assigned only after the group's start offset in that partition is stored.
+- The group has a state for the last partition of each topic that it reads, so that it can recognise later partitions as
+  new.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -28,18 +29,18 @@ from wire.errors import ErrorCode
 PROTOCOL_TYPE: Final = "share"
 ASSIGNOR: Final = "simple"
 HTTP_IDLE_MS: Final = 30_000
-"""For so long after an acquire over HTTP the group counts as in use."""
+"""How long a group counts as in use after an HTTP worker has last asked for records."""
 
 Assigned = dict[UUID, tuple[int, ...]]
 
 
 @dataclass(eq=False, slots=True, kw_only=True)
 class ShareMember(GroupMember):
-    """A change makes a new object."""
+    """A member of a share group. The group replaces the object to change a member, so that the change can be undone."""
 
     rack_id: str | None
     topics: tuple[str, ...]
-    """The names to which it is subscribed, sorted."""
+    """The sorted names of the topics to which the member is subscribed."""
     epoch: int
     previous_epoch: int
     assigned: Assigned
@@ -51,7 +52,7 @@ class Members:
         self._by_topic: dict[str, set[str]] = {}
         self.by_subscription: dict[tuple[str, ...], set[str]] = {}
         self.version = 0
-        """Rises when a member comes, goes, or changes its topics."""
+        """A counter that rises when a member joins, leaves or changes its topics, so that the group plans again."""
 
     def __len__(self) -> int:
         return len(self._by_id)
@@ -99,16 +100,18 @@ class ShareGroup(Group):
         self.protocol_type = PROTOCOL_TYPE
         self.stored_count = 1
         self.presets: Presets | None = None
-        """None until its first member or HTTP worker."""
+        """The settings that the group got when its first member or HTTP worker came, or None before that."""
         self.states: dict[UUID, dict[int, ShareState]] = {}
-        """By topic and partition."""
+        """The stored state of each partition that the group reads, by topic id and partition number."""
         self._context = context
         self._journal = context.journal
         self._started: dict[UUID, tuple[int, ...]] = {}
+        """The cached results of `started_partitions`."""
         self._plan: Plan | None = None
         self._planned_version = -1
         self._planned_image: Image | None = None
-        """With `_planned_version` of the members, what the plan was last compared with; None if that is outdated."""
+        """The image for which `_plan` was last checked, or None if the started partitions may have changed since.
+        `_planned_version` is the `members.version` of that check."""
         self._http_used_ms: float | None = None
         self._http_locks_end_ms: dict[SharedPartition, float] = {}
 
@@ -127,6 +130,7 @@ class ShareGroup(Group):
                 group.presets = {one.name: one.value for one in value.presets}
             elif isinstance(key, records.ShareStateKey):
                 group.states.setdefault(key.topic_id, {})[key.partition] = value
+                # Only locks that were renewed over HTTP are stored, so such a lock shows that the group is in use.
                 locked_ms = max((one.wait_ms for one in value.ranges if one.state == RecordState.ACQUIRED), default=0)
                 group.note_http_use(SharedPartition(key.topic_id, key.partition), HttpUse(None, locked_ms), now)
             elif isinstance(key, records.ShareGroupMemberMetadataKey):
@@ -167,7 +171,7 @@ class ShareGroup(Group):
         )
 
     def put_member(self, member_id: str, member: ShareMember | None, now: Now) -> None:
-        """Add, replace or remove a member; its records are written by `write_member`."""
+        """Add or replace a member in memory, or remove it if `member` is None. `write_member` writes its records."""
         former = self.members.get(member_id)
         self._set_member(member_id, member, now)
         self._journal.write((), lambda later: self._set_member(member_id, former, later))
@@ -183,6 +187,7 @@ class ShareGroup(Group):
             self.renew_session(member_id, now)
 
     def write_member(self, member_id: str, *, with_metadata: bool = True) -> None:
+        """Write the member's records to the journal, or their tombstones if the member was removed."""
         member, metadata, current = self.members.get(member_id), None, None
         if member is not None:
             metadata = records.ShareGroupMemberMetadataValue(
@@ -202,7 +207,7 @@ class ShareGroup(Group):
         self.raise_epoch()
 
     def raise_epoch(self) -> int:
-        """Raise the group's epoch; a refused write leaves a gap."""
+        """Raise the group's epoch and return it. This is not undone if the log refuses it, so epochs may have gaps."""
         self.generation_id += 1
         value = records.ShareGroupMetadataValue(self.generation_id)
         self._journal.write([kind_record(records.ShareGroupMetadataKey(self.group_id), value)])
@@ -218,7 +223,7 @@ class ShareGroup(Group):
         return assigned
 
     def _current_plan(self, image: Image) -> Plan:
-        """The plan, which is made again only if members, started partitions or their leaders have changed."""
+        """Return the assignment's plan, computing it again if members, started partitions or leaders have changed."""
         plan, has_same_members = self._plan, self._planned_version == self.members.version
         if plan is None or not has_same_members or self._planned_image is not image:
             placement = self._placement(image)
@@ -239,7 +244,7 @@ class ShareGroup(Group):
         return placement
 
     def _assigned_leaders(self, image: Image) -> dict[str, list[int]]:
-        """The leaders in the stored assignments, so that a new coordinator moves no member without need."""
+        """Return each member's leaders according to its stored assignment, so that a new coordinator can keep them."""
         leaders = {}
         for member in self.members:
             firsts = (image.partition(topic_id, own[0]) for topic_id, own in member.assigned.items() if own)
@@ -249,7 +254,7 @@ class ShareGroup(Group):
     # ---- states
 
     def copies(self) -> Iterator[GroupOffset]:
-        """The state of each started partition as a checkpoint keeps it: without locks, epochs and members."""
+        """Yield the state of each started partition in the form for a checkpoint, which has no locks or epochs."""
         for partition, state in self.partitions():
             if state.next_offset != NOT_STARTED:
                 waiting = tuple((part.first_number, part.count, part.lowest_offset) for part in state.waiting_letters)
@@ -265,14 +270,14 @@ class ShareGroup(Group):
                 yield GroupOffset(state.topic_name, partition.partition, state.start_offset, queue=queue)
 
     def started_partitions(self, topic_id: UUID) -> tuple[int, ...]:
-        """The partitions in which the group has an offset."""
+        """Return the numbers of the topic's partitions in which the group's start offset has been chosen."""
         if topic_id not in self._started and topic_id in self.states:
             states = self.states[topic_id].items()
             self._started[topic_id] = tuple(sorted(one for one, state in states if state.next_offset != NOT_STARTED))
         return self._started.get(topic_id, ())
 
     def partitions(self) -> list[tuple[SharedPartition, ShareState]]:
-        """All states, sorted by the name of the topic and by partition."""
+        """Return each of the group's partitions with its state, sorted by topic name and partition number."""
         found = [
             (SharedPartition(key, one), state) for key, states in self.states.items() for one, state in states.items()
         ]
@@ -283,14 +288,17 @@ class ShareGroup(Group):
         return None if states is None else states.get(partition.partition)
 
     def add_topic(self, topic: Topic) -> bool:
-        """Give each partition of the topic a state; returns whether one was missing.
+        """Create a state for each partition of the topic that has none. Return whether any state was created.
 
-        Partitions that were added since the group began to read the topic start at 0.
+        A partition that was added after the group began to read the topic starts at offset 0. In the other partitions,
+        the leader chooses the start later.
         """
         states = self.states.get(topic.topic_id, {})
         if len(states) >= len(topic.partitions):
             return False
         known_count = max(states, default=len(topic.partitions)) + 1
+        # The last partition goes first. If only a part of the write survives, the next coordinator must not take the
+        # missing partitions for new ones.
         for index in reversed(range(len(topic.partitions))):
             if index not in states:
                 state = ShareState(topic.name, next_offset=NOT_STARTED if index < known_count else 0)
@@ -337,7 +345,7 @@ class ShareGroup(Group):
     # ---- HTTP workers
 
     def note_http_use(self, partition: SharedPartition, use: HttpUse, now: Now) -> None:
-        """Take a leader's report."""
+        """Remember what a partition's leader has reported about HTTP workers, for `has_http_workers`."""
         if use.idle_ms is not None:
             used_ms = now.monotonic_ms - use.idle_ms
             self._http_used_ms = used_ms if self._http_used_ms is None else max(self._http_used_ms, used_ms)
@@ -347,7 +355,7 @@ class ShareGroup(Group):
             self._http_locks_end_ms.pop(partition, None)
 
     def has_http_workers(self, now: Now) -> bool:
-        """Whether one holds a lock or has asked for records of late, as far as the leaders have reported."""
+        """Whether an HTTP worker holds a lock or has asked for records lately, as far as the leaders have reported."""
         if self._http_used_ms is not None and now.monotonic_ms - self._http_used_ms < HTTP_IDLE_MS:
             return True
         return any(end_ms > now.monotonic_ms for end_ms in self._http_locks_end_ms.values())
@@ -392,7 +400,7 @@ SHARE_KIND: Final = Kind(records.VALUES, ShareGroup.load)
 
 
 def _unlocked(stored: StoredRange) -> UnfinishedJobs:
-    """A delivery that was under way does not count."""
+    """Convert a range of unfinished jobs for a checkpoint. A locked job becomes available, with one delivery fewer."""
     if stored.state == RecordState.ACQUIRED:
         return UnfinishedJobs(stored.first_offset, stored.count, stored.delivery_count - 1, "available", 0)
     return UnfinishedJobs(

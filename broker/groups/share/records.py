@@ -1,7 +1,7 @@
 """The records of share groups in the offsets topic.
 
-Types 10, 11 and 14 are Kafka's. Types 1000 and 1001 are Kraft's own, and take the place of `__share_group_state`.
-Kafka's types 12 and 13 are not needed, since an assignment follows from the members alone.
+Types 10, 11 and 14 are Kafka's. Types 1000 and 1001 are Kraft's own, and replace Kafka's topic `__share_group_state`.
+Kafka's types 12 and 13 store a target assignment. Kraft does not need them, because it computes that from the members.
 """
 
 from typing import ClassVar, Final

@@ -1,4 +1,7 @@
-"""The settings in force for a share group: its own, else its presets, else this node's, else Kafka's defaults."""
+"""Computes the settings that are in force for a share group.
+
+The group's own settings win over its presets, the presets over this node's settings, and those over Kafka's defaults.
+"""
 
 from collections.abc import Mapping
 from typing import Final, NamedTuple
@@ -10,24 +13,24 @@ from metadata.group_configs import DEAD_LETTER_PREFIX, GROUP_CONFIGS, parse_star
 from metadata.image import Image
 
 Presets = dict[str, str]
-"""Settings that are stored with a group when its first worker comes. They are empty if that is a member of Kafka's
-protocol, unless `presets_are_for_all`."""
+"""Default settings that are stored with a group when its first worker comes. If that worker uses Kafka's protocol, the
+presets are empty unless `presets_are_for_all`."""
 PRESET_DELAYS: Final = "1000,10000,60000,300000"
 
 
 class ShareSettings(NamedTuple):
-    """What the leader of a partition needs."""
+    """The parsed settings of a share group that the leader of a partition needs."""
 
     lock_ms: int
     deliveries_max: int
     unfinished_max: int
     delays_ms: tuple[int, ...]
     start_age_ms: int | None
-    """A group starts with the records of this age: 0 for `latest`, None for `earliest`."""
+    """The age of the oldest records with which a new group starts: 0 for `latest`, and None for `earliest`."""
     committed_only: bool
     may_renew: bool
     dead_letter_topic: str
-    """Empty if there is none."""
+    """The name of the group's topic of dead letters, or "" if the group has none."""
     copies_record: bool
 
 
@@ -43,13 +46,13 @@ def safe_presets(group_id: str) -> Presets:
 
 
 def presets_are_for_all(image: Image, node: GroupSettings) -> bool:
-    """Whether a group that a Kafka client begins gets the presets too."""
+    """Whether a group also gets the safe presets when its first worker is a Kafka client."""
     dynamic = image.broker_configs.get(CLUSTER_WIDE, {}).get(PRESETS_FOR_ALL)
     return node.share_presets_for_all if dynamic is None else dynamic == "true"
 
 
 def values_in_force(own: Mapping[str, str], presets: Presets | None, node: GroupSettings) -> dict[str, str]:
-    """The text of every setting of share groups."""
+    """Return the value in force of every setting of a share group, as text. `own` has the group's own settings."""
     defaults = {name: one.default for name, one in GROUP_CONFIGS.items() if name.startswith(("share.", "errors."))}
     of_node = {
         keys.SHARE_LOCK_DURATION: str(node.share_lock_duration_ms),
@@ -62,7 +65,7 @@ def values_in_force(own: Mapping[str, str], presets: Presets | None, node: Group
 
 
 def settings_of(values: Mapping[str, str]) -> ShareSettings:
-    """Parse `values_in_force`."""
+    """Parse the result of `values_in_force` into the settings that a leader needs."""
     return ShareSettings(
         lock_ms=int(values[keys.SHARE_LOCK_DURATION]),
         deliveries_max=int(values[keys.SHARE_DELIVERY_LIMIT]),

@@ -1,8 +1,9 @@
-"""What is stored of a share group in one partition of a topic: one record has all of it.
+"""The stored state of a share group in one partition of a topic. One record holds the whole state.
 
-The partition's leader computes it, and the group's coordinator keeps it in the offsets topic. Its size depends on the
-unfinished records alone (Q5). The names and the order of the fields are stored, and sent to other brokers. A tagged
-field that has its default is not stored, so the fields of metadata version 5 keep their defaults before that version.
+The partition's leader computes the state, and the group's coordinator keeps it in the offsets topic. Its size depends
+only on the unfinished records (Q5). The names and the order of the fields are part of the format that is stored and
+sent to other brokers. A tagged field is not stored while it has its default. So the fields of metadata version 5 must
+keep their defaults until the cluster has that version.
 """
 
 from enum import IntEnum
@@ -12,10 +13,11 @@ from uuid import UUID
 from wire.schema import NO_UUID, Int8, Int16, Int32, Int64, Message, Versions, empty, tag
 
 NOT_STARTED: Final = -1
-"""As `next_offset`: the leader has not yet chosen where the group starts."""
+"""The value of `next_offset` until the leader has chosen where the group starts."""
 NOT_COPIED: Final = -1
 SET_HERE: Final = -2
-"""As `copied_offset`: an operator has set the group's start in a mirrored topic, so the mirror leaves it alone (M4)."""
+"""The value of `copied_offset` after an operator has set the group's start in a mirrored topic. The mirror then leaves
+that start alone (M4)."""
 
 
 class SharedPartition(NamedTuple):
@@ -30,13 +32,13 @@ class RecordState(IntEnum):
     ACQUIRED = 1
     DELAYED = 2
     REJECTED = 3
-    """It waits to be copied to the dead letters."""
+    """A worker has rejected the record, which waits to be copied to the dead letters."""
     EXHAUSTED = 4
-    """As `REJECTED`, after its last delivery."""
+    """The record has used up its deliveries, and waits to be copied to the dead letters."""
 
 
 class Verdict(IntEnum):
-    """What a worker says about a record, by Kafka's numbers."""
+    """How a worker acknowledges a record. The numbers are Kafka's acknowledge types."""
 
     ACCEPT = 1
     RELEASE = 2
@@ -45,21 +47,21 @@ class Verdict(IntEnum):
 
 
 class StoredRange(Message, frozen=True):
-    """Unfinished records with consecutive offsets. Of locks, only those are stored that were renewed over HTTP."""
+    """Unfinished records with consecutive offsets and one state. A lock is stored only if it was renewed over HTTP."""
 
     first_offset: Int64 = 0
     count: Int32 = 0
     delivery_count: Int16 = 0
     state: Int8 = 0
     wait_ms: Int32 = 0
-    """The rest of a delay, or the duration of a lock."""
+    """For delayed records, the time that was left of the delay. For locked records, the duration of the lock."""
     lock_epoch: Annotated[Int64, tag(0)] = 0
     lock_number: Annotated[Int64, tag(1)] = 0
     due_at_ms: Annotated[Int64, tag(2)] = 0
-    """The wall time at which a delay ends; 0 if only its rest is known. Since metadata version 5."""
+    """The wall time at which a delay ends, or 0 if only `wait_ms` is known. Stored from metadata version 5 on."""
 
     def rest_ms(self, wall_ms: int) -> int:
-        """The wait that remains at this time. A wrong clock can't make it longer than `wait_ms` (Q5)."""
+        """Return how much of the wait is left at `wall_ms`. Even with a wrong clock, that is at most `wait_ms` (Q5)."""
         return max(0, min(self.wait_ms, self.due_at_ms - wall_ms)) if self.due_at_ms else self.wait_ms
 
 
@@ -69,64 +71,74 @@ class WaitingLetters(Message, frozen=True):
     first_number: Int64 = 0
     count: Int64 = 0
     lowest_offset: Int64 = 0
-    """None of their jobs has a lower offset."""
+    """A lower bound for the offsets of the jobs that these letters were made from."""
 
 
 class StoredReason(Message, frozen=True):
-    """Why the last deliveries of unfinished jobs have failed, in the words of a worker."""
+    """A worker's reason for a failure, with the offsets of the unfinished jobs whose last delivery failed for it."""
 
     text: str = ""
     offsets: list[Int64] = empty()
 
 
 class ShareState(Message, frozen=True):
-    """All records below `next_offset` are finished, except those of `ranges`."""
+    """The progress of a share group in one partition.
+
+    All records below `next_offset` are finished, except the records in `ranges`.
+    """
 
     wire_versions: ClassVar = Versions(0, 0, flexible_from=0)
 
     topic_name: str = ""
     epoch: Int64 = 0
-    """Rises when a leader opens the state, and at a reset. Only the leader that got this number may write (Q3)."""
+    """Fences former leaders: only the leader that got this epoch may write the state (Q3). The epoch rises when a
+    leader opens the state, and at a reset."""
     sequence: Int64 = 0
-    """Rises with each write of that leader, so that a late write changes nothing."""
+    """Counts the writes of the leader that has `epoch`, so that the coordinator can ignore a write that comes late."""
     reset_epoch: Int64 = 0
-    """The epoch of the last reset: receipts of earlier epochs are void."""
+    """The `epoch` that the last reset gave to the state. Receipts from earlier epochs are invalid."""
     quorum_id: UUID = NO_UUID
-    """The history of the metadata to which `leader_epoch` belongs."""
+    """The id of the quorum that gave out `leader_epoch`. Leader epochs are compared only within one quorum id."""
     leader_epoch: Int32 = -1
-    """That of the last leader that opened the state."""
+    """The leader epoch of the last leader that opened the state."""
     log_epoch: Int32 = -1
-    """That of the last leader that wrote it, whose log had all offsets below `next_offset`; -1 if none has.
+    """The leader epoch of the last leader that wrote the state, or -1 if no leader has written it.
 
-    It holds after a recovery too: the logs keep their epochs, and later ones are higher."""
+    That leader's log had all offsets below `next_offset`. The epoch stays valid after a recovery, because the logs keep
+    their epochs and later epochs are higher.
+    """
     next_offset: Int64 = NOT_STARTED
     """The first offset that was never given out."""
     ranges: list[StoredRange] = empty()
     dead_count: Int64 = 0
-    """Records that were copied to the dead letters, and wait there for a person."""
+    """How many records were copied to the dead letters, and still wait there for an operator."""
     dropped_count: Int64 = 0
-    """Records that were rejected, exhausted or unreadable, and were not copied."""
+    """How many records were rejected, exhausted or unreadable, and got no dead letter."""
     expired_count: Int64 = 0
-    """At most so many jobs left the log before they were finished: by retention, a trim, compaction or damage."""
+    """An upper bound for the jobs that retention, a trim, compaction or damage removed before they were finished."""
     expired_at_ms: Int64 = -1
     """The wall time at which `expired_count` last rose."""
     expired_count_min: Annotated[Int64, tag(0)] = 0
-    """Those of `expired_count` that can't have been markers or aborted records. Since metadata version 5."""
+    """A lower bound for the expired jobs: the part of `expired_count` that can't have been markers or aborted records.
+    Stored from metadata version 5 on."""
     whole_from_offset: Annotated[Int64, tag(1)] = -1
-    """The log's end when the group began, so a hole from here on was a record; -1 if unknown. Since version 5 too."""
+    """The log's end offset when the group began, or -1 if unknown. Every later offset once had a record, so a hole
+    there is a record that was removed. Stored from metadata version 5 on."""
     copied_offset: Annotated[Int64, tag(2)] = NOT_COPIED
-    """The start that a mirror has set. `next_offset` may be higher without any worker: leaders skip unused offsets."""
+    """The start offset that a mirror has set, or `NOT_COPIED` or `SET_HERE`. `next_offset` can't serve for this,
+    because it may rise without any worker when the leader skips unused offsets."""
     dropped_at_ms: Annotated[Int64, tag(10)] = -1
-    """The wall time at which `dropped_count` last rose. This field and the following ones exist since version 5."""
+    """The wall time at which `dropped_count` last rose. This and all later fields exist from metadata version 5 on."""
     seal_key: Annotated[Int64, tag(11)] = 0
-    """The secret with which the group seals its dead letters; 0 before the first."""
+    """The secret with which the group seals its dead letters, or 0 until it writes its first letter."""
     waiting_letters: Annotated[list[WaitingLetters], tag(12)] = empty()
-    """The sealed ones among `dead_count`, in the order of their numbers."""
+    """The letters of `dead_count` that have a seal, as ranges in the order of their numbers."""
     cleared_count: Annotated[Int64, tag(13)] = 0
-    """Dead letters that were tried again or discarded."""
+    """How many dead letters were tried again or discarded."""
     reasons: Annotated[list[StoredReason], tag(14)] = empty()
     cleared_unsealed_offsets: Annotated[list[Int64], tag(15)] = empty()
-    """The jobs of the letters without a seal that were cleared last, while others of that kind wait."""
+    """The job offsets of the latest letters without a seal that were tried again or discarded. They are kept while
+    other such letters wait, so that no letter is subtracted from `dead_count` twice."""
 
     @property
     def start_offset(self) -> int:
@@ -135,12 +147,12 @@ class ShareState(Message, frozen=True):
 
 
 class HttpUse(NamedTuple):
-    """What HTTP workers do in one partition. They are no members, so only its leader sees them."""
+    """A leader's report on the HTTP workers in one partition. They are not members, so only the leader sees them."""
 
     idle_ms: int | None
-    """The time since the last acquire; None if this leader has seen none."""
+    """The time since an HTTP worker last asked for records, or None if this leader has seen no such request."""
     locked_ms: int
-    """The time until their last lock ends; 0 if they hold none."""
+    """The time until the last lock of an HTTP worker ends, or 0 if they hold no lock."""
 
 
 class SavedShare(NamedTuple):
@@ -150,7 +162,7 @@ class SavedShare(NamedTuple):
 
 
 class Opened(NamedTuple):
-    """What a leader starts with."""
+    """What a leader gets when it opens a queue: the stored state with its new epoch, and the group's presets."""
 
     state: ShareState
     presets: dict[str, str] | None
