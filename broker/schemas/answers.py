@@ -1,4 +1,4 @@
-"""The coordinator's answers that need only the registry's state."""
+"""Answers the calls that only read the registry's state, and so need neither the worker process nor a write."""
 
 from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
@@ -13,7 +13,7 @@ from schemas.model import LATEST, StoredVersion, SubjectSettings
 from schemas.registry import Registry, schema_not_found
 
 ANSWER_BYTES: Final = 1024 * 1024
-"""An answer with schemas ends after so many."""
+"""The size at which the answer to `GetSchemas` ends. The caller asks again for the remaining schemas."""
 
 
 def _list_subjects(registry: Registry, call: calls.ListSubjects) -> list[str]:

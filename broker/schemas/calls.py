@@ -1,4 +1,7 @@
-"""What any node asks of the registry's coordinator. The names of the calls and of their fields are sent to it."""
+"""The calls that any node sends to the registry's coordinator.
+
+The names of the classes and of their fields are sent to the other node, so they are part of the protocol.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -13,12 +16,15 @@ from schemas.model import Definition, Level, Mode, SchemaSource, StoredSchema, S
 from wire.errors import ErrorCode, RefusedError
 
 ANSWER_S: Final = 20.0
-"""The coordinator answers every call in this time."""
+"""The time within which the coordinator answers every call, if need be with a timeout error."""
 
 Deleted: TypeAlias = Literal["without", "with", "only"]
+"""Whether a listing leaves out what is soft-deleted, includes it, or has nothing else."""
 
 
 class Registered(Struct, frozen=True):
+    """A version of a subject with its schema. `is_new` is true if the call has just registered it."""
+
     version: StoredVersion
     schema: StoredSchema
     is_new: bool = False
@@ -30,16 +36,19 @@ class KnownSchema(Struct, frozen=True):
     schema: StoredSchema
     definition: Definition
     subjects: frozenset[str]
-    """Those that have it, also in a soft-deleted version."""
+    """The subjects that have a version with this schema, including soft-deleted versions."""
 
 
 class Origin(Struct, frozen=True):
-    """For whom a node sends a call that needs the coordinator's worker. Released nodes neither send nor read this."""
+    """Names the client behind a call that needs the coordinator's worker process.
+
+    Nodes of earlier releases neither send nor read it.
+    """
 
     user: str
-    """The name under which the client takes turns."""
+    """The name under which the client takes turns at the worker process (see `turns.user_of`)."""
     ticket: str
-    """Names this call in `DropSchemaWork`."""
+    """A random id of the call, by which `DropSchemaWork` can refer to it."""
 
 
 class ListSubjects(BrokerCall[list[str]], frozen=True):
@@ -48,7 +57,7 @@ class ListSubjects(BrokerCall[list[str]], frozen=True):
 
 
 class ListSubjectVersions(BrokerCall[list[StoredVersion]], frozen=True):
-    """In ascending order."""
+    """Asks for the versions of these subjects. The answer has each subject's versions in ascending order."""
 
     subjects: list[str]
     deleted: Deleted
@@ -60,26 +69,36 @@ class GetSubjectVersion(BrokerCall[Registered], frozen=True):
     version: int
     deleted: bool = False
     properties: dict[str, str] | None = None
-    """Instead of `version`: the last one whose metadata has these."""
+    """If set, `version` is ignored, and the call asks for the newest version whose metadata has these properties."""
 
 
 class GetSchemas(BrokerCall[list[KnownSchema | None]], frozen=True):
-    """Each is an id, or a GUID as text. The answer may have only the first ones."""
+    """Asks for schemas by id, or by GUID as text. The answer has None for a schema that does not exist.
+
+    A large answer covers only the first keys, and the caller must ask again for the rest.
+    """
 
     keys: list[int | str]
 
 
 class ListSchemaVersions(BrokerCall[list[StoredVersion]], frozen=True):
+    """Asks for all versions, in any subject, that have the schema with this id."""
+
     schema_id: int
 
 
 class ListSchemaUsers(BrokerCall[list[str]], frozen=True):
-    """The subjects that have a schema or refer to it. It is named by its id, or by a subject and a version."""
+    """Asks for the subjects that have a schema, or refer to it directly or through other schemas.
+
+    `schema` is the schema's id, or a pair of subject and version.
+    """
 
     schema: int | tuple[str, int]
 
 
 class ListReferringSchemas(BrokerCall[list[StoredVersion]], frozen=True):
+    """Asks for the live versions whose schemas have a reference to this version."""
+
     subject: str
     version: int
 
@@ -92,25 +111,28 @@ class LookUpSchema(BrokerCall[Registered], frozen=True):
 
 
 class CheckSchema(BrokerCall[list[str]], frozen=True):
-    """Why it is not compatible with a version; with None, why a registration would be refused."""
+    """Asks why a schema is incompatible with a version of the subject. An empty answer means that it is compatible.
+
+    If `version` is None, the schema is checked against the same versions as in a registration.
+    """
 
     subject: str
     source: SchemaSource
     version: int | None
     has_empty_metadata: bool = False
     drafts: dict[str, SchemaSource] | None = None
-    """By subject: a schema that is not registered yet, and that references to the version `LATEST` mean."""
+    """Schemas that are not registered yet, by subject. A reference to such a subject's `LATEST` means its draft."""
     origin: Origin | None = None
 
 
 class GetSubjectSettings(BrokerCall[tuple[SubjectSettings, SubjectSettings]], frozen=True):
-    """The subject's own, and those in force."""
+    """Asks for a subject's settings. The answer is a pair: the subject's own settings, and the settings in force."""
 
     subject: str
 
 
 class GetHighestSchemaId(BrokerCall[int], frozen=True):
-    """0 if none was given."""
+    """Asks for the highest schema id that the registry has given out or skipped. The answer is 0 if there is none."""
 
 
 class ExportedPart(Struct, frozen=True):
@@ -119,7 +141,10 @@ class ExportedPart(Struct, frozen=True):
 
 
 class ExportRegistry(BrokerCall[ExportedPart], frozen=True):
-    """All pages that follow the first are of the state that the registry had then."""
+    """Asks for one page of a copy of the registry. `page` is None at first, and then the last answer's `next_page`.
+
+    All pages show the state that the registry had when the first page was requested.
+    """
 
     page: str | None = None
 
@@ -129,31 +154,34 @@ class RegisterSchema(BrokerCall[Registered], frozen=True):
     source: SchemaSource
     version: int | None = None
     schema_id: int | None = None
-    """Only in the mode IMPORT; it may come with a GUID, as text."""
+    """The id that the schema must get, which only the mode IMPORT allows. `guid` may give its GUID too, as text."""
     guid: str | None = None
     has_empty_metadata: bool = False
-    """The client has sent empty metadata, so the version must not inherit any.
+    """Whether the client has sent empty metadata, so that the version must not inherit the last version's metadata.
 
-    `source` can't say so: a coordinator of an older release would make the empty metadata part of the fingerprint.
+    `source` can't carry this, because a coordinator of an older release would make the empty metadata part of the
+    fingerprint.
     """
     origin: Origin | None = None
 
 
 class DeleteVersions(BrokerCall[list[int]], frozen=True):
+    """Deletes one version, or the whole subject if `version` is None. The answer has the deleted versions' numbers."""
+
     subject: str
     version: int | None
     permanent: bool
 
 
 class SetSubjectLevel(BrokerCall[SubjectSettings], frozen=True):
-    """Answered with the subject's former settings."""
+    """Sets a subject's compatibility level, or unsets it with None. The answer has the subject's former settings."""
 
     subject: str
     level: Level | None
 
 
 class SetSubjectNormalize(BrokerCall[None], frozen=True):
-    """Sent only from metadata version 5 on."""
+    """Sets a subject's `normalize`, or unsets it with None. Nodes send this call only from metadata version 5 on."""
 
     subject: str
     normalize: bool | None
@@ -166,7 +194,7 @@ class SetSubjectMode(BrokerCall[SubjectSettings], frozen=True):
 
 
 class ImportRegistry(BrokerCall[int], frozen=True):
-    """Answered with the number of versions that are new."""
+    """Imports one part of a copy of a registry. The answer is the number of versions that are new to this registry."""
 
     part: RegistryPart
     validate_only: bool
@@ -174,11 +202,11 @@ class ImportRegistry(BrokerCall[int], frozen=True):
 
 
 class ForgetSchemas(BrokerCall[None], frozen=True):
-    """From the coordinator to every node, after a permanent deletion."""
+    """Makes a node clear its cache of schemas. The coordinator sends it to every node after a permanent deletion."""
 
 
 class DropSchemaWork(BrokerCall[None], frozen=True):
-    """The client of a call has left, so the coordinator need not begin further jobs for it."""
+    """Reports that the client of the call with this ticket has left, so the coordinator can drop its waiting jobs."""
 
     ticket: str
 
@@ -190,17 +218,18 @@ COORDINATOR_CALLS: Final = tuple(
 )
 """The calls above that the registry's coordinator answers."""
 WORKING_CALLS: Final = (LookUpSchema, CheckSchema, RegisterSchema, ImportRegistry)
-"""These need the coordinator's worker, and have an `origin`."""
+"""The calls that need the coordinator's worker process. Each has the field `origin`."""
 ADDING_CALLS: Final = (RegisterSchema, SetSubjectLevel, SetSubjectNormalize, SetSubjectMode, ImportRegistry)
-"""The first of these creates the registry's log."""
+"""The calls that can add something to the registry. A node creates the registry's log before it sends the first."""
 
 
 @contextmanager
 def refusals_as_sent() -> Iterator[None]:
-    """Turn a RegistryError into the error that travels between brokers; `refusals_as_received` turns it back.
+    """Turn a RegistryError into a RefusedError, which can be sent to another broker.
 
-    A reply has no field for the registry's own code, and released nodes refuse a new one. So the error is a
-    POLICY_VIOLATION whose message begins with that code. Only these two functions know this.
+    A reply has no field for the registry's own error code, and nodes of earlier releases would refuse a new field. So
+    the error travels as a POLICY_VIOLATION whose message begins with that code. Only this function and
+    `refusals_as_received`, which turns the error back, know this format.
     """
     try:
         yield

@@ -1,7 +1,8 @@
-"""The registry as every node uses it: asks the coordinator until it answers, and keeps the schemas that it has seen.
+"""Every node's client of the registry: it retries calls until the coordinator answers, and caches schemas.
 
-The schema of an id never changes (C1), so a kept one is served while the coordinator moves. Only a permanent deletion
-ends it. With `schema.registry.url` the schemas of records come from that registry, and ours takes no changes.
+The schema of an id never changes (C1), so a node can serve a cached schema while the coordinator moves. Only a
+permanent deletion makes a cached schema invalid. If `schema.registry.url` is set, the schemas of records come from that
+*foreign* registry, and Kraft's own registry accepts no changes.
 """
 
 import asyncio
@@ -24,13 +25,14 @@ from schemas.registry import ENTRY_BYTES, size_of
 from wire.errors import ErrorCode, RefusedError
 
 WAIT_S: Final = 15.0
-"""How long a request waits for a coordinator: longer than the election of the next one takes."""
+"""How long a request waits for a coordinator. That is longer than the election of a new coordinator takes."""
 PAUSE_S: Final = 0.01
 PAUSE_S_MAX: Final = 0.25
 KEPT_BYTES_MAX: Final = 32 * 1024 * 1024
 FRESH_S: Final = 60.0
-"""After so long a kept schema is asked for again, and kept if that fails."""
+"""The age at which a node asks the coordinator again for a cached schema. The schema stays cached if that fails."""
 REFRESH_S: Final = 0.25
+"""How long a request waits for the refresh of cached schemas, before it goes on with the cached ones."""
 PASSING: Final = frozenset(
     {
         ErrorCode.BROKER_NOT_AVAILABLE,
@@ -41,16 +43,17 @@ PASSING: Final = frozenset(
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
     }
 )
+"""The errors that pass by themselves, such as during a change of the coordinator. `ask` retries after them."""
 
 
 class ForeignRegistry(Protocol):
-    """Its methods raise RefusedError if it fails."""
+    """A client of the external registry at `schema.registry.url`. Its methods raise RefusedError if that one fails."""
 
     async def find(self, key: SchemaKey, *, subject: str | None) -> KnownSchema | None:
-        """The result has subjects only if the caller names one that it looks for."""
+        """Return the schema with this id or GUID, or None. Its `subjects` are looked up only if `subject` is given."""
 
     async def find_version(self, subject: str, version: int) -> tuple[int, int] | None:
-        """Return the id and the number of a version."""
+        """Return the schema id and the version number of a subject's version, or None if there is no such version."""
 
 
 class _Kept(NamedTuple):
@@ -60,7 +63,10 @@ class _Kept(NamedTuple):
 
 
 class SchemaClient:
-    """Used on the node's loop. Its methods raise RegistryError, RefusedError or OutcomeUnknownError."""
+    """Sends a node's calls to the registry's coordinator, and caches the schemas that it has looked up.
+
+    Call its methods on the node's loop. They raise RegistryError, RefusedError or OutcomeUnknownError.
+    """
 
     def __init__(
         self,
@@ -72,10 +78,10 @@ class SchemaClient:
     ) -> None:
         self.is_foreign = is_foreign
         self.foreign: ForeignRegistry | None = None
-        """Set by the HTTP API, which has the client for it."""
+        """The client of the external registry. The HTTP API sets it, because that package has the HTTP client."""
         self.converter = WorkerProcess("conversion", tasks)
         self.validator = WorkerProcess("validation", tasks)
-        """Apart from `converter`, so that no reader delays a producer."""
+        """The worker process that validates payloads. It is not `converter`, so that no reader delays a producer."""
         self.counts = Counter[str]()
         self._send = send
         self._leader_changes = leader_changes
@@ -88,7 +94,7 @@ class SchemaClient:
         await self.validator.close()
 
     async def ask(self, call: BrokerCall[Answer], *, wait_s: float = WAIT_S) -> Answer:
-        """Repeat the call for `wait_s` while the coordinator moves."""
+        """Send a call to the coordinator and return the answer. Retry for up to `wait_s` while it is unavailable."""
         if self.is_foreign and isinstance(call, (*calls.ADDING_CALLS, calls.DeleteVersions)):
             message = "this node uses the registry of its setting schema.registry.url: change that one, or unset it"
             raise RegistryError(Code.NOT_PERMITTED, message)
@@ -99,8 +105,10 @@ class SchemaClient:
                 answer: Answer = await self._send(call)
             except (RefusedError, OutcomeUnknownError) as error:
                 is_in_doubt |= isinstance(error, OutcomeUnknownError)
+                # A deletion with an unknown outcome is not repeated. If it has worked, the repetition would be refused,
+                # and the client would get an error for a success.
                 if error.code not in PASSING or (is_in_doubt and isinstance(call, calls.DeleteVersions)):
-                    raise  # a second deletion would be refused, although the first one has worked
+                    raise
                 if self._now_s() + backoff.next_s >= deadline_s:
                     kind = OutcomeUnknownError if is_in_doubt else RefusedError
                     raise kind(error.code, f"the schema registry is not available: {error.message}") from None
@@ -111,18 +119,25 @@ class SchemaClient:
     # ---- schemas by id
 
     def kept(self, key: SchemaKey) -> KnownSchema | None:
-        """The schema, if this node need not ask for it. It may have more subjects by now."""
+        """Return the cached schema, or None if it is not cached or is due for a refresh.
+
+        More subjects may have the schema by now than the result lists.
+        """
         kept = self._kept.get(key)
         return kept.known if kept is not None and self._now_s() < kept.fresh_until_s else None
 
     async def find(self, key: SchemaKey) -> KnownSchema | None:
-        """The schema that a record names."""
+        """Return the schema with this id or GUID, from the cache if possible. Return None if it does not exist."""
         return self.kept(key) or (await self.find_all([key])).get(key)
 
     async def find_all(
         self, keys: Collection[SchemaKey], *, subject: str | None = None
     ) -> dict[SchemaKey, KnownSchema]:
-        """Those of the schemas that exist. One that seems to lack `subject` is asked for again."""
+        """Return the schemas with these ids or GUIDs, leaving out those that do not exist.
+
+        If a cached schema does not list `subject`, the registry is asked again, because the subject may have got the
+        schema since.
+        """
         found: dict[SchemaKey, KnownSchema] = {}
         stale, missing = list[SchemaKey](), list[SchemaKey]()
         for key in keys:
@@ -132,6 +147,7 @@ class SchemaClient:
             else:
                 found[key] = kept.known
                 if self._now_s() >= kept.fresh_until_s:
+                    # Mark the schema as fresh before asking, so that other requests do not refresh it too.
                     self._keep(key, kept.known)
                     stale.append(key)
         answered = await self._load(missing, subject)
@@ -149,7 +165,7 @@ class SchemaClient:
         return await self.load_own(keys)
 
     async def load_own(self, keys: list[SchemaKey]) -> dict[SchemaKey, KnownSchema | None]:
-        """Ask our coordinator, whatever is kept."""
+        """Ask Kraft's own registry for these schemas, without using or filling the cache."""
         answers: list[KnownSchema | None] = []
         while len(answers) < len(keys):
             rest = keys[len(answers) :]
@@ -157,7 +173,7 @@ class SchemaClient:
         return dict(zip(keys, answers, strict=True))
 
     async def find_version(self, subject: str, version: int) -> tuple[KnownSchema, int]:
-        """The schema of a subject's version, which may be `LATEST`, and the version's number."""
+        """Return the schema of a subject's version, and the version's number. `version` may be `LATEST`."""
         if not self.is_foreign:
             own = (await self.ask(calls.GetSubjectVersion(subject, version))).version
             found: tuple[int, int] | None = own.schema_id, own.version
@@ -173,6 +189,7 @@ class SchemaClient:
         return self.foreign
 
     def _keep(self, key: SchemaKey, known: KnownSchema | None) -> None:
+        """Cache a schema, or remove it if `known` is None. Evict the oldest entries when the cache is too large."""
         if (former := self._kept.pop(key, None)) is not None:
             self._kept_bytes -= former.size_bytes
         if known is not None:
@@ -189,7 +206,7 @@ class SchemaClient:
     # ---- copies
 
     async def export(self) -> RegistryCopy:
-        """All that the registry holds, as it was at one moment."""
+        """Return a copy of the whole registry, as it was at one moment."""
         copy, exported = RegistryCopy(), await self.ask(calls.ExportRegistry())
         copy.add(exported.part.entries())
         while exported.next_page is not None:

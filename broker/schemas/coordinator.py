@@ -1,7 +1,10 @@
-"""The registry's coordinator: has schemas parsed and compared by its worker process, and writes what the rules decide.
+"""The registry's coordinator, which answers the calls of all nodes.
 
-Invariants: a change is decided only when all earlier ones are committed, and none is decided meanwhile, so two
-registrations are checked one after the other (C2). An id is answered only when its schema is committed (C1).
+It has its worker process parse and compare schemas, and writes the changes that `schemas.decisions` decides.
+Invariants:
+- The coordinator decides one change at a time, and only when all earlier changes are committed. So two registrations
+  are checked one after the other (C2).
+- A client gets a schema's id only after that schema is committed (C1).
 """
 
 import secrets
@@ -46,26 +49,27 @@ COMPARED_AT_ONCE: Final = 100
 COMPARED_BYTES: Final = 1024 * 1024
 PROBLEMS_MAX: Final = 20
 EXPORTS_KEPT: Final = 4
+"""How many unfinished exports the coordinator keeps. A further export ends the oldest."""
 
 Find = Callable[[SchemaReference], StoredSchema]
 
 
 class RegistryLog(Protocol):
-    """Both methods raise RefusedError or OutcomeUnknownError."""
+    """The log in which the coordinator stores the registry. Its methods raise RefusedError or OutcomeUnknownError."""
 
     @property
     def registry(self) -> Registry:
-        """What is committed."""
+        """The registry's state, which has only committed changes."""
 
     async def settle(self) -> None:
-        """Return when `registry` has all that was ever written."""
+        """Wait until all earlier writes are committed and applied to `registry`."""
 
     async def write(self, changes: Sequence[Change]) -> None:
-        """Return when the changes are committed, and in `registry`."""
+        """Append the changes, and wait until they are committed and applied to `registry`."""
 
 
 class RegistryCoordinator:
-    """Of one leader epoch of the log."""
+    """Answers the registry's calls during one leader epoch of the registry's log."""
 
     def __init__(self, log: RegistryLog, worker: WorkerProcess, *, now_ms: Callable[[], int]) -> None:
         self._log = log
@@ -78,17 +82,18 @@ class RegistryCoordinator:
         self._exports: dict[str, list[Entry]] = {}
 
     async def answer(self, call: BrokerCall[Answer]) -> Answer:
-        """Raises RegistryError, RefusedError or OutcomeUnknownError."""
+        """Handle a call and return its answer. Raises RegistryError, RefusedError or OutcomeUnknownError."""
         read = ANSWERS.get(type(call))
         answer: Answer = await METHODS[type(call)](self, call) if read is None else read(self._registry, call)
         return answer
 
     @asynccontextmanager
     async def _changing(self) -> AsyncIterator[None]:
+        """Hold the exclusive right to change the registry, after all earlier writes have taken effect (C2)."""
         await self._turns.acquire()
         try:
             await self._log.settle()  # an earlier write may have outlived its request
-            with working_for(current_owner()._replace(is_urgent=True)):  # all other changes wait for its jobs
+            with working_for(current_owner()._replace(is_urgent=True)):  # all other changes wait for this one
                 yield
         finally:
             self._turns.release()
@@ -96,6 +101,7 @@ class RegistryCoordinator:
     # ---- schemas
 
     async def _analyse(self, source: SchemaSource, find: Find) -> AnalysedSchema:
+        """Check a schema and have the worker parse it. `find` returns the stored schema for each reference."""
         decisions.check_source(source)
         referenced = [find(reference).fingerprint for reference in source.references]
         analysis = await self._worker.run(Analyse(definition_of(source, lambda reference: find(reference).source)))
@@ -111,7 +117,10 @@ class RegistryCoordinator:
         return Registered(version, self._registry.schema_of(version), is_new)
 
     async def _problems(self, definition: Definition, others: Sequence[StoredVersion], level: Level) -> list[str]:
-        """Refuse an invalid schema; return why it is not compatible with these versions."""
+        """Return the reasons why the schema is incompatible with the versions `others`, up to `PROBLEMS_MAX`.
+
+        Raises RegistryError if the schema itself may not be registered. The worker checks that even without `others`.
+        """
         registry, problems, start = self._registry, list[str](), 0
         while True:
             some, size_bytes = [], 0
@@ -156,12 +165,16 @@ class RegistryCoordinator:
     async def register(self, call: calls.RegisterSchema) -> Registered:
         registry, subject = self._registry, call.subject
         schema = None
-        if registry.has_subject(subject):  # producers repeat their schema at each start, and need not wait for a turn
+        # Producers register their schema again at each start. Such a call changes nothing, so it need not wait for
+        # other changes.
+        if registry.has_subject(subject):
             schema = await self._analyse_given(call.source)
             if (known := await self._repeated(call, schema)) is not None:
                 return known
         async with self._changing():
-            if schema is None or call.source.references:  # what they name may have changed while this one waited
+            # Other changes may have run while this call waited. So its references are resolved again, and the search
+            # for an existing version is repeated.
+            if schema is None or call.source.references:
                 schema = await self._analyse_given(call.source)
             if (known := await self._repeated(call, schema)) is not None:
                 return known
@@ -185,7 +198,7 @@ class RegistryCoordinator:
             return self._registered(registry.version(subject, number), is_new=True)
 
     async def _repeated(self, call: calls.RegisterSchema, schema: AnalysedSchema) -> Registered | None:
-        """Return the version that makes this registration needless."""
+        """Return the subject's existing version that this registration only repeats, or None if there is none."""
         if call.guid is not None:
             return None
         if call.schema_id is not None:  # an id names exactly one schema (C1)
@@ -193,8 +206,9 @@ class RegistryCoordinator:
                 if not exact.is_deleted and call.version in (None, exact.version) and call.schema_id == exact.schema_id:
                     return self._registered(exact)
             return None
-        # A client that sends a descriptor counts the messages of maps in the indexes that it writes, and the normal
-        # form has lost their places. So a descriptor in another spelling becomes a version of its own.
+        # The records of a client that sends a Protobuf descriptor name their message by its index, and that index also
+        # counts the entry messages of maps. The normal form does not keep the positions of those messages, so a
+        # descriptor with another spelling must become a version of its own.
         is_descriptor = call.source.schema_type == "PROTOBUF" and schema.source.text != call.source.text
 
         def is_meant(version: StoredVersion) -> bool:
@@ -208,6 +222,7 @@ class RegistryCoordinator:
     async def _register_with_id(
         self, call: calls.RegisterSchema, schema_id: int, source: SchemaSource, fingerprint: bytes
     ) -> Registered:
+        """Register a schema under the id that the client has chosen, without a check of its compatibility."""
         registry, subject = self._registry, call.subject
         if registry.mode(subject) is not Mode.IMPORT:
             raise RegistryError(Code.NOT_PERMITTED, f"subject {subject!r} is not in the mode IMPORT: leave out the id")
@@ -250,6 +265,7 @@ class RegistryCoordinator:
     # ---- copies
 
     async def export(self, call: calls.ExportRegistry) -> ExportedPart:
+        """Return one page of a copy of the registry. A page is named by the export's random name and a position."""
         name, _, position = (call.page or f"{secrets.token_hex(8)}-0").partition("-")
         if call.page is None:
             self._exports[name] = self._registry.entries()
@@ -308,7 +324,7 @@ METHODS: Final[dict[type, Callable[[RegistryCoordinator, Any], Awaitable[Any]]]]
 
 
 class NoLog:
-    """The registry of a cluster that has not created its log: it is empty, and is only asked what adds nothing."""
+    """Stands in for the registry's log until the cluster creates it. Its registry is empty, and never gets a change."""
 
     def __init__(self) -> None:
         self.registry = Registry()

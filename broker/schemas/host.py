@@ -1,7 +1,8 @@
-"""Brings calls to the registry's coordinator, which is the leader of its log, and is that coordinator in its turn.
+"""Sends this node's calls to the registry's coordinator, and runs the coordinator while this broker leads the log.
 
-The first change creates the log. Until then every node answers for an empty registry. The coordinator's own code is
-imported with the first call or shard, so a cluster without schemas does not hold it.
+The first change of the registry creates the log. Until then, every node answers by itself for an empty registry. The
+coordinator's own code is imported with the first call or shard, so that it takes no memory in a cluster without
+schemas.
 """
 
 from __future__ import annotations
@@ -43,13 +44,17 @@ if TYPE_CHECKING:
 
 SEGMENT_BYTES: Final = 64 * 1024 * 1024
 GRACE_S: Final = 5.0
+"""How much longer than `calls.ANSWER_S` a node waits for the coordinator's answer."""
 FORGET_S: Final = 1.0
 LOOK_S: Final = 0.1
-"""How often a node looks whether the client of a call is still connected."""
+"""The interval at which a node checks whether the client of a call is still connected."""
 
 
 class RegistryHost(CoordinatorHost["RegistryShard"]):
-    """Used on the node's loop."""
+    """A node's part of the schema registry: its client, and the coordinator while this broker leads the log.
+
+    Call its methods on the node's loop.
+    """
 
     def __init__(self, node: NodeContext, broker_calls: BrokerCalls) -> None:
         config = node.config
@@ -68,9 +73,9 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
         self._was_without_log = False
         """Whether the image of the last `on_image_change` had no log of schemas."""
         self._searched: object = None
-        """The topics among which the log was not found."""
+        """The `topic_ids` of the image that was last searched for the log, so that the search is not repeated."""
         self._has_left: dict[str, bool] = {}
-        """By the ticket of each call that is being answered: whether its client has left."""
+        """For each call that this coordinator is answering, by its ticket: whether the call's client has left."""
         broker_calls.incoming.serve(calls.DropSchemaWork, self._drop_work)
         for call_type in calls.COORDINATOR_CALLS:
             broker_calls.incoming.serve(call_type, self._answer)
@@ -83,6 +88,7 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
         return RegistryCoordinator(NoLog(), self.worker, now_ms=self._node.clock.wall_ms)
 
     def _topic_in(self, image: Image) -> Topic | None:
+        """Return the registry's topic. It is recognised by its id, because a user's topic may have the usual name."""
         if self._log_id not in image.topics and image.topic_ids is not self._searched:
             found, self._searched = schema_log_in(image), image.topic_ids
             self._log_id = None if found is None else found.topic_id
@@ -118,11 +124,15 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
         await self.worker.close()
 
     async def send(self, call: BrokerCall[Answer]) -> Answer:
-        """Send a call once. Raises RegistryError, RefusedError or OutcomeUnknownError."""
+        """Send a call to the coordinator without retrying, and return the answer. Create the log if the call needs it.
+
+        Raises RegistryError, RefusedError or OutcomeUnknownError.
+        """
         if not self.has_topic:
             image = self._node.image
             own = image.brokers.get(self._node.broker_id)
-            if own is None or own.epoch != self._node.broker_epoch:  # its image may be from before the log
+            # Until the image has this start's registration, the image may be too old to show an existing log.
+            if own is None or own.epoch != self._node.broker_epoch:
                 raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"node {self._node.broker_id} is starting")
             if not isinstance(call, calls.ADDING_CALLS):
                 return await self._empty.answer(call)
@@ -138,7 +148,10 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
 
     @contextmanager
     def _with_origin(self, call: BrokerCall[Any], broker_id: int) -> Iterator[BrokerCall[Any]]:
-        """Name the client in a call that needs the worker, and send `DropSchemaWork` if that client leaves."""
+        """Yield the call with its `origin` set, and send `DropSchemaWork` if the client leaves during the block.
+
+        A call that does not need the coordinator's worker process is yielded unchanged.
+        """
         if not isinstance(call, calls.WORKING_CALLS):
             yield call
             return
@@ -147,7 +160,7 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
 
         def look() -> None:
             nonlocal timer
-            if owner.has_left():  # a coordinator of an older release refuses this call, and does the work
+            if owner.has_left():  # a coordinator of an older release refuses the drop, and finishes the work
                 dropping = self._calls.call(broker_id, calls.DropSchemaWork(ticket))
                 self._node.tasks.start(dropping, "drop schema work", may_raise=(RefusedError, OutcomeUnknownError))
             else:
@@ -163,8 +176,10 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
     # ---- as the coordinator
 
     async def _answer(self, call: BrokerCall[Any]) -> Any:
+        """Answer a call as the registry's coordinator."""
         shard = self.shard_at(0)
-        if not isinstance(call, calls.GetSchemas):  # S23: all but the schema of an id may have changed at a successor
+        # A successor may have changed anything except the schema of an id, so confirm the leadership first (S23).
+        if not isinstance(call, calls.GetSchemas):
             await shard.confirm()
         with calls.refusals_as_sent(), self._for_client_of(call):
             try:
@@ -181,6 +196,7 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
             except Exception:  # noqa: BLE001 - a client's input costs its request, and not the node
                 self._log.exception("unhandled error in schema registry", call=type(call).__name__)
                 raise OutcomeUnknownError(ErrorCode.UNKNOWN_SERVER_ERROR, "see the coordinator's log") from None
+        # "Not found" is a final answer too, and a successor may have registered the schema (S23).
         if isinstance(call, calls.GetSchemas) and None in answer:
             _check_not_replaced(shard)
             await shard.confirm()
@@ -191,7 +207,7 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
 
     @contextmanager
     def _for_client_of(self, call: BrokerCall[Any]) -> Iterator[None]:
-        """Do the jobs of a call in the turns of its client. All calls that name no client share one user's turns."""
+        """Count the jobs of a call toward its client's turns. All calls without an `origin` count as one user."""
         origin = (call.origin if isinstance(call, calls.WORKING_CALLS) else None) or calls.Origin("", "")
         self._has_left[origin.ticket] = False
         try:
@@ -205,7 +221,7 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
             self._has_left[call.ticket] = True
 
     async def _make_forget(self, broker_id: int) -> None:
-        """A node that misses this checks its cached schemas within a minute."""
+        """Ask a node to clear its cache of schemas. A failure is ignored, as caches are refreshed after a minute."""
         with suppress(RefusedError, OutcomeUnknownError, TimeoutError):
             async with asyncio.timeout(FORGET_S):
                 await self._calls.call(broker_id, calls.ForgetSchemas())
@@ -215,6 +231,9 @@ class RegistryHost(CoordinatorHost["RegistryShard"]):
 
 
 def _check_not_replaced(shard: RegistryShard) -> None:
-    """A former coordinator must not deny what its successor may have registered."""
+    """Raise NOT_COORDINATOR if another broker may be the coordinator by now.
+
+    A former coordinator must not answer "not found" for a schema that its successor may have registered.
+    """
     if not shard.leads or shard.replica.may_be_replaced:
         raise not_coordinator()

@@ -1,4 +1,7 @@
-"""What a node asks of its worker processes, and their results: MessagePack, each after its length (int32)."""
+"""The jobs that a node sends to its worker processes, and their results.
+
+Each job and each answer is sent as its length (int32), followed by MessagePack.
+"""
 
 from typing import Final, Generic, Literal, TypeAlias, TypeVar
 
@@ -8,19 +11,20 @@ from schemas.model import Definition, Level
 
 LENGTH_BYTES: Final = 4
 CPU_S_MAX: Final = 3.0
-"""Of one job. Jobs with many items end early, and return the results so far."""
+"""The CPU time that one job may take before the kernel ends the worker. A job with many items stops much earlier, and
+returns the results that it has so far."""
 MEMORY_BYTES_MAX: Final = 1024 * 1024 * 1024
 
 Result = TypeVar("Result")
 
 
 class Job(Struct, Generic[Result], frozen=True, tag=True):
-    """A subclass names the type of its result."""
+    """The base class of the jobs for a worker process. The type parameter is the type of the job's result."""
 
 
 class Analysis(Struct, frozen=True):
     digest: bytes
-    """Of the canonical form."""
+    """The SHA-256 digest of the schema's canonical form."""
     text: str
     descriptor: bytes
 
@@ -30,13 +34,16 @@ class Analyse(Job[Analysis], frozen=True):
 
 
 class Normalise(Job[bytes], frozen=True):
-    """The result is the digest of the schema's normal form."""
+    """Asks for the SHA-256 digest of the schema's normal form, which other spellings of the schema share."""
 
     definition: Definition
 
 
 class Compare(Job[list[list[str]]], frozen=True):
-    """Check that a schema may be registered. The result has its problems with each of the first of `others`."""
+    """Checks that a schema may be registered, and compares it with `others` at the compatibility `level`.
+
+    The result has a list of problems for each of `others`. It covers only the first of them if the job stops early.
+    """
 
     definition: Definition
     others: list[Definition]
@@ -51,7 +58,11 @@ class Mismatch(Struct, frozen=True, array_like=True):
 
 
 class Convert(Job[list[bytes | Mismatch]], frozen=True):
-    """The result has the converted bytes of each of the first items, or why it does not fit."""
+    """Encodes, decodes or validates payloads with one schema.
+
+    The result has the converted bytes or a `Mismatch` for each item. It covers only the first items if the job stops
+    early.
+    """
 
     conversion: Conversion
     definition: Definition
@@ -62,7 +73,7 @@ class Convert(Job[list[bytes | Mismatch]], frozen=True):
 class JobAnswer(Struct, frozen=True, array_like=True):
     result: Raw
     code: int = 0
-    """Of a refusal; -1 if the machine lacks something, so that another attempt may succeed."""
+    """0 for a success, or the registry's error code. -1 means that the machine has failed, so a retry may succeed."""
     message: str = ""
 
 

@@ -1,4 +1,7 @@
-"""The names under which the registry's coordinator logs its failures. The host needs them before it has a shard."""
+"""The names of the events under which the registry's coordinator logs its failures.
+
+They have their own module, because the host needs them before it imports the shard's code.
+"""
 
 from typing import Final
 

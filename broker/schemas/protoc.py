@@ -1,4 +1,7 @@
-"""Runs protoc inside the worker process. It sees a folder with one file: imports come as descriptors, never by path."""
+"""Runs protoc inside the worker process.
+
+protoc sees only a folder with the one file that it compiles. It gets imported files as descriptors, never by path.
+"""
 
 import os
 import re
@@ -19,7 +22,10 @@ _PLACE: Final = re.compile(rf"^.*{re.escape(OWN_NAME)}:(\d+):(\d+): ")
 
 
 def compile_text(text: str, imports: list[File]) -> File:
-    """Raises RegistryError(INVALID_SCHEMA) with protoc's complaints, or OSError."""
+    """Compile the text of a `.proto` file, and return its descriptor. `imports` has the files that it may import.
+
+    Raises RegistryError(INVALID_SCHEMA) with protoc's error messages, or OSError.
+    """
     with tempfile.TemporaryDirectory(prefix="kraft-protoc-") as name:
         folder = Path(name)
         (folder / "source").mkdir()
@@ -33,6 +39,7 @@ def compile_text(text: str, imports: list[File]) -> File:
 
 
 def _run(arguments: list[str], complaints: Path) -> int:
+    """Run protoc in this process and return its exit status. Its standard error goes to the file `complaints`."""
     former = os.dup(_STANDARD_ERROR)
     try:
         with complaints.open("wb") as file:

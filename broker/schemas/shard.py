@@ -1,4 +1,4 @@
-"""The log of the registry at the broker that leads it: the only partition of its topic, in one leader epoch."""
+"""Loads and writes the registry's log at the broker that leads it. The log is the only partition of its topic."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -25,15 +25,20 @@ WRITE_TIMEOUT_MS: Final = 5_000
 
 
 class RegistryCore:
+    """The core that `Shard` drives: the registry's committed state, and the writes that change it."""
+
     def __init__(self) -> None:
         self.registry = Registry()
         self.effects = Effects[str]()
 
     def expire(self, now: Now) -> None:
-        """The registry has no deadlines."""
+        """Do nothing, because the registry has no deadlines."""
 
     def write(self, call: Call[ErrorCode], changes: Sequence[Change], records: list[LogRecord]) -> None:
-        """Answer with an error code. Changes take effect when they are committed, also after the answer (C1)."""
+        """Write the records of these changes, and answer `call` with NONE or an error code.
+
+        The changes take effect when they are committed, even if the call has already got a timeout (C1).
+        """
         answer = self.effects.once(call)
 
         def committed(_: Now) -> None:
@@ -45,6 +50,8 @@ class RegistryCore:
 
 
 class RegistryShard(Shard[RegistryCore]):
+    """The registry's log during one leader epoch. It serves its coordinator as the `RegistryLog`."""
+
     events = EVENTS
 
     def __init__(self, replica: Replica, node: NodeContext, worker: WorkerProcess) -> None:
@@ -63,10 +70,11 @@ class RegistryShard(Shard[RegistryCore]):
             raise DecodeError(str(error)) from None
 
     def _on_loaded(self) -> None:
-        """Skip the ids that lost records may have given out (C1).
+        """Skip the schema ids that lost records may have given out, so that no id is used twice (C1).
 
-        Each registration takes an offset, which bounds those of damaged records. A recovery may have lost the end of
-        the log; the leader epoch says how many there were since its last record.
+        If records were damaged, the shard skips as many ids as the log has offsets, because each registration takes at
+        least one offset. It also skips `SKIPPED_IDS` for each recovery since the log's last record, because a recovery
+        may have lost the end of the log. The leader epoch shows their number, since each adds `EPOCH_STEP` to it.
         """
         log = self.replica.log
         recoveries = (self.leader_epoch - max(last_record_epoch(log), 0)) // EPOCH_STEP
@@ -78,12 +86,15 @@ class RegistryShard(Shard[RegistryCore]):
         await self.wait_until_written()
         if not self.leads:
             raise not_coordinator()
+        # The high watermark may have passed writes whose callbacks have not run yet.
         self._advance()
 
     async def write(self, changes: Sequence[Change]) -> None:
         if not changes:
             return
-        if self._has_unwritten_skip:  # after this write, the next leader would see no reason to skip
+        # This write gives the log a record of the current epoch, so the next leader would see no recovery and skip
+        # nothing. The skip must therefore be stored with it.
+        if self._has_unwritten_skip:
             changes = [HighestId(self.registry.next_id - 1), *changes]
         records = await collect(LogRecord(*encode_change(change)) for change in changes)
         if not self.leads:

@@ -1,8 +1,8 @@
-"""Shares a worker process, or the right to change the registry, between users.
+"""Shares a worker process, or the right to change the registry, fairly between users.
 
-A job of a few kB can take seconds, so the order of arrival would let one user stall all others. Each user has a queue
-instead, and the next turn goes to the user who has had the least time (start-time fair queueing). A user with cheap
-jobs therefore waits for one costly job of each other user at most, however many those users have sent.
+A job of a few kB can take seconds, so serving jobs in the order of their arrival would let one user stall all others.
+Instead each user has a queue, and the next turn goes to the user who has had the least time (start-time fair queueing).
+A user with cheap jobs therefore waits for at most one costly job of each other user, however many jobs they have sent.
 """
 
 import asyncio
@@ -18,10 +18,12 @@ from broker.access.identity import ANONYMOUS, Identity
 from wire.errors import ErrorCode, RefusedError
 
 WAITING_MAX: Final = 2_000
-"""Of one user. Cheap jobs come in such numbers when many clients start at once, and take a millisecond each."""
+"""The most jobs that one user may have waiting. Many clients that start at once send that many jobs of about 1 ms."""
 COSTLY_WAITING_MAX: Final = 8
-"""Of a user of whose last four turns two were costly. A single slow turn may only have started the process."""
+"""The most jobs that a user may have waiting if at least two of the user's last four turns were costly. One costly turn
+does not count, because it may only have started the worker process."""
 COSTLY_S: Final = 0.25
+"""A turn that takes longer than this counts as costly."""
 PATIENCE_S: Final = 0.005
 REMEMBERED_S: Final = 60.0
 
@@ -30,27 +32,30 @@ CONNECTION: Final[ContextVar[asyncio.BaseTransport | None]] = ContextVar("CONNEC
 
 
 class Owner(NamedTuple):
-    """For whom a job is done."""
+    """The client for which a job is done."""
 
     user: str
     has_left: Callable[[], bool] = lambda: False
-    """Whether the client no longer waits for the answer."""
+    """Returns whether the client has stopped waiting for the answer."""
     is_urgent: bool = False
-    """Other users wait for this job, so it goes before the other jobs of its own user."""
+    """Whether the job goes before the other jobs of its user, because other users wait for it."""
 
 
 _OWNER: Final[ContextVar[Owner | None]] = ContextVar("owner", default=None)
 
 
 def user_of(client: Identity | None) -> str:
-    """The name under which a client takes turns: its address if it has not logged in, and empty for the node itself."""
+    """Return the name under which a client takes turns.
+
+    That is the client's principal, or its address if it has not logged in. For the node itself (None) it is empty.
+    """
     if client is None:
         return ""
     return client.host if client.principal == ANONYMOUS else client.principal
 
 
 def current_owner() -> Owner:
-    """The owner that `working_for` has named, or else the client whose request is being handled."""
+    """Return the owner that `working_for` has set, or else the client whose request is being handled."""
     if (owner := _OWNER.get()) is not None:
         return owner
     user, connection = user_of(REQUESTER.get()), CONNECTION.get()
@@ -69,13 +74,14 @@ def working_for(owner: Owner) -> Iterator[None]:
 class _Waiter(NamedTuple):
     owner: Owner
     outcome: asyncio.Future[RefusedError | None]
-    """None when its turn has come."""
+    """Gets the result None when the waiter's turn has come, or the error if the waiter is refused."""
 
 
 @dataclass(eq=False, slots=True)
 class _User:
     served_s: float = 0.0
-    """The time of the user's turns so far. A user who pauses is moved up to the others, and so saves no time."""
+    """The total time of the user's turns. After a pause it is raised to that of the last user served, so that a user
+    can't save up time."""
     last_turns_s: deque[float] = field(default_factory=lambda: deque(maxlen=4))
     waiting: deque[_Waiter] = field(default_factory=deque)
     seen_s: float = 0.0
@@ -89,17 +95,17 @@ class Turns:
     """A lock that is fair between users. Call its methods on the node's loop."""
 
     def __init__(self, now_s: Callable[[], float] | None = None, *, limits_costly: bool = True) -> None:
-        """`limits_costly`: whether a user with long turns gets a short queue."""
+        """With `limits_costly`, a user whose turns are costly may have only `COSTLY_WAITING_MAX` jobs waiting."""
         self._limits_costly = limits_costly
         self._now_s = now_s or (lambda: asyncio.get_running_loop().time())
         self._users: dict[str, _User] = {}
-        """Those who have asked within `REMEMBERED_S`, in the order of their last requests."""
+        """The users who have asked for a turn within `REMEMBERED_S`, in the order of their last requests."""
         self._queued: dict[_User, None] = {}
-        """Those who wait."""
+        """The users who have jobs waiting."""
         self._holder: _User | None = None
         self._began_s = 0.0
         self._served_s = 0.0
-        """The time that the last holder had had when its turn began."""
+        """The `served_s` that the latest holder had when its turn began."""
         self._patience: asyncio.TimerHandle | None = None
 
     @property
@@ -107,7 +113,10 @@ class Turns:
         return self._holder is not None
 
     async def acquire(self) -> None:
-        """Wait for the turn of the current owner. Raises RefusedError if its queue is full, or its client has left."""
+        """Wait until `current_owner` gets its turn. The caller must then call `release`.
+
+        Raises RefusedError if the user has too many jobs waiting, or if the client has left.
+        """
         owner = current_owner()
         user = self._user(owner.user)
         waiter = _Waiter(owner, asyncio.get_running_loop().create_future())
@@ -152,6 +161,7 @@ class Turns:
         return min(self._queued, key=lambda user: user.served_s, default=None)
 
     def _hand_on(self) -> None:
+        """Give the free turn to the waiting user who has had the least time."""
         if self._patience is not None:
             self._patience.cancel()
             self._patience = None
@@ -163,7 +173,7 @@ class Turns:
                 del self._queued[user]
 
     def _shorten_queue(self, user: _User) -> None:
-        """Refuse the newest jobs of a user who has too many. These would only wait until their requests time out."""
+        """Refuse the newest jobs of a user who has too many waiting, because their requests would only time out."""
         is_costly = self._limits_costly and user.is_costly
         waiting_max, jobs = (COSTLY_WAITING_MAX, "costly jobs") if is_costly else (WAITING_MAX, "jobs")
         if len(user.waiting) > waiting_max:
@@ -177,7 +187,7 @@ class Turns:
 
 
 def _still_waits(waiter: _Waiter) -> bool:
-    """Whether a job is still wanted. The job of a client that has left is refused here."""
+    """Return whether the waiter still wants its turn. If its client has left, refuse the waiter and return False."""
     if not waiter.outcome.done() and waiter.owner.has_left():
         waiter.outcome.set_result(RefusedError(ErrorCode.REQUEST_TIMED_OUT, "the client has closed its connection"))
     return not waiter.outcome.done()

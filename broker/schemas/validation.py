@@ -1,7 +1,7 @@
 """Refuses records that do not name a schema of their topic's subject, or whose payload does not fit that schema.
 
-Null keys and values pass. Invariant (C3): a record that could not be checked never passes; its producer gets an error
-after which it tries again.
+Null keys and values always pass. Invariant (C3): a record that could not be checked never passes. Its producer gets a
+retriable error instead.
 """
 
 import asyncio
@@ -28,11 +28,12 @@ from wire.record_prefixes import HEADERS_MAX, prefixes_of
 from wire.records import TIMESTAMP_MAX, TooManyHeadersError
 
 WAIT_S: Final = 5.0
-"""For the registry; clients give up on a request after 30 s."""
+"""How long a validation waits for the registry. It is well below the 30 s after which clients give up on a request."""
 SCHEMAS_MAX: Final = 100
-"""Different ones in a batch that the node has to ask for."""
+"""The most different schemas that a batch's keys or values may name, if the node must look them up or check
+payloads."""
 QUICK_WEIGHT_MAX: Final = 2 * LOOP_WEIGHT_MAX
-"""Enough for a batch of a MiB with records of a KiB."""
+"""The highest weight (`weight_of_batch`) that is validated on the loop. It allows 1 MiB of records of 1 KiB each."""
 _headers_of: Final = attrgetter("headers")
 
 
@@ -40,7 +41,8 @@ class Validation(NamedTuple):
     """What a topic demands of its records."""
 
     parts: dict[bool, str]
-    """The subjects of the parts of a record that are checked, by whether the part is the key."""
+    """The subject for each checked part of a record. The dict's key is True for the record's key, False for its
+    value."""
     checks_payloads: bool
 
 
@@ -54,9 +56,10 @@ def validation_of(topic: Topic) -> Validation | None:
 
 
 def passes_at_once(client: SchemaClient, validation: Validation, batches: list[RecordBatch]) -> bool:
-    """Whether the records name only schemas that this node knows of the topic. If not, call `check_and_validate`.
+    """Whether the records are valid according to the node's cache of schemas alone. This is the fast path.
 
-    For batches up to `QUICK_WEIGHT_MAX`; it gives up on records with very many headers.
+    False does not mean that they are invalid: the caller must then use `check_and_validate`. The result is also False
+    if the topic checks payloads, or if the records have very many headers. Pass only batches up to `QUICK_WEIGHT_MAX`.
     """
     if validation.checks_payloads:
         return False
@@ -75,7 +78,7 @@ def passes_at_once(client: SchemaClient, validation: Validation, batches: list[R
 
 
 def _prefixes_pass(client: SchemaClient, validation: Validation, batch: RecordBatch) -> bool:
-    """As `_passes`, without parsing the records; False also for unusual ones."""
+    """Do the check of `_passes` on a batch's raw bytes. Also return False if the batch is compressed or unusual."""
     if batch.compression or not -TIMESTAMP_MAX <= batch.base_timestamp <= TIMESTAMP_MAX:
         return False
     data = batch.plain_records()
@@ -97,6 +100,7 @@ def _prefixes_pass(client: SchemaClient, validation: Validation, batch: RecordBa
 
 
 def _passes(client: SchemaClient, validation: Validation, records: list[Record]) -> bool:
+    """Whether every checked key and value names a schema that the cache has for the topic's subject."""
     return all(_are_known(client, validation, _schemas_in(records, is_key=one), is_key=one) for one in validation.parts)
 
 
@@ -112,7 +116,7 @@ def _records_in(batches: list[RecordBatch]) -> list[Record]:
 
 
 def _schemas_in(records: list[Record], *, is_key: bool) -> set[SchemaKey | None]:
-    """The schemas that the keys or the values name; None stands for those that name none."""
+    """Return the ids or GUIDs of the schemas that the keys or the values name. The set has None if any names none."""
     _, _, keys, values, headers = zip(*records, strict=True) if records else ((),) * 5
     contents = keys if is_key else values
     if any(headers):
@@ -130,7 +134,10 @@ def _schemas_in(records: list[Record], *, is_key: bool) -> set[SchemaKey | None]
 
 
 async def _validate(client: SchemaClient, validation: Validation, checked: CheckedBatches) -> CheckedBatches:
-    """Add the fault that the records have. It does not apply to a batch that is in the log already (S15)."""
+    """Return `checked`, with its `fault` set if the records are invalid or can't be validated now.
+
+    The fault is returned and not raised, because it must not refuse a repeated batch that is in the log already (S15).
+    """
     is_quick = sum(weight_of_batch(batch.buffer) for batch in checked.batches) <= QUICK_WEIGHT_MAX
     if checked.fault is not None or (is_quick and passes_at_once(client, validation, checked.batches)):
         return checked
@@ -148,6 +155,7 @@ async def _validate(client: SchemaClient, validation: Validation, checked: Check
             problems = await _problems(client, validation, records, is_key=is_key) | problems
     except (RefusedError, OutcomeUnknownError, RegistryError, TimeoutError) as error:
         reason = f"the records cannot be validated now: {str(error) or 'the schema registry does not answer'}"
+        # Producers retry after this error code (C3).
         return CheckedBatches(checked.batches, RefusedError(ErrorCode.NOT_ENOUGH_REPLICAS, reason))
     if not problems:
         return checked
@@ -162,7 +170,7 @@ async def _validate(client: SchemaClient, validation: Validation, checked: Check
 async def _problems(
     client: SchemaClient, validation: Validation, records: list[Record], *, is_key: bool
 ) -> dict[int, str]:
-    """Why each invalid key or value is refused, by the index of its record."""
+    """Validate the records' keys or values, and return the reason for each invalid one by the index of its record."""
     part, subject = "key" if is_key else "value", validation.parts[is_key]
     problems: dict[int, str] = {}
     payloads: dict[SchemaKey, dict[int, bytes]] = {}
@@ -201,7 +209,11 @@ async def check_and_validate(
     now_ms: int,
     writers: Sequence[Identity] = (),
 ) -> CheckedBatches:
-    """Raises as `check_append`. `writers`: those whose records these are; by default the client of the request."""
+    """Run the checks of an append, and validate the records' schemas. Raises as `check_append` does.
+
+    Invalid records are reported in the result's `fault`. `writers` has the clients that wrote the records, and the work
+    counts toward the first one's turns. By default that is the client of the current request.
+    """
     checked = await check_if_long(buffer, config, now_ms=now_ms)
     # The work goes on if the writer leaves, because a producer with acks=0 may close its connection at once.
     with working_for(Owner(user_of(writers[0]) if writers else current_owner().user)):
@@ -217,7 +229,7 @@ def check_at_leader(
     now_ms: int,
     writers: Sequence[Identity] = (),
 ) -> Awaitable[CheckedBatches | None]:
-    """As `check_if_long`, with the validation that the topic demands."""
+    """Check batches before an append, with `check_and_validate` if the topic validates and else `check_if_long`."""
     if (validation := validation_of(topic)) is None:
         return check_if_long(buffer, config, now_ms=now_ms)
     return check_and_validate(client, validation, buffer, config, now_ms=now_ms, writers=writers)

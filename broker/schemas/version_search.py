@@ -1,9 +1,9 @@
-"""Finds the versions of a subject that a client means, also if the client spells the schema in its own way.
+"""Finds the version of a subject that has a client's schema, even if the client spells the schema differently.
 
 Kafka Connect, for example, fetches a schema by its id, prints it with Java's libraries, and asks for the version of
-that text. A fingerprint does not cover such spellings, and can't be changed, because ids and GUIDs depend on it (C1).
-So if no fingerprint matches, the search compares normal forms. These are computed when they are first needed and are
-kept only in memory, so a later release may make them cover more spellings.
+that text. Such a text has another fingerprint, and fingerprints can't be changed, because ids and GUIDs depend on them
+(C1). So if no fingerprint matches, the search compares normal forms. A normal form is computed when it is first needed
+and is kept only in memory, so a later release may make it cover more spellings.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,8 +21,10 @@ from schemas.model import SchemaMetadata, SchemaReference, SchemaSource, StoredS
 from schemas.registry import Registry
 
 SEARCHED_VERSIONS_MAX: Final = 1_000
-"""A new coordinator must parse each searched version once, so older versions are found only by their fingerprints."""
+"""How many of a subject's newest versions are compared by normal form. Older versions are found only by fingerprint.
+There is a limit because a new coordinator must parse each compared version once."""
 UNSTORED_DIGESTS_MAX: Final = 1_000
+"""By how many the cached digests may outnumber the stored schemas before those of unregistered schemas are dropped."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,11 +32,11 @@ class AnalysedSchema:
     """A client's schema, after the worker has parsed it."""
 
     source: SchemaSource
-    """As it would be stored."""
+    """The schema in the form in which the registry would store it."""
     digest: bytes
-    """Of the canonical form."""
+    """The digest of the schema's canonical form."""
     referenced: Sequence[bytes]
-    """The fingerprint of each reference."""
+    """The fingerprint of each schema that this schema refers to."""
 
     @property
     def fingerprint(self) -> bytes:
@@ -44,18 +46,21 @@ class AnalysedSchema:
         return AnalysedSchema(structs.replace(self.source, metadata=metadata), self.digest, self.referenced)
 
     def is_spelled_as(self, stored: StoredSchema) -> bool:
-        """Whether the two schemas differ in their metadata at most."""
+        """Whether this schema is the same as `stored`, apart from its metadata."""
         return self.with_metadata(stored.source.metadata).fingerprint == stored.fingerprint
 
 
 class VersionSearch:
-    """Belongs to one coordinator, and is used on the node's loop."""
+    """Searches a subject for the version with a given schema, and caches normal forms for that.
+
+    Each coordinator has its own search. Call its methods on the node's loop.
+    """
 
     def __init__(self, registry: Registry, worker: WorkerProcess) -> None:
         self._registry = registry
         self._worker = worker
         self._normal_digests: dict[bytes, bytes] = {}
-        """By fingerprint."""
+        """The digest of each schema's normal form, by the schema's fingerprint."""
         self._claimed: set[bytes] = set()
         """The fingerprints of the stored schemas whose normal forms some search is waiting for."""
 
@@ -68,9 +73,11 @@ class VersionSearch:
         deleted: bool = False,
         has_empty_metadata: bool = False,
     ) -> StoredVersion | None:
-        """Return the version that matches the schema best, of those that are meant. `deleted`: or a soft-deleted one.
+        """Return the subject's version that matches the schema best, or None if no version matches.
 
-        A version with the schema's fingerprint always wins.
+        Only versions that pass `is_meant` count, and soft-deleted versions count only with `deleted`. A version with
+        the schema's fingerprint always wins. Among versions with the same normal form, the search prefers a live
+        version, then the closest metadata, then the same spelling, and then the newest version.
         """
         for version in self._registry.versions_of(subject, schema.fingerprint):
             if (deleted or not version.is_deleted) and is_meant(version):
@@ -94,6 +101,7 @@ class VersionSearch:
     def _candidates(
         self, subject: str, source: SchemaSource, *, deleted: bool
     ) -> list[tuple[StoredVersion, StoredSchema]]:
+        """Return the subject's newest versions that could match `source`, judged by schema type and references."""
         references = _used_references(source)
         # A class that is generated from Avro has the types of all references written out.
         takes_any_references = source.schema_type == "AVRO" and not references
@@ -106,11 +114,11 @@ class VersionSearch:
         ]
 
     async def _normalise_all(self, schemas: Sequence[StoredSchema]) -> None:
-        """Make sure that the normal form of each schema is known.
+        """Compute the digest of the normal form for each of these schemas that has none in the cache.
 
-        Many clients search one subject at once when an application starts. They share the schemas between them, or
-        each of them would have all parsed. No search waits for another one, whose user may have a long queue or have
-        left: at the end it has the forms computed that are still missing.
+        Many clients search the same subject at once when an application starts. In the first loop they divide the
+        schemas between them, so that not every search has all schemas parsed. A search never waits for another search,
+        whose user may have a long queue or may have left. So the second loop computes whatever is still missing.
         """
         for stored in schemas:
             if stored.fingerprint not in self._claimed:

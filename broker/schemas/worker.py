@@ -1,7 +1,8 @@
-"""The worker process: parses schemas and converts payloads, one job at a time, from its input to its output.
+"""The program of the worker process, which parses schemas and converts payloads.
 
-A small schema can take hours to check or to apply, and no thread can be stopped. So the kernel ends this process when a
-job takes too much CPU time, and limits its memory. It also ends with its input, so it does not outlive its node.
+It reads one job at a time from its standard input, and writes the answer to its standard output. A small schema can
+take hours to check or to apply, and Python can't stop a thread. So the kernel ends this process when a job takes too
+much CPU time, and limits its memory. The process also ends when its input closes, so it does not outlive its node.
 """
 
 import hashlib
@@ -37,11 +38,12 @@ from schemas.formats.parsed import ParsedSchema
 from schemas.model import Definition
 
 TURN_CPU_S: Final = 0.1
-"""After so long a job begins no further item, so that other requests get their turn."""
+"""The CPU time after which a job begins no further item, so that other requests get their turn."""
 RESULT_BYTES: Final = 2 * 1024 * 1024
+"""The size of results after which a conversion begins no further item."""
 DECODED_BYTES_MAX: Final = 16 * 1024 * 1024
 KEPT_BYTES_MAX: Final = 8 * 1024 * 1024
-"""Of the texts of parsed schemas; each counts at least `KEPT_BYTES_MIN`."""
+"""The limit of the cache of parsed schemas, by the size of their texts. A schema counts at least `KEPT_BYTES_MIN`."""
 KEPT_BYTES_MIN: Final = 8 * 1024
 PROBLEMS_MAX: Final = 20
 RECURSION_MAX: Final = 3_000
@@ -52,6 +54,8 @@ NEEDS_EXTRA: Final = (
 
 
 class ParsedSchemas:
+    """A cache that parses a schema at its first use, and evicts the schemas that were used least recently."""
+
     def __init__(self) -> None:
         self._kept: dict[Definition, ParsedSchema] = {}
         self._kept_bytes = 0
@@ -68,7 +72,7 @@ class ParsedSchemas:
 
 
 def _parse(definition: Definition) -> ParsedSchema:
-    """Each library is imported with the first schema that needs it."""
+    """Parse a schema. The library for each format is imported only when a schema of that format comes."""
     if definition.schema_type == "AVRO":
         from schemas.formats.avro_schema import AvroSchema  # noqa: PLC0415 - see above
 
@@ -91,6 +95,7 @@ def _schemas() -> ParsedSchemas:
 
 
 def work_on(job: AnyJob) -> JobAnswer:
+    """Do a job, and return its result or its error as a `JobAnswer`."""
     try:
         match job:
             case Analyse():
@@ -140,7 +145,8 @@ def _convert(job: Convert) -> Iterator[bytes | str]:
             else:
                 converted = (parsed.encode if job.conversion == "encode" else parsed.decode)(item, is_v2=job.is_v2)
         except MemoryError:
-            signal.raise_signal(signal.SIGPROF)  # as after too much time, the node then leaves out the items after it
+            # End the process as the CPU limit does, so that the node refuses this item and skips the later items.
+            signal.raise_signal(signal.SIGPROF)
         except Exception as error:  # noqa: BLE001 - as above
             yield _printable(_reason(error))
         else:
@@ -159,13 +165,13 @@ def _reason(error: Exception) -> str:
 
 
 def _printable(text: str) -> str:
-    """JSON may have halves of surrogate pairs, which a message cannot quote."""
+    """Replace lone surrogates, which JSON input may contain but which can't be encoded in an error message."""
     return text.encode(errors="replace").decode()
 
 
 def main() -> None:
     source, sink = sys.stdin.buffer, os.fdopen(os.dup(1), "wb")
-    os.dup2(2, 1)  # nothing that a library prints is taken for a result
+    os.dup2(2, 1)  # whatever a library prints goes to standard error, so that the node can't take it for a result
     warnings.simplefilter("ignore")
     sys.setrecursionlimit(RECURSION_MAX)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
@@ -175,6 +181,7 @@ def main() -> None:
     decoder = msgspec.msgpack.Decoder(AnyJob)
     while length := source.read(LENGTH_BYTES):
         job = decoder.decode(source.read(int.from_bytes(length)))
+        # This timer counts CPU time, and its signal SIGPROF ends the process.
         signal.setitimer(signal.ITIMER_PROF, CPU_S_MAX)
         outcome = msgspec.msgpack.encode(work_on(job))
         sink.write(len(outcome).to_bytes(LENGTH_BYTES) + outcome)

@@ -21,7 +21,8 @@ from wire.errors import ErrorCode, RefusedError
 
 IDLE_S: Final = 300.0
 ANSWER_S: Final = 60.0
-"""The worker limits its own CPU time. This is for one that does not run at all."""
+"""How long the node waits for a job's answer. The worker limits its own CPU time, so this only catches a hung
+worker."""
 ITEMS_AT_ONCE: Final = 1_000
 BYTES_AT_ONCE: Final = 1024 * 1024
 TOO_COSTLY: Final = f"it takes more than {CPU_S_MAX:g} s or too much memory, or is nested too deeply"
@@ -31,18 +32,18 @@ _PACKAGES_FOLDER: Final = str(Path(__file__).parent.parent.parent)
 
 
 class TooCostlyError(RegistryError):
-    """The job has ended the worker."""
+    """A job has ended the worker process, because it took too much CPU time or memory, or was nested too deeply."""
 
     def __init__(self) -> None:
         super().__init__(Code.INVALID_SCHEMA, f"the schema cannot be checked: {TOO_COSTLY}")
 
 
 class WorkerProcess:
-    """Does one job at a time, and the users take turns. Call its methods on the node's loop."""
+    """Runs jobs in one child process, one at a time and fairly between users. Call its methods on the node's loop."""
 
     def __init__(self, name: str, tasks: Tasks) -> None:
         self.ended_count = 0
-        """How often a job has ended the process."""
+        """How often the process has died of a job that was too costly."""
         self._name = name
         self._process: asyncio.subprocess.Process | None = None
         self._turns = Turns()
@@ -50,11 +51,15 @@ class WorkerProcess:
         self._idle: asyncio.TimerHandle | None = None
 
     async def run(self, job: Job[Result]) -> Result:
-        """Raises RegistryError, or RefusedError if another attempt may succeed."""
+        """Wait for the current owner's turn, run the job in the process, and return its result.
+
+        Raises RegistryError if the job is refused, or RefusedError if another attempt may succeed.
+        """
         await self._turns.acquire()
         running = self._tasks.start(self._exchange(job), f"{self._name} job", may_raise=(RegistryError, RefusedError))
         running.add_done_callback(self._on_done)
-        outcome = await asyncio.shield(running)  # a caller that gives up must not leave its result to the next
+        # The exchange goes on if the caller is cancelled. Otherwise the next job would read this job's answer.
+        outcome = await asyncio.shield(running)
         if outcome.code < 0:
             raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, outcome.message)
         if outcome.code:
@@ -71,7 +76,11 @@ class WorkerProcess:
         is_v2: bool = False,
         bytes_max: int = sys.maxsize,
     ) -> list[bytes | str]:
-        """Return the bytes of each item, or why it does not fit; beyond `bytes_max` only those of the first two."""
+        """Encode, decode or validate the items. Return for each item its bytes, or a text that says why it failed.
+
+        Once the results are larger than `bytes_max`, the work stops and the list lacks the remaining items. It never
+        stops before the first two items.
+        """
         results: list[bytes | str] = []
         size_bytes, count = 0, ITEMS_AT_ONCE
         while len(results) < len(items) and (size_bytes <= bytes_max or len(results) < 2):
@@ -81,7 +90,7 @@ class WorkerProcess:
             except TooCostlyError:
                 if len(some) == 1:
                     return [*results, TOO_COSTLY, *[_NOT_TRIED] * (len(items) - len(results) - 1)]
-                count = 1  # to find the item
+                count = 1  # send the items one by one, to find the item that has ended the process
                 continue
             except RegistryError as error:
                 return [*results, *[error.message] * (len(items) - len(results))]
@@ -90,6 +99,7 @@ class WorkerProcess:
         return results
 
     async def _exchange(self, job: Job[Any]) -> JobAnswer:
+        """Send a job to the process, starting the process if needed, and read the answer."""
         if self._idle is not None:
             self._idle.cancel()
         data = msgpack.encode(job)
@@ -127,12 +137,13 @@ class WorkerProcess:
         return process.stdin is None or process.stdin.is_closing()
 
     def _on_done(self, task: asyncio.Task[Any]) -> None:
+        """End the turn, and set the timer that stops an idle process by closing its input."""
         if not task.cancelled() and self._process is not None and self._process.stdin is not None:
             self._idle = asyncio.get_running_loop().call_later(IDLE_S, self._process.stdin.close)
         self._turns.release()
 
     async def _end(self, *, kills: bool) -> int | None:
-        """Return the exit status."""
+        """Close the process's input, kill the process if `kills`, and return its exit status. None if there is none."""
         if (process := self._process) is None:
             return None
         if kills and process.returncode is None:
@@ -152,6 +163,7 @@ class WorkerProcess:
 
 
 def _first_items(items: Sequence[bytes]) -> list[bytes]:
+    """Return the items for one job: all up to and including the item that reaches `BYTES_AT_ONCE`."""
     size_bytes = 0
     for count, item in enumerate(items, 1):
         if (size_bytes := size_bytes + len(item)) >= BYTES_AT_ONCE:
