@@ -493,7 +493,10 @@ class LeaderFetcher:
         if next_s is None:
             return self._poll_ms()
         left_ms = int((next_s - self._loop.time()) * 1000) + 1
-        return min(self._poll_ms(), max(1, left_ms))
+        if left_ms >= self._poll_ms():
+            return self._poll_ms()
+        # The leader would not take a wait below `IDLE_WAIT_MS` for an idle one, and end it only for records (S7).
+        return min(self._settings.bounds.max_wait_ms, max(1, left_ms))
 
     def _poll_ms(self) -> int:
         """How long a fetch may wait for records: long only if there is nothing else to do.
