@@ -236,7 +236,7 @@ class Flusher:
         self._starts_soon = False
         if self._waiting_for_queue or (self._idle_workers > 0 and self._waiting):
             self._has_several, self._requests = self._requests > 1 or bool(self._in_queue), 0
-        if self._waiting_for_queue:
+        if self._waiting_for_queue and self.failure is None:
             self._fill_queue()
         while self._idle_workers > 0 and self._waiting and self.failure is None:
             share = min(-(-len(self._waiting) // self._idle_workers), SYNCS_PER_JOB_MAX)

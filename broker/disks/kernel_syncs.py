@@ -102,6 +102,10 @@ class _Context:
             undo.callback(os.close, self.signal)
             if self._call(set_up, RUNNING_MAX, ctypes.addressof(context_id), 0, 0, 0) < 0:
                 raise OSError(ctypes.get_errno(), f"io_setup: {os.strerror(ctypes.get_errno())}")
+            undo.callback(self._call, self._destroy, context_id.value, 0, 0, 0, 0)
+            # A filter of system calls may forbid only this one, and no sync would ever be seen to end.
+            if self._call(self._get_events, context_id.value, 0, RUNNING_MAX, self._results_at, 0) < 0:
+                raise OSError(ctypes.get_errno(), f"io_getevents: {os.strerror(ctypes.get_errno())}")
             undo.pop_all()
         self._id: int = context_id.value
 

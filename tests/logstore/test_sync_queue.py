@@ -97,7 +97,9 @@ def test_s19_after_a_failed_sync_no_other_one_counts():
     owner.flusher.drain()
     assert [errno.EIO] == [error.errno for error in owner.failures]
     assert [1] * 6 == [log.durable_end_offset for log in logs]
-    assert 4 == sum(queue.submissions)
+    logs[5].sync_again()
+    owner.flusher.drain()
+    assert 4 == sum(queue.submissions), "a disk that has failed gets no more syncs"
 
 
 def test_what_the_queue_refuses_runs_in_threads_until_the_next_tick():

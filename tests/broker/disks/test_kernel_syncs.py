@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from broker.disks.kernel_syncs import RUNNING_MAX, KernelSyncs
+from broker.disks.kernel_syncs import CALL_NUMBERS, RUNNING_MAX, KernelSyncs
 from tests.waiting import until
 
 
@@ -45,3 +45,13 @@ async def test_an_unknown_processor_leaves_all_syncs_to_threads(monkeypatch):
     monkeypatch.setattr("broker.disks.kernel_syncs.CALL_NUMBERS", {})
     with contextlib.closing(KernelSyncs(asyncio.get_running_loop())) as made:
         assert (0, []) == (made.begin([1]), made.take_results(waits=True))
+
+
+@pytest.mark.usefixtures("queue")
+@pytest.mark.parametrize("place", [0, 2, 3], ids=["io_setup", "io_submit", "io_getevents"])
+async def test_a_system_that_lacks_any_of_the_calls_leaves_all_syncs_to_threads(monkeypatch, tmp_path, place):
+    numbers = list(CALL_NUMBERS[os.uname().machine])
+    numbers[place] = -1  # no system call has this number
+    monkeypatch.setitem(CALL_NUMBERS, os.uname().machine, tuple(numbers))
+    with contextlib.closing(KernelSyncs(asyncio.get_running_loop())) as made, (tmp_path / "file").open("wb") as file:
+        assert (0, RUNNING_MAX) == (made.begin([file.fileno()]), made.free_places())
