@@ -54,6 +54,8 @@ BUSY_WRITES: Final = 8
 """With fewer writes in flight, too few would be joined to be worth a hold."""
 HOLD_S_MAX: Final = 0.03
 """Batches in flight that take longer are no longer waited for, so a stalled partition does not stall the others."""
+HELD_TIMEOUT_MS_MIN: Final = 1_000
+"""A write's `timeout` begins with its append, so a hold would be a large part of a shorter one."""
 
 _Key = tuple[int, int, ProduceOptions, bool]
 
@@ -133,7 +135,7 @@ class JoinedWrites:
                 asyncio.get_running_loop().call_soon(self._hold_or_gather)
             joined = self._open[key] = _Joined(topic, partition, options)
             self._waiting.append(joined)
-            if options.acks != ACKS_ALL:
+            if not _may_hold(options):
                 self._end_hold()
         self._has_new_write = True
         outcome: asyncio.Future[AppendedRecords | Exception | None] = asyncio.Future()
@@ -147,7 +149,7 @@ class JoinedWrites:
         if (
             sum(len(joined.writes) for joined in awaited) >= BUSY_WRITES
             and len({(joined.topic.name, joined.partition) for joined in awaited}) > 1
-            and all(joined.options.acks == ACKS_ALL for joined in self._waiting)
+            and all(_may_hold(joined.options) for joined in self._waiting)
         ):
             self._hold = asyncio.get_running_loop().call_later(HOLD_S_MAX, self._end_hold)
         else:
@@ -226,6 +228,10 @@ JOINED_WRITES: Final = web.AppKey("joined writes", JoinedWrites)
 
 def _may_join(options: ProduceOptions, size_bytes: int) -> bool:
     return size_bytes <= WRITE_BYTES_MAX and options.expected_offset is None
+
+
+def _may_hold(options: ProduceOptions) -> bool:
+    return options.acks == ACKS_ALL and options.timeout_ms >= HELD_TIMEOUT_MS_MIN
 
 
 def _without_suspects(writes: list[_Write], invalid: set[int] | None) -> list[_Write]:

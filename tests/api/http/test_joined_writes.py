@@ -198,7 +198,7 @@ async def test_a_forwarded_read_has_the_errors_of_the_leader_and_a_long_poll_del
     assert ["awaited"] == [one["value"]["data"] for one in (await polling).body["records"]]
 
 
-@pytest.mark.parametrize("end", ["the answers", "the time", "a write with acks=1"])
+@pytest.mark.parametrize("end", ["the answers", "the time", "?acks=1", "?timeout=999"])
 async def test_behind_many_writes_to_several_partitions_new_ones_are_held_and_joined(nodes, topic, end, monkeypatch):
     await nodes.replicated(topic, [[LEADER]] * 3)
     await nodes.cluster.led(topic, 3)
@@ -214,7 +214,7 @@ async def test_behind_many_writes_to_several_partitions_new_ones_are_held_and_jo
     monkeypatch.setattr(joined_writes, "append_batches", stalling)
     monkeypatch.setattr(joined_writes.JoinedWrites, "_join", lambda *given: (joins.append(0), join(*given))[1])
     if end != "the time":
-        monkeypatch.setattr(joined_writes, "HOLD_S_MAX", 600)
+        monkeypatch.setattr(joined_writes, "HOLD_S_MAX", 30)
     busy = [post(topic, "v", partition_id=1 + i % 2) for i in range(joined_writes.BUSY_WRITES)]
     first = asyncio.create_task(together(nodes, LEADER, busy))
     await until(lambda: len(stalled) == 2)
@@ -224,8 +224,8 @@ async def test_behind_many_writes_to_several_partitions_new_ones_are_held_and_jo
         await until(lambda count=count: len(joins) == count)
     if end == "the answers":
         may_go_on.set()
-    elif end == "a write with acks=1":
-        await together(nodes, LEADER, [post(topic, "v", partition_id=0, query="?acks=1")])
+    elif end.startswith("?"):  # a write with this query must not be held
+        await asyncio.wait_for(together(nodes, LEADER, [post(topic, "v", partition_id=0, query=end)]), 20)
     assert [(200, offset) for offset in range(3)] == [
         (status, body["offset"]) for ((status, body),) in await asyncio.gather(*held)
     ]
