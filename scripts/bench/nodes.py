@@ -110,7 +110,8 @@ class Cluster:
         directory = self.directory / "node-1"
         port = http_port(directory / "server.properties")
         entry = ["-m", "kraft_bundle.server"] if script is None else [str(script)]
-        arguments = [sys.executable, "-P", *entry, "-c", str(directory / "server.properties")]
+        python = str(Path(self._kraft).with_name(Path(sys.executable).name))
+        arguments = [python, "-P", *entry, "-c", str(directory / "server.properties")]
         began_s = time.perf_counter()
         with (directory / "kraft.log").open("ab") as log:
             process = subprocess.Popen(

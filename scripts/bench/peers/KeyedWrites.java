@@ -2,7 +2,8 @@
 //
 // Each line of the input asks for a run: the port, the topic, the records a second (0: as many as the servers take) and
 // the seconds. The line that answers it has the number of records, the seconds until the last answer, and the median
-// latency in ms. Runs share one JVM, so that the client is as warm for one server as for the other.
+// latency in ms. Runs share one JVM, so that the client is as warm for one server as for the other. An empty line
+// closes all producers, and has no answer.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -26,6 +27,11 @@ public class KeyedWrites {
         Map<String, KafkaProducer<byte[], byte[]>> producers = new HashMap<>();
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
+            if (line.isEmpty()) {
+                producers.values().forEach(KafkaProducer::close);
+                producers.clear();
+                continue;
+            }
             String[] words = line.split(" ");
             KafkaProducer<byte[], byte[]> producer = producers.computeIfAbsent(words[0], KeyedWrites::connect);
             System.out.println(run(producer, words[1], Integer.parseInt(words[2]), Double.parseDouble(words[3])));

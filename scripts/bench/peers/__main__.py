@@ -3,6 +3,7 @@
 Starts each server that is on this machine in a temporary folder on 127.0.0.1, and names those that are not, with the
 way to get them. All sides of a row get the same load, by turns, in short rounds. Kraft and Kafka have the same client
 library, settings and bytes. The servers and the load share the machine: run it on a quiet one. It prints Markdown.
+With `--against`, another checkout of Kraft takes the place of all other servers.
 
 Rows: {rows}.
 """
@@ -45,7 +46,10 @@ def options() -> argparse.Namespace:
         "--warm-up", type=float, default=WARM_UP_S_MAX, help="most seconds a row for each JVM (default: %(default)s)"
     )
     parser.add_argument("--directory", help="folder for temporary data (default: the system's temporary folder)")
+    parser.add_argument("--against", metavar="PATH", type=Path, help="another checkout, with its own .venv")
     chosen = parser.parse_args()
+    if chosen.against and not (chosen.against / ".venv/bin/kraft").is_file():
+        parser.error(f"{chosen.against} has no .venv/bin/kraft: run scripts/build there")
     if chosen.seconds <= 0 or chosen.rounds < 1:
         parser.error("--seconds and --rounds must be above 0")
     chosen.rows = [*ONE_NODE, *THREE_NODES] if chosen.rows is None else chosen.rows.split(",")
@@ -63,7 +67,7 @@ def measure(
     folder = Path(tempfile.mkdtemp(prefix="kraft-bench-", dir=chosen.directory))
     try:
         with ExitStack() as stack:
-            servers = Servers(folder, nodes, stack, absent)
+            servers = Servers(folder, nodes, stack, absent, chosen.against)
             for name in wanted:
                 print(f"bench: {name} ...", file=sys.stderr, flush=True)
                 with servers.of_row:
@@ -89,6 +93,8 @@ def main() -> None:
     print(f"Measured on {today} on {os.cpu_count()} cores ({platform.machine()}, Python {platform.python_version()}):")
     version = subprocess.run([KRAFT, "--version"], capture_output=True, text=True, check=True, timeout=60).stdout
     times = f"--seconds {chosen.seconds:g} --rounds {chosen.rounds} --warm-up {chosen.warm_up:g}"
+    if chosen.against:
+        times += f" --against {chosen.against}"
     print(f"`python -m scripts.bench.peers {times}`, {version.strip()}.\n")
     print(markdown(lines))
     print(f"\n{LEGEND.format(rounds=chosen.rounds)}")

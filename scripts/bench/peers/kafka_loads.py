@@ -34,8 +34,9 @@ def create_topic(server: Server, name: str, *, partitions: int = 1, replicas: in
     settings = {key.replace("_", "."): str(value) for key, value in {**limits, **configs}.items()}
     admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{server.port}"})
     topic = NewTopic(name, num_partitions=partitions, replication_factor=replicas, config=settings)
-    admin.create_topics([topic])[name].result(timeout=30)
-    deadline_s = time.monotonic() + 30
+    wait_s = 30 + partitions / 5
+    admin.create_topics([topic], operation_timeout=wait_s, request_timeout=wait_s)[name].result(timeout=wait_s)
+    deadline_s = time.monotonic() + wait_s
     while time.monotonic() < deadline_s:
         with contextlib.suppress(AssertionError):  # the broker does not know the topic, or a leader, yet
             Leaders(("127.0.0.1", server.port), name)

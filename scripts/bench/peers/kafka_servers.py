@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from cli.local.ports import free_ports
-from scripts.bench.nodes import cluster
+from scripts.bench.nodes import KRAFT, cluster
 from scripts.bench.peers.processes import CACHE, AbsentError, Server, running, wait_for_port
 from scripts.bench.replication import kafka_port
 
@@ -28,20 +28,25 @@ RETENTION_CHECK_MS: Final = 5000
 
 
 @contextmanager
-def kraft(folder: Path, *, nodes: int) -> Iterator[Server]:
-    """`kraft up` with its defaults."""
+def kraft(folder: Path, *, nodes: int, checkout: Path | None = None) -> Iterator[Server]:
+    """`kraft up` with its defaults, from this checkout or another."""
     settings = [f"log.retention.check.interval.ms={RETENTION_CHECK_MS}"]
-    with cluster(nodes, directory=str(folder), settings=settings) as made:
+    with cluster(nodes, directory=str(folder), settings=settings, kraft=_command(checkout)) as made:
         pids = [node.pid for node in made.nodes]
         first = made.nodes[0]
-        yield Server(name="Kraft", version="", pids=pids, port=kafka_port(first.directory), other_port=first.port)
+        place = "" if checkout is None else f"in {checkout}"
+        yield Server(name="Kraft", version=place, pids=pids, port=kafka_port(first.directory), other_port=first.port)
 
 
-def kraft_start_s(folder: Path) -> float:
+def kraft_start_s(folder: Path, checkout: Path | None = None) -> float:
     """The seconds from the start of a formatted node to its readiness."""
-    with cluster(directory=str(folder)) as made:
+    with cluster(directory=str(folder), kraft=_command(checkout)) as made:
         made.stop()
         return made.start_node_alone()
+
+
+def _command(checkout: Path | None) -> str:
+    return KRAFT if checkout is None else str(checkout.resolve() / ".venv/bin/kraft")
 
 
 @contextmanager
@@ -57,7 +62,7 @@ def kafka(folder: Path, *, nodes: int, settings: Mapping[str, object] | None = N
         for process, port, one in zip(processes, ports, folders, strict=True):
             wait_for_port(port, process, one)
         pids = [process.pid for process in processes]
-        yield Server(name="Kafka", version=_version(), pids=pids, port=ports[0])
+        yield Server(name="Kafka", version=version(), pids=pids, port=ports[0])
 
 
 def prepared_kafka(folder: Path, *, nodes: int) -> tuple[list[Path], list[int], Sequence[str]]:
@@ -76,7 +81,7 @@ def kafka_start_s(folder: Path) -> float:
 
 
 def _formatted(folder: Path, nodes: int) -> list[Path]:
-    _version()
+    version()
     ports = free_ports(2 * nodes)
     voters = ",".join(f"{index + 1}@127.0.0.1:{ports[2 * index + 1]}" for index in range(nodes))
     cluster_id = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=").replace("-", "A")
@@ -126,7 +131,8 @@ def _java(*arguments: str) -> Sequence[str]:
     return [os.environ.get("JAVA", "java"), *JVM_OPTIONS, logging, "-cp", f"{JARS}/*", *arguments]
 
 
-def _version() -> str:
+def version() -> str:
+    """Return the version of Kafka's jars; raises AbsentError."""
     for jar in JARS.glob("kafka_2.13-*.jar"):
         return jar.stem.removeprefix("kafka_2.13-")
     raise AbsentError(

@@ -24,6 +24,8 @@ JAVA_SOURCE: Final = Path(__file__).with_name("KeyedWrites.java")
 KEPT_BYTES: Final = 1 << 29
 """About so much of a topic stays on each node's disk."""
 SEGMENT_BYTES_MIN: Final = 1 << 24
+SET_UP_S_MAX: Final = 240
+"""Three JVMs that share two cores may need minutes for the files of a thousand partitions."""
 
 
 class Run(NamedTuple):
@@ -42,12 +44,25 @@ def keyed_topic(server: Server, partitions_count: int) -> Iterator[str]:
     producer = Producer(settings)
     for partition in range(partitions_count):
         producer.produce(topic, partitions.VALUE, partition=partition)
-    if producer.flush(120):
+    if producer.flush(SET_UP_S_MAX):
         fail(f"a topic of {partitions_count} partitions of {server.name} takes no records")
     producer.close()
+    _wait_until_in_sync(server, topic)
     yield topic
     admin = AdminClient({**settings})
-    admin.delete_topics([topic])[topic].result(timeout=120)
+    admin.delete_topics([topic])[topic].result(timeout=SET_UP_S_MAX)
+
+
+def _wait_until_in_sync(server: Server, topic: str) -> None:
+    """A replica that has dropped out while its files were created would spare the server a third of the work."""
+    admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{server.port}"})
+    deadline_s = time.monotonic() + SET_UP_S_MAX
+    while time.monotonic() < deadline_s:
+        states = admin.list_topics(topic, timeout=SET_UP_S_MAX).topics[topic].partitions.values()
+        if states and all(len(state.isrs) == len(state.replicas) for state in states):
+            return
+        time.sleep(0.5)
+    fail(f"the replicas of topic {topic} of {server.name} are not all in sync")
 
 
 def write_by_library(client: partitions.LibraryClient, *, per_s: int | None, seconds: float) -> Run:
@@ -72,6 +87,11 @@ class JavaClient:
         except ValueError:
             fail(f"Java's producer for {server.name}: {line.strip() or 'it has ended; it needs a JDK, not only a JRE'}")
         return Run(records, records / took_s, p50_ms)
+
+    def close_producers(self) -> None:
+        """End the producers of a row. Once its topic is deleted, they would ask for that again and again."""
+        if self._process.poll() is None:
+            print(file=self._process.stdin, flush=True)
 
 
 @contextmanager

@@ -33,7 +33,11 @@ OTHERS: Final[Mapping[str, Starter]] = {
 class Servers:
     """The servers of some rows, started when the first row needs them; those that are absent are left out."""
 
-    def __init__(self, folder: Path, nodes: int, stack: ExitStack, absent: dict[str, str]) -> None:
+    def __init__(
+        self, folder: Path, nodes: int, stack: ExitStack, absent: dict[str, str], against: Path | None = None
+    ) -> None:
+        """`against`: another checkout of Kraft, which takes the place of all other servers."""
+        self.against = against
         self.folder = folder
         self.nodes = nodes
         self._stack = stack
@@ -41,18 +45,42 @@ class Servers:
         self._running: dict[str, Server] = {}
         self.of_row = ExitStack()
         """What ends with the current row, so that it does not burden the next one."""
+        self._keyed_topics: dict[int, list[str]] = {}
+        self._of_keyed_topics = ExitStack()
+        """Deletes the keyed topics when a row needs others. The last ones go with the servers' folders."""
 
     @cached_property
-    def java_client(self) -> keyed_loads.JavaClient:
+    def java_client(self) -> keyed_loads.JavaClient | None:
+        """Java's producer, which comes from Kafka's jars; None without them."""
+        try:
+            kafka_servers.version()
+        except AbsentError as error:
+            self._absent["Kafka"] = str(error)
+            return None
         return self._stack.enter_context(keyed_loads.java_client())
 
     def kafka_protocol(self) -> list[Server]:
-        """Kraft, and Kafka if it is here."""
-        starters = {"Kraft": kafka_servers.kraft, "Kafka": kafka_servers.kafka}
-        return list(self._started({name: partial(start, nodes=self.nodes) for name, start in starters.items()}))
+        """Kraft, and the other checkout, or else Kafka if it is here."""
+        starters: dict[str, Starter] = {"Kraft": partial(kafka_servers.kraft, nodes=self.nodes)}
+        if self.against is None:
+            starters["Kafka"] = partial(kafka_servers.kafka, nodes=self.nodes)
+        else:
+            starters["Checkout"] = partial(kafka_servers.kraft, nodes=self.nodes, checkout=self.against)
+        return list(self._started(starters))
 
     def others(self, *names: str) -> list[Server]:
-        return list(self._started({name: OTHERS[name] for name in names}))
+        return [] if self.against else list(self._started({name: OTHERS[name] for name in names}))
+
+    def keyed_topics(self, partitions: int) -> list[str]:
+        """Return a topic for each server of `kafka_protocol`, and delete those with another number of partitions.
+
+        Rows share them, because Kafka is busy for a long time with creating or deleting a thousand partitions.
+        """
+        if partitions not in self._keyed_topics:
+            self._of_keyed_topics.close()
+            topics = [keyed_loads.keyed_topic(server, partitions) for server in self.kafka_protocol()]
+            self._keyed_topics = {partitions: [self._of_keyed_topics.enter_context(topic) for topic in topics]}
+        return self._keyed_topics[partitions]
 
     def _started(self, starters: Mapping[str, Starter]) -> Iterator[Server]:
         for name, start in starters.items():
@@ -204,7 +232,11 @@ def jobs(servers: Servers) -> Row:
 
 def http_jobs(servers: Servers) -> Row:
     kraft = servers.kafka_protocol()[0]
-    other = queue_loads.ShareQueue(replace(kraft, version="with Kafka's protocol"), "other-jobs")
+    other: queue_loads.JobQueue
+    if servers.against is None:
+        other = queue_loads.ShareQueue(replace(kraft, version="with Kafka's protocol"), "other-jobs")
+    else:
+        other = queue_loads.HttpQueue(servers.kafka_protocol()[1], "http-jobs")
     sides = [_queue_side(queue_loads.HttpQueue(kraft, "http-jobs")), _queue_side(other)]
     return Row(title="the same over HTTP", unit="/s", sides=sides)
 
@@ -223,7 +255,8 @@ def idle(servers: Servers) -> Row:
 
 def start(servers: Servers) -> Row:
     """The time from the start of the process until it takes requests."""
-    starts = (kafka_servers.kraft_start_s, kafka_servers.kafka_start_s)
+    of_checkout = partial(kafka_servers.kraft_start_s, checkout=servers.against)
+    starts = (kafka_servers.kraft_start_s, of_checkout if servers.against else kafka_servers.kafka_start_s)
     sides = [
         Side(server=server, run=lambda _, start=start: Measured(start(servers.folder)))  # type: ignore[misc]  # mypy cannot infer a lambda with a default
         for server, start in zip(servers.kafka_protocol(), starts, strict=False)
@@ -272,10 +305,13 @@ def keyed(servers: Servers, *, partitions: int, by_java: bool, per_s: int | None
 
     sides = []
     both = servers.kafka_protocol()
-    for server in both if len(both) > 1 else ():  # without Kafka there is no line, and no jar with Java's client
-        topic = servers.of_row.enter_context(keyed_loads.keyed_topic(server, partitions))
-        if by_java:
-            write = partial(servers.java_client.write, server, topic)
+    java = servers.java_client if by_java else None
+    if java is not None:
+        servers.of_row.callback(java.close_producers)
+    has_line = len(both) > 1 and (java is not None or not by_java)
+    for server, topic in zip(both, servers.keyed_topics(partitions), strict=True) if has_line else ():
+        if java is not None:
+            write = partial(java.write, server, topic)
         else:
             client = LibraryClient(server.port, topic)
             servers.of_row.callback(client.close)
