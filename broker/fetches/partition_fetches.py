@@ -11,8 +11,8 @@ session or a wait outlives the ACLs that allowed it. Invariants:
   which may outlast the deadline;
 - if a partition has more records than its answer can hold, the fetch does not wait for `min_bytes`;
 - if any partition has records, the answer has at least one batch, whatever `max_bytes` says, so clients make progress;
-- a partition is skipped only if nothing has happened since its last read. All are read at least every `read_all_s`,
-  since some changes have no event (retention moves the log start);
+- a partition is skipped only if nothing has happened since its last read. All are checked at least every
+  `read_all_s`, since some changes have no event (retention moves the log start);
 - a turn of the loop reads at most `READ_AT_ONCE` partitions of a fetch;
 - the long wait of an idle follower delays nothing. It ends at any change of a partition, with or without records, and
   when all partitions are due to be read. So each is in a fetch as often as it is for a busy follower.
@@ -72,6 +72,19 @@ class FetchedPartition:
         return (
             fetched.high_watermark != self.sent_high_watermark or fetched.log_start_offset != self.sent_log_start_offset
         )
+
+    def count_if_at_rest(self, follower: Follower) -> bool:
+        """Count the follower's fetch without a read, if it has all records and offsets; returns whether it has."""
+        replica, position = self.replica, self.position
+        if (
+            replica is None
+            or not self.sent_high_watermark == replica.high_watermark == position.fetch_offset
+            or self.sent_log_start_offset != replica.log.log_start_offset
+            or not replica.is_up_to_end(follower.broker_id, position.current_leader_epoch, position.fetch_offset)
+        ):
+            return False
+        replica.on_fetch_repeated(follower.broker_id)
+        return True
 
     def on_change(self) -> None:
         """Something changed that a waiting fetch must read."""
@@ -203,6 +216,16 @@ class FetchSet:
         for partition in self:
             self.unread.setdefault(partition)
 
+    def begin_full_read(self, now_s: float) -> None:
+        """Have this request read all partitions, except those for which a read would only show that the follower lives.
+
+        Most partitions of a large cluster are at rest, and reading them would be most of its work.
+        """
+        self.read_all_at_s, follower = now_s, self.follower
+        for partition in self:
+            if partition not in self.unread and (follower is None or not partition.count_if_at_rest(follower)):
+                self.unread[partition] = None
+
     def on_read(self, partition: FetchedPartition, *, had_its_turn: bool, has_more: bool) -> None:
         """A partition was read: without more records it is skipped until it changes."""
         if had_its_turn or not has_more:
@@ -280,8 +303,7 @@ class PartitionFetches:
             fetched.waiting.finish()  # a client with a new request no longer waits for the previous one
         now_s = self._loop.time()
         if now_s - fetched.read_all_at_s >= self._read_all_s:
-            fetched.read_all_at_s = now_s
-            fetched.mark_all_unread()
+            fetched.begin_full_read(now_s)
         reading = _Reading(self, fetched, bounds)
         reading.read()
         refills_s = 0.0

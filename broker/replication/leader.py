@@ -196,6 +196,14 @@ class PartitionLeader:
             and broker_id in self._state.in_sync_replicas
         )
 
+    def on_fetch_repeated(self, broker_id: int, *, now_ms: float) -> None:
+        """This follower has repeated its last fetch that counted, and the leader's log still ends at that offset."""
+        follower = self._followers[broker_id]
+        end_offset = follower.log_end_offset
+        follower.on_fetch(
+            broker_epoch=follower.broker_epoch, fetch_offset=end_offset, leader_end_offset=end_offset, now_ms=now_ms
+        )
+
     def follower_states(self) -> tuple[FollowerState, ...]:
         """The followers in the order of their assignment."""
         return tuple(

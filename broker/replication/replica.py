@@ -422,6 +422,10 @@ class Replica(ReplicaRole):
             and leader.has_counted(broker_id, fetch_offset)
         )
 
+    def on_fetch_repeated(self, broker_id: int) -> None:
+        """A follower that `is_up_to_end` has fetched again, which shows only that it still follows (S7)."""
+        self._require_leader().on_fetch_repeated(broker_id, now_ms=self._now_ms())
+
     def end_offset_for_epoch(self, leader_epoch: int, *, current_leader_epoch: int = NO_EPOCH) -> EpochEnd:
         """The end of `leader_epoch` in this log, (-1, -1) if unknown (OffsetsForLeaderEpoch, KIP-101).
 

@@ -192,3 +192,31 @@ def test_a_follower_that_is_killed_in_its_wait_leaves_the_in_sync_replicas_in_ti
         await cluster.until(lambda: len(cluster.states()[0].in_sync_replicas) == 2, "it left", 2 + POLL_S + PROMPT_S)
 
     play(cluster, story)
+
+
+def test_s7_a_follower_with_a_partition_that_is_due_in_seconds_still_hears_of_changes(cluster):
+    """A throttle makes a partition wait so long."""
+
+    async def story(idle: Idle) -> None:
+        for node_id in idle.follower_ids:
+            fetcher = cluster.processes[node_id].node._fetchers._fetchers[idle.leader_id]
+            fetcher._wait((0, 0), cluster.loop.time() + 9.5)
+        await idle.until_next_wait()
+        await cluster.run_for(PROMPT_S)
+        cluster.act_as(idle.leader_id, lambda: idle.leader.log.delete_records_before(1))
+        cluster.act_as(idle.leader_id, idle.leader.announce_change)
+        await cluster.run_for(POLL_S + PROMPT_S)
+        assert [1, 1] == [follower.log.log_start_offset for follower in idle.followers]
+
+    play(cluster, story)
+
+
+def test_a_partition_at_rest_is_not_read_and_its_followers_stay_caught_up(cluster):
+    async def story(idle: Idle) -> None:
+        reads = idle.leader.counts.fetches
+        await cluster.run_for(15)
+        assert reads == idle.leader.counts.fetches
+        for follower in idle.leader.follower_states():
+            assert cluster.loop.time() - follower.last_caught_up_ms / 1000 < 5 + PROMPT_S
+
+    play(cluster, story)
