@@ -198,6 +198,7 @@ def test_s7_a_follower_with_a_partition_that_is_due_in_seconds_still_hears_of_ch
     """A throttle makes a partition wait so long."""
 
     async def story(idle: Idle) -> None:
+        await idle.until_next_wait()  # this one begins with a full read, so it lasts for 5 s
         for node_id in idle.follower_ids:
             fetcher = cluster.processes[node_id].node._fetchers._fetchers[idle.leader_id]
             fetcher._wait((0, 0), cluster.loop.time() + 9.5)

@@ -89,6 +89,7 @@ FIRST_SEEDS = {
     "rotten_bytes_are_served_and_copied": 5,
     "a_failed_disk_is_written_on": 9,
     "followers_fetch_before_their_sync": 4,
+    "slow_replicas_always_leave": 1,
     "commits_stay_beyond_a_cut": 18,
     "the_store_is_compared_by_epochs": 22,
     "older_metadata_forgets_the_store": 31,
