@@ -1,7 +1,7 @@
-"""A copy of a registry, as backups store it and imports take it, and the rules of an import.
+"""A copy of a registry, as backups store it and imports receive it, and the rules of an import.
 
-An import removes nothing. It keeps every id, GUID and soft deletion, and refuses the whole copy if an id, a GUID or a
-version means another schema here (C1).
+An import removes nothing, and keeps every id, GUID and soft deletion of the copy. It refuses the whole copy if one of
+the copy's ids, GUIDs or versions names a different schema in the target registry (C1).
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -26,19 +26,23 @@ from schemas.registry import Place, Registry, size_of
 
 PART_ENTRIES: Final = 200
 PART_BYTES: Final = 512 * 1024
+"""`parts_of` ends a part when its schemas have this size, or when the part has `PART_ENTRIES` entries."""
 ENTRIES_MAX: Final = 2_000
-"""Of each list of a part, which also has the schemas that its own refer to."""
+"""The most entries in each list of a `RegistryPart`.
+
+This is more than `PART_ENTRIES`, because a part also has all schemas that its versions refer to.
+"""
 
 
 class RegistryCopy(Struct, kw_only=True):
-    """What a registry stores, or a part of it."""
+    """The entries of a registry, or some of them, with one list for each kind of entry."""
 
     schemas: list[StoredSchema] = []
     versions: list[StoredVersion] = []
     retired: list[RetiredId] = []
     settings: list[SubjectSettings] = []
     highest_id: Number | None = None
-    """New schemas get higher ids than this, also if the copy has only some subjects."""
+    """The highest schema id that may be in use, even if the copy has only some subjects. New schemas get higher ids."""
 
     def add(self, entries: Iterable[Entry]) -> None:
         for entry in entries:
@@ -60,7 +64,7 @@ class RegistryCopy(Struct, kw_only=True):
 
 
 class RegistryPart(RegistryCopy, kw_only=True, forbid_unknown_fields=True):
-    """As much of a registry as one request has."""
+    """A part of a registry's content that is small enough for one request."""
 
     schemas: Annotated[list[StoredSchema], Meta(max_length=ENTRIES_MAX)] = []
     versions: Annotated[list[StoredVersion], Meta(max_length=ENTRIES_MAX)] = []
@@ -69,7 +73,10 @@ class RegistryPart(RegistryCopy, kw_only=True, forbid_unknown_fields=True):
 
 
 def parts_of(copy: RegistryCopy) -> Iterator[RegistryPart]:
-    """Split a copy into parts that can each be checked alone: a part has all that its versions refer to."""
+    """Split a copy into parts that each fit into one request.
+
+    Each part can be checked alone, because it includes all schemas and versions that its versions refer to.
+    """
     schemas = {schema.schema_id: schema for schema in copy.schemas}
     versions = {(version.subject, version.version): version for version in copy.versions}
     taken: dict[Place | int, Entry] = {}
@@ -89,7 +96,7 @@ def parts_of(copy: RegistryCopy) -> Iterator[RegistryPart]:
 
 
 def single_versions(copy: RegistryCopy) -> Iterator[tuple[Place, RegistryPart]]:
-    """Yield each version of a copy as a part of its own, with all that it refers to."""
+    """Yield each version of a copy as a separate part, together with all that the version refers to."""
     schemas = {schema.schema_id: schema for schema in copy.schemas}
     versions = {(version.subject, version.version): version for version in copy.versions}
     for place in versions:
@@ -99,7 +106,7 @@ def single_versions(copy: RegistryCopy) -> Iterator[tuple[Place, RegistryPart]]:
 
 
 def with_subjects(copy: RegistryCopy, is_wanted: Callable[[str], bool]) -> RegistryCopy:
-    """Some subjects of a copy, with their settings and all that they refer to."""
+    """Return a copy that has only the wanted subjects, their own settings, and all that their versions refer to."""
     schemas = {schema.schema_id: schema for schema in copy.schemas}
     versions = {(version.subject, version.version): version for version in copy.versions}
     taken: dict[Place | int, Entry] = {}
@@ -118,7 +125,11 @@ def _take(
     schemas: dict[int, StoredSchema],
     taken: dict[Place | int, Entry],
 ) -> int:
-    """Add a version with all that it needs to `taken`; returns the size of the schemas that were added."""
+    """Add the version at `place` to `taken`, with its schema and all that the schema refers to.
+
+    Return the size in bytes of the schemas that were added. In `taken`, a version's key is its place, and a schema's
+    key is its id.
+    """
     waiting, size_bytes = [place], 0
     while waiting:
         if (at := waiting.pop()) not in taken and at in versions:
@@ -137,7 +148,10 @@ def part_with(entries: Iterable[Entry]) -> RegistryPart:
 
 
 def in_order_of_use(copy: RegistryCopy) -> list[StoredSchema]:
-    """The schemas of the copy, each after those that it refers to."""
+    """Return the copy's schemas, ordered so that each schema comes after the schemas that it refers to.
+
+    Raise INVALID_SCHEMA if the copy has an id or a version twice, or if its references form a cycle.
+    """
     ids = {(version.subject, version.version): version.schema_id for version in copy.versions}
     schemas = {schema.schema_id: schema for schema in copy.schemas}
     if len(schemas) < len(copy.schemas) or len(ids) < len(copy.versions):
@@ -153,7 +167,10 @@ def in_order_of_use(copy: RegistryCopy) -> list[StoredSchema]:
 
 
 def import_copy(registry: Registry, copy: RegistryCopy) -> list[Entry]:
-    """The entries that the registry lacks. The copy's schemas have their fingerprints, and are `in_order_of_use`."""
+    """Return the entries to write so that `registry` has all that `copy` has. Raise RegistryError for a conflict.
+
+    The caller must have computed the fingerprints of the copy's schemas, and sorted the schemas with `in_order_of_use`.
+    """
     versions: dict[int, list[StoredVersion]] = {}
     for version in copy.versions:
         if _is_new(registry, version):
@@ -174,7 +191,10 @@ def import_copy(registry: Registry, copy: RegistryCopy) -> list[Entry]:
 
 
 def _soft_deletions(registry: Registry, copy: RegistryCopy) -> Iterator[StoredVersion]:
-    """Of versions that an earlier import has brought. One that was deleted only here stays deleted."""
+    """Yield a soft deletion for each version that is deleted in the copy, but still live in the registry.
+
+    Such a version came with an earlier import. A version that is deleted only in the registry stays deleted.
+    """
     for version in copy.versions:
         own = registry.version_at(version.subject, version.version)
         if version.is_deleted and own is not None and not own.is_deleted:
@@ -183,7 +203,10 @@ def _soft_deletions(registry: Registry, copy: RegistryCopy) -> Iterator[StoredVe
 
 
 def _ids_and_settings(registry: Registry, copy: RegistryCopy) -> Iterator[Entry]:
-    """A setting that is set here stays."""
+    """Yield the retired ids and the settings that the copy has and the registry lacks.
+
+    A setting that the registry already has keeps its value.
+    """
     for retired in copy.retired:
         _check_id(registry, retired.schema_id, retired.fingerprint)
         if retired.schema_id not in registry.retired and retired.schema_id not in registry.schemas:
@@ -199,6 +222,11 @@ def _ids_and_settings(registry: Registry, copy: RegistryCopy) -> Iterator[Entry]
 
 
 def _is_new(registry: Registry, version: StoredVersion) -> bool:
+    """Return whether the registry lacks this version.
+
+    Raise RegistryError if the registry has the version with another id, or if the version is new and its subject is
+    read-only.
+    """
     own = registry.version_at(version.subject, version.version)
     if own is None:
         check_writable(registry, version.subject)
@@ -212,6 +240,7 @@ def _is_new(registry: Registry, version: StoredVersion) -> bool:
 
 
 def _schema_to_store(registry: Registry, schema: StoredSchema) -> StoredSchema | None:
+    """Return the entry to write for an imported schema, or None if the registry has the schema with all its GUIDs."""
     _check_id(registry, schema.schema_id, schema.fingerprint)
     for guid in schema.guids:
         if (other := registry.schema(guid)) is not None and other.fingerprint != schema.fingerprint:
@@ -225,6 +254,7 @@ def _schema_to_store(registry: Registry, schema: StoredSchema) -> StoredSchema |
 
 
 def _check_id(registry: Registry, schema_id: int, fingerprint: bytes) -> None:
+    """Raise RegistryError if the id names a different schema in the registry, or did so before a deletion (C1)."""
     own = registry.schemas.get(schema_id) or registry.retired.get(schema_id)
     if own is not None and own.fingerprint != fingerprint:
         raise RegistryError(

@@ -1,6 +1,8 @@
-"""The rules of registration, deletion and settings. Each function returns the changes to write, or raises its refusal.
+"""The rules for registering and deleting schemas, and for changing settings.
 
-A write may be cut short, so the changes come in an order in which every beginning is a valid state.
+No function here changes the registry. A decision returns the changes to write, or raises RegistryError. A write may be
+cut short, so the changes are ordered such that every prefix of the list leaves a valid state.
+
 Invariant (C1): a new schema gets an id that no schema has had.
 """
 
@@ -37,7 +39,10 @@ from schemas.registry import Registry, definition_of, missing_reference, size_of
 
 
 def check_source(source: SchemaSource) -> None:
-    """Refuse what is wrong with a schema in any registry, without parsing it."""
+    """Raise RegistryError if a schema is empty or too large, or if its list of references is invalid.
+
+    These checks need neither a parser nor the registry's state.
+    """
     if (size_bytes := source.size_bytes) > SCHEMA_BYTES_MAX:
         message = f"the schema has {size_bytes:,} bytes, at most {SCHEMA_BYTES_MAX:,} are allowed: use references"
         raise RegistryError(Code.TOO_LARGE, message)
@@ -52,7 +57,7 @@ def check_source(source: SchemaSource) -> None:
 
 
 def with_fixed_references(registry: Registry, source: SchemaSource) -> SchemaSource:
-    """Replace the version `LATEST` in references by its number."""
+    """Return the schema with `LATEST` in each reference replaced by the number of that subject's newest version."""
     return structs.replace(source, references=tuple(_fixed(registry, reference) for reference in source.references))
 
 
@@ -68,7 +73,11 @@ def check_references_are_live(registry: Registry, references: Iterable[SchemaRef
 
 
 def definition_with_drafts(registry: Registry, source: SchemaSource, drafts: Mapping[str, SchemaSource]) -> Definition:
-    """Return the definition that the schema would have after each draft was registered in its subject."""
+    """Return the definition that `source` would have if the `drafts` were registered first.
+
+    `drafts` has schemas that are not registered yet, by subject. A reference to the version `LATEST` of such a subject
+    resolves to the draft.
+    """
 
     def is_draft(reference: SchemaReference) -> bool:
         return reference.version == LATEST and reference.subject in drafts
@@ -90,6 +99,7 @@ def check_writable(registry: Registry, subject: str) -> None:
 
 
 def check_space(registry: Registry, added: Sequence[Entry]) -> None:
+    """Raise TOO_LARGE if the registry would have too many versions or bytes with the `added` entries."""
     if registry.versions_count + sum(isinstance(entry, StoredVersion) for entry in added) > VERSIONS_MAX:
         limit = f"{VERSIONS_MAX:,} versions"
     elif registry.size_bytes + sum(map(size_of, added)) > STORED_BYTES_MAX:
@@ -107,7 +117,7 @@ def next_version(registry: Registry, subject: str) -> int:
 
 
 def versions_to_check(registry: Registry, subject: str) -> list[StoredVersion]:
-    """The versions with which a new one must be compatible."""
+    """Return the versions with which a new version of `subject` must be compatible, newest first."""
     level = registry.level(subject)
     return list(
         islice(registry.newest_first(subject), 0 if level is Level.NONE else None if level.is_transitive else 1)
@@ -119,7 +129,10 @@ def guid_of(fingerprint: bytes) -> UUID:
 
 
 def register(registry: Registry, subject: str, source: SchemaSource, fingerprint: bytes, now_ms: int) -> list[Entry]:
-    """The entries of a new version, which is the last of them. The caller checks its compatibility."""
+    """Return the entries that add a new version to `subject`. The version itself is the last entry.
+
+    A schema that the registry already has keeps its id. The caller must check that the new version is compatible.
+    """
     check_writable(registry, subject)
     if registry.mode(subject) is Mode.IMPORT:
         message = f"subject {subject!r} is in the mode IMPORT: give the schema's id, or set the mode to READWRITE"
@@ -139,13 +152,17 @@ def register(registry: Registry, subject: str, source: SchemaSource, fingerprint
 
 
 def delete(registry: Registry, subject: str, number: int | None, *, permanent: bool) -> list[Change]:
-    """Delete a version, or with None all of the subject. Only what is soft-deleted can be deleted permanently."""
+    """Return the changes that delete the version `number` of a subject, or all its versions if `number` is None.
+
+    The deletion is soft unless `permanent` is set. Only soft-deleted versions can be deleted permanently.
+    """
     registry.check_subject(subject, deleted=True)
     check_writable(registry, subject)
     if number is None:
         versions = list(registry.newest_first(subject, deleted=permanent))
         name, deleted_code, live_code = f"Subject {subject!r}", Code.SUBJECT_SOFT_DELETED, Code.SUBJECT_NOT_SOFT_DELETED
     else:
+        # A version that is named by its number is found even if it is soft-deleted, so that the error can say so.
         versions = [registry.version(subject, number, deleted=permanent or number != LATEST)]
         name = f"Subject {subject!r} version {versions[0].version}"
         deleted_code, live_code = Code.VERSION_SOFT_DELETED, Code.VERSION_NOT_SOFT_DELETED
@@ -164,6 +181,10 @@ def delete(registry: Registry, subject: str, number: int | None, *, permanent: b
 
 
 def _check_not_referenced(registry: Registry, versions: Sequence[StoredVersion], *, permanent: bool) -> None:
+    """Raise STILL_REFERENCED if a version that is not among `versions` refers to one of them.
+
+    A reference from a soft-deleted version prevents only a permanent deletion.
+    """
     together = set(versions)
     for version in versions:
         for other in registry.referring_versions(version):
@@ -176,10 +197,11 @@ def _check_not_referenced(registry: Registry, versions: Sequence[StoredVersion],
 
 
 def _retire(registry: Registry, removed: Iterable[StoredVersion]) -> Iterable[Change]:
-    """Keep only the ids of the schemas that lose their last version."""
+    """Yield the changes that replace each schema which loses its last version by a `RetiredId`."""
     for schema_id, count in Counter(version.schema_id for version in removed).items():
         schema = registry.schemas.get(schema_id)
         if schema is not None and count == len(registry.versions_with(schema_id)):
+            # The id is retired first, so that it stays reserved if the write is cut short between the two changes (C1).
             yield RetiredId(schema_id=schema_id, fingerprint=schema.fingerprint)
             yield Removal(schema)
 
@@ -203,10 +225,12 @@ def set_mode(registry: Registry, subject: str, mode: Mode | None, *, force: bool
 
 
 def own_settings(registry: Registry, subject: str) -> SubjectSettings:
+    """Return the settings that are stored for the subject itself, without the global settings and the defaults."""
     return registry.settings.get(subject) or SubjectSettings(subject=subject)
 
 
 def _settings(registry: Registry, settings: SubjectSettings) -> list[Change]:
+    """Return the changes that store `settings`: none if they are stored already, and a removal if all are unset."""
     if settings == own_settings(registry, settings.subject):
         return []
     if settings == SubjectSettings(subject=settings.subject):

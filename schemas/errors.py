@@ -1,4 +1,4 @@
-"""The refusals of the registry. Clients branch on their codes, which are those of Confluent's registry."""
+"""The errors of the schema registry. Their codes are those of Confluent's registry, because clients test for them."""
 
 from enum import IntEnum
 from typing import Final
@@ -7,7 +7,7 @@ QUOTED_MAX: Final = 200
 
 
 class Code(IntEnum):
-    """The first three digits are the HTTP status."""
+    """An error code of Confluent's registry. The first three digits of a code are its HTTP status."""
 
     SUBJECT_NOT_FOUND = 40401
     VERSION_NOT_FOUND = 40402
@@ -35,7 +35,7 @@ class Code(IntEnum):
 
 
 class RegistryError(Exception):
-    """A refusal: nothing was changed."""
+    """The registry has refused a request, and has changed nothing."""
 
     def __init__(self, code: Code, message: str) -> None:
         super().__init__(message)
@@ -44,7 +44,11 @@ class RegistryError(Exception):
 
 
 class MismatchError(Exception):
-    """A payload does not fit its schema. `place` is a path of field names and indexes, innermost first."""
+    """A key or value does not fit its schema.
+
+    `place` is the path to the part that does not fit, as field names and indexes. The innermost step comes first, so
+    that each enclosing level can append its own step.
+    """
 
     def __init__(self, reason: str, *place: str | int) -> None:
         super().__init__(reason)
@@ -62,5 +66,5 @@ def invalid_schema(message: str) -> RegistryError:
 
 
 def shorten(text: str, length_max: int = QUOTED_MAX) -> str:
-    """Limit a quote of a client's text."""
+    """Cut a client's text to `length_max` characters and "...", so that an error message can quote it."""
     return text if len(text) <= length_max else f"{text[:length_max]}..."

@@ -1,4 +1,7 @@
-"""The settings of Confluent's registry that this one lacks. An import names them; `PUT /config` refuses them."""
+"""Find the settings of Confluent's registry that Kraft's registry does not support.
+
+An import reports such settings to the user, and `PUT /config` refuses them.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -9,11 +12,14 @@ _OWN_BEHAVIOUR: Final[Mapping[str, tuple[object, ...]]] = {
     "validateNewSchemas": (True,),
     "validateRules": (True, False),
 }
-"""The values with which Confluent's registry behaves as this one does. For all other settings that is `false`."""
+"""For each setting, the values with which Confluent's registry behaves like Kraft's.
+
+For a setting that is not listed here, that value is `false`.
+"""
 
 
 def unapplied_settings(config: Mapping[str, Any]) -> list[str]:
-    """Return the names of the settings in a body of `/config` that would have an effect there, and have none here."""
+    """Return the settings in a `/config` body that have an effect in Confluent's registry, but none in Kraft's."""
     return [
         name
         for name, value in config.items()
@@ -22,5 +28,8 @@ def unapplied_settings(config: Mapping[str, Any]) -> list[str]:
 
 
 def _is_empty(value: object) -> bool:
-    """Clients send metadata and sets of rules as objects whose parts are all empty."""
+    """Return whether a setting's value says nothing.
+
+    An object whose parts are all empty counts as empty, because clients send unset metadata and rule sets that way.
+    """
     return not any(value.values()) if isinstance(value, dict) else value in (None, "", [])

@@ -1,6 +1,7 @@
-"""How a key or value names its schema: a byte 0 and the id before the payload, or a header of the record.
+"""How a record's key or value names its schema: in a prefix before the payload, or in a header of the record.
 
-The header has a byte 1 and a GUID, or a byte 0 and the id. With Protobuf the indexes of the message follow either.
+The prefix is a byte 0 and the schema id in four bytes. The header has either that same prefix, or a byte 1 and a GUID.
+With Protobuf, the indexes of the message type follow the id or the GUID.
 """
 
 from collections.abc import Sequence
@@ -13,13 +14,15 @@ KEY_HEADER: Final = "__key_schema_id"
 VALUE_HEADER: Final = "__value_schema_id"
 
 SchemaKey: TypeAlias = int | UUID
-"""An id or a GUID."""
+"""What identifies a schema in a record: its id or its GUID."""
 
 
 class Frame(NamedTuple):
+    """A record's key or value, split into the name of its schema and the payload."""
+
     schema: SchemaKey
     payload: bytes
-    """With the indexes of a Protobuf message before it."""
+    """The encoded data. With Protobuf, it begins with the indexes of the message type."""
 
 
 def prefix_of(schema_id: int) -> bytes:
@@ -27,12 +30,16 @@ def prefix_of(schema_id: int) -> bytes:
 
 
 def frame_of(content: bytes, headers: Sequence[tuple[str, bytes | None]], *, is_key: bool) -> Frame | None:
-    """Return the schema and the payload of a key or value; None if it names no schema."""
+    """Split a record's key or value into its schema and its payload. Return None if it names no schema.
+
+    If the record has a schema header that is not empty, the last such header is used instead of a prefix.
+    """
     wanted = KEY_HEADER if is_key else VALUE_HEADER
     for name, value in reversed(headers):
         if name == wanted and value:
             if value[0] == 1 and len(value) >= GUID_PREFIX_BYTES:
                 return Frame(UUID(bytes=bytes(value[1:GUID_PREFIX_BYTES])), value[GUID_PREFIX_BYTES:] + content)
+            # A header with an id has the form of a prefix, so it is put before the content and read below.
             content = value + content if len(value) >= PREFIX_BYTES else b""
             break
     if len(content) < PREFIX_BYTES or content[0] != 0:

@@ -1,7 +1,8 @@
-"""What the `metadata` of schemas means for look-ups and registrations.
+"""How the `metadata` of schemas affects look-ups and registrations.
 
-Metadata is part of a schema's identity, but serializers send only the text. So a schema without metadata finds a
-version that has some, and a new version takes over the metadata of the last one, as in Confluent's registry.
+Metadata is part of a schema's identity, but serializers send only the schema's text. So a look-up without metadata also
+finds a version that has metadata, and a new version inherits the metadata of the latest version. Confluent's registry
+does the same.
 """
 
 from typing import Final
@@ -12,11 +13,11 @@ from schemas.model import SchemaMetadata, StoredVersion
 from schemas.registry import Registry
 
 VERSION_PROPERTY: Final = "confluent:version"
-"""Confluent's registry writes the number of the version into this property by itself."""
+"""The metadata property in which Confluent's registry automatically stores the number of the version."""
 
 
 def in_one_spelling(metadata: SchemaMetadata | None) -> SchemaMetadata | None:
-    """Return the metadata with sorted lists and without empty parts; None if nothing remains."""
+    """Return the metadata with sorted lists and without empty parts, or None if all its parts are empty."""
     if metadata is None:
         return None
     spelled = SchemaMetadata(
@@ -28,7 +29,10 @@ def in_one_spelling(metadata: SchemaMetadata | None) -> SchemaMetadata | None:
 
 
 def inherited_metadata(registry: Registry, subject: str, number: int) -> SchemaMetadata | None:
-    """Return the metadata that the version `number` gets if its client sends none."""
+    """Return the metadata for the new version `number` of a subject, if the client has sent no metadata.
+
+    That is the metadata of the latest version. If it has `VERSION_PROPERTY`, that property is set to `number`.
+    """
     metadata = _latest_metadata(registry, subject)
     if metadata is None or _version_property(metadata) is None:
         return metadata
@@ -36,9 +40,11 @@ def inherited_metadata(registry: Registry, subject: str, number: int) -> SchemaM
 
 
 def metadata_distance(registry: Registry, version: StoredVersion, sent: SchemaMetadata | None) -> int | None:
-    """Return how well a version fits the metadata that a client has sent: 0 is best, and None means not at all.
+    """Return how well a version matches the metadata that a client has sent: 0 is best, and None is no match.
 
-    `sent` is None if the client has sent no metadata. An empty one asks for a version that has none.
+    Equal metadata gives 0. `sent` is None if the client has sent no metadata, and then every version matches. A version
+    with metadata then gets 1 if its metadata equals that of the subject's latest version, and otherwise 2. Empty
+    metadata in `sent` matches only a version without metadata.
     """
     stored = registry.schema_of(version).source.metadata
     if _version_property(sent) not in (None, _version_property(stored) or str(version.version)):

@@ -1,4 +1,7 @@
-"""What the registry stores, and its limits. Field names are stored in its log and in backups."""
+"""The entries that the schema registry stores, and the registry's limits.
+
+The field names of these structs are stored in the registry's log and in backups, so they must not change.
+"""
 
 import hashlib
 from collections.abc import Iterable, Mapping
@@ -11,20 +14,25 @@ from msgspec import Meta, Struct
 
 SCHEMA_BYTES_MAX: Final = 1024 * 1024
 DEFINITION_BYTES_MAX: Final = 4 * SCHEMA_BYTES_MAX
-"""Of a schema with all that it refers to."""
+"""The largest size of a schema together with all schemas that it refers to."""
 DEPTH_MAX: Final = 100
+"""How many levels deep the JSON of a schema may be nested."""
 REFERENCES_MAX: Final = 100
-"""Also of those that a schema has through others."""
+"""How many schemas a schema may refer to, directly or through other schemas."""
 VERSIONS_MAX: Final = 100_000
 STORED_BYTES_MAX: Final = 256 * 1024 * 1024
 NUMBER_MAX: Final = 2**31 - 1
-"""Of ids and versions."""
+"""The highest schema id, and the highest version number."""
 SKIPPED_IDS: Final = VERSIONS_MAX
-"""So many ids are left out where the last registrations may be lost: after a recovery or a restore (C1)."""
+"""How many ids the registry skips after a recovery or a restore.
+
+The last registrations may be lost then, and records may still name their ids (C1).
+"""
 OTHER_GUIDS_MAX: Final = 100
 LATEST: Final = -1
+"""The version number that stands for a subject's newest version."""
 GLOBAL: Final = ""
-"""In place of a subject: the settings of all subjects that have none of their own."""
+"""The subject name under which the registry-wide settings are stored. A subject's own settings override them."""
 _BUILT_IN_FOLDERS: Final = {
     "google/protobuf": "any api descriptor duration empty field_mask source_context struct timestamp type wrappers",
     "google/type": "calendar_period color date datetime dayofweek decimal expr fraction interval latlng localized_text "
@@ -34,7 +42,10 @@ _BUILT_IN_FOLDERS: Final = {
 BUILT_IN_FILES: Final = frozenset(
     f"{folder}/{name}.proto" for folder, names in _BUILT_IN_FOLDERS.items() for name in names.split()
 )
-"""Protobuf finds these without a reference, and ignores one with such a name. Stored fingerprints depend on them."""
+"""The files that a Protobuf schema can import without a reference. A reference with such a name is ignored.
+
+Stored fingerprints depend on this set, because a fingerprint leaves out the ignored references.
+"""
 
 SchemaType: TypeAlias = Literal["AVRO", "JSON", "PROTOBUF"]
 SCHEMA_TYPES: Final[tuple[SchemaType, ...]] = ("AVRO", "JSON", "PROTOBUF")
@@ -43,7 +54,7 @@ Names: TypeAlias = Annotated[tuple[str, ...], Meta(max_length=1_000)]
 
 
 class Level(StrEnum):
-    """Which versions of a subject must be able to read each other's records."""
+    """A compatibility level: which versions of a subject must be able to read each other's records."""
 
     NONE = "NONE"
     BACKWARD = "BACKWARD"
@@ -67,7 +78,7 @@ class Level(StrEnum):
 
 
 class Mode(StrEnum):
-    """Which changes a subject takes."""
+    """The mode of a subject, which says what kinds of changes the subject accepts."""
 
     READWRITE = "READWRITE"
     READONLY = "READONLY"
@@ -78,7 +89,7 @@ class SchemaReference(Struct, frozen=True, order=True):
     """Another schema that a schema uses."""
 
     name: str
-    """As the schema names it: an Avro type, the address in a `$ref`, or an imported file."""
+    """The name by which the schema refers to the other one: an Avro type, a `$ref` address, or an imported file."""
     subject: str
     version: int
 
@@ -87,7 +98,7 @@ References: TypeAlias = Annotated[tuple[SchemaReference, ...], Meta(max_length=1
 
 
 class SchemaMetadata(Struct, frozen=True, omit_defaults=True):
-    """What clients store with a schema. It is part of the schema's identity; see `metadata_rules`."""
+    """The tags and properties that a client stores with a schema. They are part of the schema's identity."""
 
     tags: Mapping[str, Names] | None = None
     properties: Mapping[str, str] | None = None
@@ -95,35 +106,38 @@ class SchemaMetadata(Struct, frozen=True, omit_defaults=True):
 
 
 class SchemaSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A schema as a client gives it."""
+    """A schema as a client sends it: its type, text, references and metadata."""
 
     schema_type: SchemaType
     text: str
     descriptor: bytes = b""
-    """Of Protobuf: the `FileDescriptorProto` that `text` stands for."""
+    """For Protobuf, the serialized `FileDescriptorProto` that `text` compiles to. Empty for the other types."""
     references: References = ()
     metadata: SchemaMetadata | None = None
 
     @property
     def size_bytes(self) -> int:
-        """What counts against `SCHEMA_BYTES_MAX`."""
+        """The size of the text, the references and the metadata, which `SCHEMA_BYTES_MAX` limits."""
         others = msgspec.json.encode((self.references, self.metadata)) if self.references or self.metadata else b""
         return len(self.text.encode()) + len(others)
 
     def uses(self, reference: SchemaReference) -> bool:
-        """Whether one of its references has an effect: only then it is part of the definition and the identity (C1)."""
+        """Return whether `reference` has an effect, which a reference to a built-in Protobuf file has not.
+
+        Only references with an effect are part of the schema's definition and of its fingerprint (C1).
+        """
         return self.schema_type != "PROTOBUF" or reference.name not in BUILT_IN_FILES
 
 
 class StoredSchema(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The schema of an id, which never changes (C1)."""
+    """A registered schema with its id. An id always names the same schema (C1)."""
 
     schema_id: Number
     guid: UUID | None = None
     other_guids: Annotated[tuple[UUID, ...], Meta(max_length=OTHER_GUIDS_MAX)] = ()
-    """Those that it had in the registries from which it was imported later."""
+    """More GUIDs of this schema, which later imports have brought from other registries."""
     fingerprint: bytes = b""
-    """Equal for two spellings of one schema. An import computes it again."""
+    """A hash that identifies the schema, and is equal for two spellings of it. An import computes the hash again."""
     source: SchemaSource
 
     @property
@@ -139,7 +153,7 @@ class StoredVersion(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fa
     schema_id: Number
     created_ms: int = 0
     is_deleted: bool = False
-    """Soft deletion: lists leave it out, but its records can still be read."""
+    """Whether the version is soft-deleted. Lists then leave the version out, but its records can still be read."""
 
 
 class RetiredId(Struct, frozen=True, kw_only=True, gc=False):
@@ -150,25 +164,33 @@ class RetiredId(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class HighestId(Struct, frozen=True, gc=False):
-    """Records may name the ids up to this one, even if their schemas are not here: new schemas get higher ones (C1)."""
+    """The highest schema id that may be in use, so that new schemas get higher ids (C1).
+
+    Records may name any id up to this one, even if the registry does not have the schema with that id.
+    """
 
     schema_id: Number
 
 
 class SubjectSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The settings of a subject; the empty subject has those of all others."""
+    """The settings of one subject. The settings of the subject "" are the defaults for all subjects."""
 
     subject: str
     level: Level | None = None
     mode: Mode | None = None
     normalize: bool | None = None
-    """Kept for tools that set it and read it back. It has no effect, because look-ups always normalize."""
+    """Confluent's `normalize` setting, which is stored only so that tools can set it and read it back.
+
+    The setting has no effect, because look-ups always normalize.
+    """
 
 
 Entry: TypeAlias = StoredSchema | StoredVersion | RetiredId | HighestId | SubjectSettings
 
 
 class Removal(Struct, frozen=True):
+    """A change that removes `entry` from the registry. The log stores it as a tombstone."""
+
     entry: Entry
 
 
@@ -176,7 +198,10 @@ Change: TypeAlias = Entry | Removal
 
 
 class SchemaFile(Struct, frozen=True, array_like=True):
-    """`name` is that of the reference; the schema itself has none."""
+    """One file of a `Definition`, given as text or as a Protobuf descriptor.
+
+    `name` is the name of the reference that leads to the file. It is empty for the main schema.
+    """
 
     name: str
     text: str
@@ -184,7 +209,10 @@ class SchemaFile(Struct, frozen=True, array_like=True):
 
 
 class Definition(Struct, frozen=True, array_like=True, cache_hash=True):
-    """All that it takes to parse a schema: each file stands after those that it uses, so the schema itself is last."""
+    """A schema together with all schemas that it refers to, which is all that a parser needs.
+
+    Each file comes after the files that it uses, so the main schema is the last file.
+    """
 
     schema_type: SchemaType
     files: tuple[SchemaFile, ...]
@@ -199,7 +227,11 @@ def file_of(name: str, source: SchemaSource) -> SchemaFile:
 
 
 def fingerprint_of(source: SchemaSource, digest: bytes, referenced: Iterable[bytes]) -> bytes:
-    """The identity of a schema. `digest`: of its canonical form; `referenced`: the fingerprint of each reference."""
+    """Return the hash that identifies a schema, from its type, content, references and metadata.
+
+    `digest` is the hash of the schema's canonical form. `referenced` has the fingerprint of each referenced schema, in
+    the order of `source.references`.
+    """
     references = sorted(
         (reference, fingerprint)
         for reference, fingerprint in zip(source.references, referenced, strict=True)

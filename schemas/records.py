@@ -1,6 +1,7 @@
-"""The records of the registry's log. A key is text that names an entry, and its value is the entry in JSON.
+"""Encode the registry's changes as records of its log, and decode them.
 
-Readers ignore unknown fields, so a later release may add some.
+A record's key is a text that names an entry, such as `schema/7`. The record's value is the entry in JSON. Readers
+ignore unknown fields, so a later release may add fields.
 """
 
 from typing import Final
@@ -19,13 +20,14 @@ _DECODERS: Final[dict[bytes, msgspec.json.Decoder[Entry]]] = {
 
 
 def encode_change(change: Change) -> tuple[bytes, bytes | None]:
+    """Return the key and the value of the record for a change. A removal has the value None, which is a tombstone."""
     if isinstance(change, Removal):
         return _key_of(change.entry).encode(), None
     return _key_of(change).encode(), msgspec.json.encode(change)
 
 
 def decode_entry(key: bytes, value: bytes) -> Entry:
-    """Raises ValueError."""
+    """Return the entry that a record stores. Raise ValueError if the key is unknown or the value is malformed."""
     decoder = _DECODERS.get(key.partition(b"/")[0])
     if decoder is None:
         raise ValueError("the key is of an unknown kind")

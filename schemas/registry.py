@@ -1,7 +1,9 @@
 """The state of the registry: schemas by id, the versions of each subject, and settings.
 
-`apply` takes the entries of the log in any order, since compaction does not keep it. No look-up of one subject or
-schema grows with the size of the registry. Invariant (C1): `next_id` is above every id that was ever stored.
+`Registry.apply` accepts the entries in any order, because compaction does not keep their order. The time to look up one
+subject or schema does not grow with the size of the registry.
+
+Invariant (C1): `next_id` is above every id that was ever stored.
 """
 
 from bisect import bisect_left, insort
@@ -35,16 +37,17 @@ from schemas.model import (
 )
 
 ENTRY_BYTES: Final = 100
-"""What an entry counts against the limit of all stored bytes, besides its texts."""
+"""The bytes that each entry counts against `STORED_BYTES_MAX`, in addition to the size of its texts."""
 DEFAULT_SETTINGS: Final = SubjectSettings(subject=GLOBAL, level=Level.BACKWARD, mode=Mode.READWRITE)
 
 Place: TypeAlias = tuple[str, int]
-"""A subject and a version."""
+"""The name of a subject and the number of one of its versions."""
 Key = TypeVar("Key")
 Member = TypeVar("Member")
 
 
 def size_of(entry: Entry) -> int:
+    """Return how many bytes an entry counts against `STORED_BYTES_MAX`."""
     if isinstance(entry, StoredSchema):
         return ENTRY_BYTES + entry.source.size_bytes + len(entry.source.descriptor)
     if isinstance(entry, HighestId):
@@ -53,23 +56,33 @@ def size_of(entry: Entry) -> int:
 
 
 class Registry:
+    """The registry's entries in memory, with indexes for look-ups. Only `apply` changes them.
+
+    Where a method has the argument `deleted`, True makes the method include soft-deleted versions.
+    """
+
     def __init__(self) -> None:
         self.next_id = 1
         self.versions_count = 0
         self.size_bytes = 0
         self.schemas: dict[int, StoredSchema] = {}
-        """After a write that was cut short, one may have no version: then clients do not see it."""
+        """The stored schemas by id.
+
+        After a write that was cut short, a schema may have no version. Clients do not see such a schema.
+        """
         self.retired: dict[int, RetiredId] = {}
         self.settings: dict[str, SubjectSettings] = {}
         self._versions: dict[str, dict[int, StoredVersion]] = {}
-        """Of each subject, in ascending order."""
+        """The versions of each subject by their number, in ascending order."""
         self._subjects: list[str] = []
         self._live_counts = Counter[str]()
+        """For each subject, the number of its versions that are not soft-deleted."""
         self._places: dict[int, dict[str, set[int]]] = {}
-        """By id: the subjects that have the schema, with the versions."""
+        """For each schema id, the subjects that have this schema, and its version numbers in each subject."""
         self._ids_by_fingerprint: dict[bytes, set[int]] = {}
         self._ids_by_guid: dict[UUID, set[int]] = {}
         self._referrers: dict[Place, set[int]] = {}
+        """For each version of a subject, the ids of the schemas that refer to that version."""
 
     # ---- changes
 
@@ -88,11 +101,13 @@ class Registry:
                 former = None
             case SubjectSettings():
                 former = _put(self.settings, entry.subject, entry if is_kept else None)
+        # A removal raises `next_id` too, because the id of a removed entry must not be given out again (C1).
         if not isinstance(entry, SubjectSettings):
             self.next_id = max(self.next_id, entry.schema_id + 1)
         self.size_bytes += (size_of(entry) if is_kept else 0) - (0 if former is None else size_of(former))
 
     def _put_schema(self, schema: StoredSchema, *, is_kept: bool) -> StoredSchema | None:
+        """Store the schema, or remove it unless `is_kept`. Return the schema that had this id before, if any."""
         change = _add if is_kept else _discard
         change(self._ids_by_fingerprint, schema.fingerprint, schema.schema_id)
         for guid in schema.guids:
@@ -102,6 +117,7 @@ class Registry:
         return _put(self.schemas, schema.schema_id, schema if is_kept else None)
 
     def _put_version(self, version: StoredVersion, *, is_kept: bool) -> StoredVersion | None:
+        """Store the version, or remove it unless `is_kept`. Return the entry that it replaces, if any."""
         subject, number = version.subject, version.version
         if subject not in self._versions:
             self._versions[subject] = {}
@@ -120,6 +136,7 @@ class Registry:
         return former
 
     def _count(self, version: StoredVersion, step: int) -> None:
+        """Add a version to the counts and to `_places` if `step` is 1, or take it out if `step` is -1."""
         self.versions_count += step
         self._live_counts[version.subject] += 0 if version.is_deleted else step
         places = self._places.setdefault(version.schema_id, {})
@@ -134,11 +151,11 @@ class Registry:
         return len(self._subjects)
 
     def subjects(self, prefix: str) -> list[str]:
-        """In ascending order, soft-deleted ones too."""
+        """Return the subjects whose names begin with `prefix`, in ascending order, including soft-deleted subjects."""
         return self._subjects[bisect_left(self._subjects, prefix) : bisect_left(self._subjects, f"{prefix}\U0010ffff")]
 
     def select(self, subjects: Iterable[str], *, are_live: bool) -> list[str]:
-        """Those with a version that is not deleted, or the others."""
+        """Return the `subjects` that have a version which is not deleted, or the other ones if not `are_live`."""
         counts = self._live_counts
         return [subject for subject in subjects if (counts[subject] > 0) is are_live]
 
@@ -157,7 +174,10 @@ class Registry:
         return self._versions.get(subject, {}).get(number)
 
     def version(self, subject: str, number: int, *, deleted: bool = False) -> StoredVersion:
-        """`number` may be `LATEST`. Raises SUBJECT_NOT_FOUND or VERSION_NOT_FOUND."""
+        """Return a version of a subject by its number, which may be `LATEST`.
+
+        Raise RegistryError with SUBJECT_NOT_FOUND or VERSION_NOT_FOUND if there is no such version.
+        """
         self.check_subject(subject, deleted=deleted)
         if number == LATEST:
             return next(self.newest_first(subject, deleted=deleted))
@@ -167,7 +187,10 @@ class Registry:
         return found
 
     def versions_of(self, subject: str, fingerprint: bytes) -> list[StoredVersion]:
-        """The subject's versions of this schema: live ones first, then by the lowest id and the highest number."""
+        """Return the versions of `subject` whose schema has this fingerprint.
+
+        Versions that are not deleted come first. Ties go to the lowest schema id, then to the highest version number.
+        """
         found = (
             self._versions[subject][number]
             for schema_id in self._ids_by_fingerprint.get(fingerprint, ())
@@ -186,18 +209,19 @@ class Registry:
         return next((value for value in values if value is not None), None)
 
     def _settings_of(self, subject: str) -> Iterator[SubjectSettings]:
+        """Yield the settings that apply to a subject, strongest first: its own, the global ones, the defaults."""
         yield from (self.settings[name] for name in (subject, GLOBAL) if name in self.settings)
         yield DEFAULT_SETTINGS
 
     # ---- schemas
 
     def schema(self, key: SchemaKey) -> StoredSchema | None:
-        """The schema with this id or GUID, if a version has it."""
+        """Return the schema with this id or GUID. Return None if it is unknown, or if no version has it."""
         ids: Iterable[int] = (key,) if isinstance(key, int) else sorted(self._ids_by_guid.get(key, ()))
         return next((self.schemas[one] for one in ids if one in self._places and one in self.schemas), None)
 
     def schema_of(self, version: StoredVersion) -> StoredSchema:
-        """Raises SCHEMA_NOT_FOUND if damage to the log has taken it."""
+        """Return the schema of a version. Raise SCHEMA_NOT_FOUND if the schema was lost through damage to the log."""
         if (schema := self.schemas.get(version.schema_id)) is None:
             raise schema_not_found(version.schema_id)
         return schema
@@ -213,12 +237,12 @@ class Registry:
         return [self._versions[subject][number] for subject in sorted(places) for number in sorted(places[subject])]
 
     def referring_versions(self, version: StoredVersion) -> Iterator[StoredVersion]:
-        """The versions whose schemas name this one, soft-deleted ones too."""
+        """Yield the versions whose schemas refer directly to `version`, including soft-deleted versions."""
         for schema_id in sorted(self._referrers.get((version.subject, version.version), ())):
             yield from self.versions_with(schema_id)
 
     def subjects_using(self, schema_id: int) -> set[str]:
-        """The subjects with this schema, or with one that refers to it, also through others."""
+        """Return the subjects that have this schema, or have a schema that refers to it, directly or indirectly."""
         subjects, waiting, seen = set[str](), [schema_id], {schema_id}
         while waiting:
             for subject, numbers in self._places.get(waiting.pop(), {}).items():
@@ -229,7 +253,7 @@ class Registry:
         return subjects
 
     def referenced(self, reference: SchemaReference) -> StoredSchema:
-        """Raises INVALID_SCHEMA if there is no such version."""
+        """Return the schema that a reference names. Raise INVALID_SCHEMA if the named version does not exist."""
         if (version := self.version_at(reference.subject, reference.version)) is None:
             raise missing_reference(reference)
         return self.schema_of(version)
@@ -238,7 +262,7 @@ class Registry:
         return definition_of(source, lambda reference: self.referenced(reference).source)
 
     def entries(self) -> list[Entry]:
-        """All that is stored."""
+        """Return all stored entries, and a `HighestId` if any id has been used."""
         entries: list[Entry] = [*self.schemas.values(), *self.retired.values(), *self.settings.values()]
         for versions in self._versions.values():
             entries += versions.values()
@@ -248,9 +272,14 @@ class Registry:
 
 
 def definition_of(source: SchemaSource, find: Callable[[SchemaReference], SchemaSource]) -> Definition:
-    """Collect all that a schema refers to. Of two references with one name, the one nearer to the schema counts."""
+    """Return a schema together with all schemas that it refers to, directly or indirectly.
+
+    `find` returns the schema that a reference names. If two references have the same name, the reference that is fewer
+    steps away from `source` is used. Raise RegistryError if the references are too many, too large or of another type.
+    """
     chosen: dict[str, SchemaSource] = {}
     waiting = list(source.references)
+    # `waiting` grows during the loop. This makes the search breadth-first, so nearer references are chosen first.
     for reference in waiting:
         if reference.name not in chosen and source.uses(reference):
             if len(chosen) == REFERENCES_MAX:
@@ -291,6 +320,7 @@ def missing_reference(reference: SchemaReference) -> RegistryError:
 
 
 def _put(entries: dict[Key, Member], key: Key, entry: Member | None) -> Member | None:
+    """Set `entries[key]` to `entry`, or delete the key if `entry` is None. Return the former value, if any."""
     former = entries.get(key)
     if entry is not None:
         entries[key] = entry

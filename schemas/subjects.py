@@ -1,4 +1,4 @@
-"""The names of subjects, and the topic whose rights each follows."""
+"""The rules for the names of subjects, and for the topic whose access rights apply to a subject."""
 
 import re
 from typing import Final
@@ -12,7 +12,7 @@ _OF_A_TOPIC: Final = re.compile(r"(?P<topic>[a-zA-Z0-9._-]+)-[a-zA-Z_][\w.]*")
 
 
 def subject_named(text: str) -> str:
-    """Return the subject that a client's text names; raises INVALID_SUBJECT."""
+    """Return a client's subject name without the default context `:.:`. Raise INVALID_SUBJECT if it is not allowed."""
     subject = text.removeprefix(DEFAULT_CONTEXT)
     if subject.startswith((":.", ALL_CONTEXTS)):
         problem = "names a context, and this registry has only the default one: leave out the part in colons"
@@ -26,7 +26,11 @@ def subject_named(text: str) -> str:
 
 
 def topic_of(subject: str) -> str:
-    """Return T for `T-key`, `T-value` and `T-RECORDNAME`; any other subject counts as a topic of its own name."""
+    """Return the topic whose access rights apply to a subject.
+
+    That is T for the subjects `T-key`, `T-value` and `T-RECORDNAME`. Any other subject is treated like a topic with the
+    subject's name.
+    """
     found = _OF_A_TOPIC.fullmatch(subject[: SUBJECT_LENGTH_MAX + 1])
     return subject if found is None else found["topic"]
 

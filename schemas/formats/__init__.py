@@ -1,3 +1,5 @@
-"""Avro, JSON Schema and Protobuf. A client's schema or payload can keep this code busy for ever, so only the worker
-process of `broker/schemas/` imports it.
+"""The three schema formats: Avro, JSON Schema and Protobuf.
+
+Only the worker processes of `broker/schemas/` import this package, because a client's schema or payload can keep this
+code busy for ever.
 """

@@ -1,4 +1,7 @@
-"""Whether one Avro schema reads the records of another. Apache's library decides, and this module finds the places."""
+"""Check whether one Avro schema can read the records that were written with another.
+
+Apache's Avro library decides whether it can. This module adds where in the schema each problem is.
+"""
 
 import re
 from collections.abc import Iterator
@@ -12,16 +15,21 @@ from schemas.formats.avro_types import AvroField, AvroType
 from schemas.formats.parsed import quote
 
 _UNFIT_DEFAULT: Final = "unfit_default"
-"""The property in which a field keeps a default that does not count, for the message."""
+"""The field property that holds a default which does not fit the field's type, so that errors can quote it."""
 _NUMBER: Final = re.compile(r"\s*[+-]?(NaN|Infinity|(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?[fFdD]?)\s*", re.ASCII)
 
 
 def library_schema(kind: AvroType) -> Any:
+    """Convert a parsed type into a schema object of Apache's Avro library."""
     return make_avsc_object(_what_matters(kind, set()), Names(validate_names=False), False, False)  # noqa: FBT003 - no checks of symbols and names
 
 
 def _what_matters(kind: AvroType, defined: set[str]) -> Any:
-    """The schema with only what decides compatibility. Names get a first part, so that none inherits a namespace."""
+    """Return a type as a JSON document that has only the attributes which affect compatibility.
+
+    Every name gets the prefix `_.`, so that a name without a namespace does not inherit the enclosing namespace.
+    `defined` collects the named types that are already written out.
+    """
     if kind.kind == "union":
         return [_what_matters(branch, defined) for branch in kind.parts]
     if kind.parts:
@@ -46,14 +54,22 @@ def _what_matters(kind: AvroType, defined: set[str]) -> Any:
 
 
 def _default_of(field: AvroField) -> dict[str, Any]:
-    """The library asks only whether a field has a default. A reader can't use a default that is not of its type."""
+    """Return the attributes that say to the library whether the field has a usable default.
+
+    The library checks only that a default is present, so None stands in for the value. A default that does not fit the
+    field's type counts as missing, because a reader can't use it.
+    """
     if "default" not in field.attributes:
         return {}
     return {"default": None} if _has_default(field, ()) else {_UNFIT_DEFAULT: quote(field.attributes["default"])}
 
 
 def _has_default(field: AvroField, outer: tuple[AvroField, ...]) -> bool:
-    """`outer`: the fields whose defaults need this one. A default that needs itself has no end."""
+    """Return whether the field has a default that a reader can use.
+
+    `outer` has the fields whose defaults depend on this default. A default that depends on itself is endless, and so
+    can't be used.
+    """
     if "default" not in field.attributes or field in outer:
         return False
     default = field.attributes["default"]
@@ -63,7 +79,10 @@ def _has_default(field: AvroField, outer: tuple[AvroField, ...]) -> bool:
 
 
 def _is_default_for(kind: AvroType, value: Any, outer: tuple[AvroField, ...]) -> bool:  # noqa: PLR0911 - one for each kind
-    """Whether Java's reader can use a default. It pads or cuts a fixed, and skips the unknown keys of a record."""
+    """Return whether Java's reader can use `value` as the default of a field of the type `kind`.
+
+    Java is lenient in two ways: it pads or cuts the value of a fixed, and it skips the unknown keys of a record.
+    """
     match kind.kind, value:
         case "union", _:
             return any(_is_default_for(branch, value, outer) for branch in kind.parts)
@@ -90,7 +109,7 @@ def _is_default_for(kind: AvroType, value: Any, outer: tuple[AvroField, ...]) ->
 
 
 def problems_between(reader: Any, writer: Any) -> list[str]:
-    """`reader` and `writer` are results of `library_schema`."""
+    """Return the reasons why `reader` can't read the records of `writer`. Both come from `library_schema`."""
     comparison = _Comparison()
     if comparison.reads(reader, writer):
         return []
@@ -106,6 +125,8 @@ class _Comparison:
         return self._checker.get_compatibility(reader, writer).compatibility is SchemaCompatibilityType.compatible
 
     def explain(self, reader: Any, writer: Any, place: str) -> Iterator[str]:
+        """Yield a message for each place at or below `place` where `reader` can't read `writer`."""
+        # Each pair of types is explained only once, which also ends the descent into a recursive type.
         if self.reads(reader, writer) or (id(reader), id(writer)) in self._explained:
             return
         self._explained.add((id(reader), id(writer)))

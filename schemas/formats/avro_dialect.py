@@ -1,7 +1,8 @@
-"""Rewrites the schemas that only Java's parser takes into the form of Avro's specification.
+"""Rewrite Avro schemas that only Java's parser accepts into the form that Avro's specification demands.
 
-Java also takes comments, a type that is used before its definition, and a type that is defined twice alike. The
-registry stores the rewritten text, because it serves that text to clients in other languages, which would refuse these.
+Java also accepts comments, a type that is used before its definition, and a type that is defined twice in the same way.
+The registry stores the rewritten text, because it serves that text to clients in other languages, which would refuse
+these three things.
 """
 
 import re
@@ -14,7 +15,7 @@ from schemas.formats.parsed import quote
 
 _STRING_OR_COMMENT: Final = re.compile(r'("(?:[^"\\]|\\.)*+")|//[^\r\n]*|/\*.*?\*/', re.DOTALL)
 _NOT_COMPARED: Final = ("name", "namespace", "doc", "aliases")
-"""Two definitions of a type may differ in these, and the first definition counts."""
+"""The attributes in which two definitions of one type may differ. The values of the first definition are used."""
 
 
 def without_comments(text: str) -> str:
@@ -23,9 +24,10 @@ def without_comments(text: str) -> str:
 
 
 def in_order_of_use(document: Any, referenced: Container[str]) -> Any:
-    """Return the schema with each type defined once, where it is first used.
+    """Return the schema with each named type defined exactly once, at the place of its first use.
 
-    `referenced` has the names of the types of other files. What is not a valid type stays, for the parser to refuse.
+    `referenced` has the names of the types that other files define. An invalid type is left as it is, so that the
+    parser refuses it.
     """
     definitions = _Definitions(referenced)
     definitions.collect(document, "")
@@ -36,11 +38,15 @@ class _Definitions:
     def __init__(self, referenced: Container[str]) -> None:
         self._referenced = referenced
         self._first: dict[str, tuple[dict[str, Any], Any]] = {}
-        """By full name: the first definition of a type, and its outline."""
+        """The first definition of each named type, with its outline (see `collect`), by the type's full name."""
         self._written: set[str] = set()
 
     def collect(self, document: Any, namespace: str) -> Any:
-        """Note all definitions in a type, and return its outline, in which each named type is only its full name."""
+        """Record the definitions of all named types inside `document`, and return the outline of `document`.
+
+        An outline is a type in which each named type is replaced by its full name. Outlines show whether two
+        definitions of one name agree. Raise INVALID_SCHEMA if they do not.
+        """
         if (used := _used_name(document)) is not None:
             return full_name(used, namespace)
         if (name := _defined_name(document, namespace)) is None:
@@ -55,6 +61,7 @@ class _Definitions:
         return name
 
     def rewrite(self, document: Any, namespace: str) -> Any:
+        """Return `document` with a definition at the first occurrence of each named type, and a name at later ones."""
         if (used := _used_name(document)) is not None:
             name = full_name(used, namespace)
             is_known = any(known in self._written or known in self._referenced for known in (name, used))
@@ -67,7 +74,7 @@ class _Definitions:
         return f".{defined}" if namespace and f"{namespace}.{defined}" in self._first else defined
 
     def _define(self, name: str, around: str) -> Any:
-        """Return the definition of a type, for a place where the namespace is `around`."""
+        """Return the definition of the type `name`, to be inserted at a place whose enclosing namespace is `around`."""
         self._written.add(name)
         document, namespace = self._first[name][0], name.rpartition(".")[0]
         if _defined_name(document, around) != name:
@@ -76,14 +83,14 @@ class _Definitions:
 
 
 def _used_name(document: Any) -> str | None:
-    """The name by which a type refers to a named type; None if it does not."""
+    """Return the name if `document` only refers to a named type, and None for any other type."""
     name = document.get("type") if isinstance(document, dict) else document
     is_keyword = name in PRIMITIVES or (isinstance(document, dict) and name in (*NAMED_KINDS, "array", "map"))
     return name if isinstance(name, str) and not is_keyword else None
 
 
 def _defined_name(document: Any, namespace: str) -> str | None:
-    """The full name of a record, enum or fixed; None for any other type."""
+    """Return the full name of the record, enum or fixed that `document` defines, or None for any other type."""
     if isinstance(document, dict) and document.get("type") in NAMED_KINDS and isinstance(document.get("name"), str):
         own = document.get("namespace")
         return full_name(document["name"], own if isinstance(own, str) else namespace)
@@ -91,7 +98,7 @@ def _defined_name(document: Any, namespace: str) -> str | None:
 
 
 def _with_inner_types(document: Any, change: Callable[[Any], Any]) -> Any:
-    """Return a copy of a type in which the types of its branches, items, values or fields are changed."""
+    """Return a copy of a type, with `change` applied to the types of its branches, items, values or fields."""
     match document:
         case list():
             return [change(branch) for branch in document]

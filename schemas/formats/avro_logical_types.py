@@ -1,4 +1,7 @@
-"""Avro's times and decimals as text, without rounding. Other logical types stay what they are stored as."""
+"""Convert Avro's dates, times and decimals to text and back, without rounding.
+
+Values of other logical types are not converted, and appear as the type in which they are stored.
+"""
 
 import datetime as dt
 import re
@@ -22,7 +25,7 @@ _TIMES: Final = {
         for unit, digits in _DIGITS.items()
     },
 }
-"""The form and the digits of a second, by type and logical type."""
+"""For each pair of Avro type and logical type: the form of the text, and the number of digits after the seconds."""
 _EXAMPLES: Final = {
     "date": "2026-01-31",
     "time": "12:30:00",
@@ -33,7 +36,10 @@ _FRACTION: Final = re.compile(r"(?<=:\d\d:\d\d)[.,](\d+)")
 
 
 def to_logical(kind: AvroType, value: Any) -> str | None:
-    """The text of a stored value; None if it has none, as a time beyond the year 9999."""
+    """Return a stored date, time or decimal as text.
+
+    Return None for other logical types, and for a value that has no text, such as a time after the year 9999.
+    """
     if (scale := _scale_of(kind)) is not None:
         is_short = len(value) <= DIGITS_MAX
         return f"{Decimal(f'{int.from_bytes(value, signed=True)}e-{scale}'):f}" if is_short else None
@@ -55,12 +61,17 @@ def _time_text(form: str, digits: int, value: int) -> str | None:
 
 
 def from_logical(kind: AvroType, value: Any) -> int | bytes | None:
-    """The value to store; None if `value` is not of a logical type's form. Raises MismatchError."""
+    """Convert a date, time or decimal from its JSON form to the value that Avro stores.
+
+    Return None if there is nothing to convert, as for a time that is given as its stored number. Raise MismatchError if
+    the value is malformed or has too many digits.
+    """
     if (scale := _scale_of(kind)) is not None and type(value) in (str, int, WrittenNumber):
         return _unscaled(kind, str(value), scale)
     form, digits = _time_form(kind)
     if not form or not isinstance(value, str):
         return None
+    # The fraction of a second is parsed separately, because `datetime` holds only microseconds.
     found = _FRACTION.search(value)
     fraction = found[1].rstrip("0") if found else ""
     try:
@@ -73,6 +84,10 @@ def from_logical(kind: AvroType, value: Any) -> int | bytes | None:
 
 
 def _seconds(form: str, text: str) -> int:
+    """Return the seconds from the epoch, or for a time of day from midnight, to an ISO 8601 text without a fraction.
+
+    Raise ValueError if the text is malformed. A timestamp must have a time zone, and the other forms must not.
+    """
     if form == "date":
         moment = dt.datetime.combine(dt.date.fromisoformat(text), dt.time())
     elif form == "time":
@@ -86,6 +101,7 @@ def _seconds(form: str, text: str) -> int:
 
 
 def _unscaled(kind: AvroType, text: str, scale: int) -> bytes:
+    """Return the bytes that Avro stores for a decimal: the number times 10^scale, in two's complement."""
     precision = kind.attributes["precision"]
     try:
         number = Decimal(text)
@@ -116,7 +132,7 @@ def _time_form(kind: AvroType) -> tuple[str, int]:
 
 
 def _scale_of(kind: AvroType) -> int | None:
-    """The scale of a valid decimal; Avro ignores an invalid logical type."""
+    """Return the scale if the type is a valid decimal, and otherwise None, as Avro ignores an invalid logical type."""
     if kind.attributes["logicalType"] != "decimal" or kind.kind not in ("bytes", "fixed"):
         return None
     scale, precision = kind.attributes.get("scale", 0), kind.attributes.get("precision")

@@ -15,12 +15,18 @@ from schemas.formats.parsed import canonical_json, with_whole_numbers
 _KEYWORDS_OF_TYPES: Final = frozenset(
     {"type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"}
 )
-"""Java drops each of these from the types for which the specification does not define it."""
+"""The attributes of a type that do not count as custom properties.
+
+Java drops each of these attributes from the types for which the specification does not define it.
+"""
 _KEYWORDS_OF_FIELDS: Final = frozenset({"type", "name", "doc", "aliases", "order", "default"})
 
 
 def normal_form(root: AvroType) -> bytes:
-    """Each named type is described once, in a table, so it does not matter where the text has defined it."""
+    """Return the normal form of the schema whose top-level type is `root`.
+
+    The form describes each named type once, in a table, so it does not matter where the text has defined the type.
+    """
     named: dict[str, Any] = {}
     waiting: list[AvroType] = []
 
@@ -71,7 +77,10 @@ def _doc_and_aliases(attributes: dict[str, Any]) -> dict[str, Any]:
 
 
 def _normal_default(avro_type: AvroType, value: Any) -> Any:
-    """Give the defaults of floats and doubles one spelling: printers turn `1` and `"1"` into `1.0`, or the reverse."""
+    """Return a field's default with one spelling for each float and double in it.
+
+    This is needed because libraries turn `1` and `"1"` into `1.0` when they print a schema, or the reverse.
+    """
     kind = avro_type.kind
     if kind == "union" and avro_type.parts and not isinstance(value, str):  # a text may be meant for a later branch
         return _normal_default(avro_type.parts[0], value)

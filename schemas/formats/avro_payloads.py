@@ -1,8 +1,10 @@
-"""Reads and writes Avro's bytes with fastavro, which gets a simpler schema with the same encoding.
+"""Read and write Avro's binary encoding with fastavro.
 
-That schema has no logical types, and an enum is its index. Each branch of a union is a record whose one field is named
-by the branch's index, so that neither side has to guess the branch. Values that take no bytes are counted, since
-ten bytes can announce 2^60 of them.
+fastavro gets a simplified schema that has the same encoding as the real one. The simplified schema has no logical
+types, and has an int for each enum. Each branch of a union is wrapped in a record, whose only field has the branch's
+index as its name. So neither fastavro nor its caller has to guess the branch of a value.
+
+The reader limits the number of values that take no bytes, such as nulls, because ten bytes can announce 2^60 of them.
 """
 
 from io import BytesIO
@@ -14,15 +16,19 @@ from schemas.errors import MismatchError, shorten
 from schemas.formats.avro_types import AvroType
 
 EMPTY_VALUES_MAX: Final = 100_000
-"""Of a payload, besides ten for each of its bytes."""
+"""How many values that take no bytes a payload may have. Each byte of the payload allows ten more."""
 _EMPTY: Final = {"logicalType": "without-bytes"}
+"""A made-up logical type for values that take no bytes. It makes fastavro call `_EmptyValues.count` for each one."""
 
 
 class _Union(list[Any]):
-    """In a plain list, fastavro would count a negative index from the end."""
+    """The branches of a union, as a list that refuses a negative index.
+
+    With a plain list, fastavro would accept a negative branch index in a payload, and count it from the end.
+    """
 
     def __len__(self) -> int:
-        """Compiled code adds this to a negative index before `__getitem__` sees it."""
+        """Return 0, because fastavro's compiled code adds the length to a negative index before `__getitem__`."""
         return 0
 
     def __getitem__(self, index: Any) -> Any:
@@ -32,7 +38,7 @@ class _Union(list[Any]):
 
 
 class _EmptyValues:
-    """Counts those of the payload that is being read."""
+    """Counts the values without bytes in the payload that is being read, and raises MismatchError at the limit."""
 
     left = 0
 
@@ -51,8 +57,8 @@ for _kind in ("null", "record", "fixed"):
 class AvroPayloads:
     def __init__(self, kind: AvroType) -> None:
         self.names: dict[AvroType, str] = {}
-        """The name that each named type and each union has for fastavro."""
-        # As the one field of a record: fastavro parses any other kind of schema again for each payload.
+        """The name of each named type and each union in the simplified schema that fastavro gets."""
+        # The type is wrapped in a record, because fastavro parses any other kind of schema again for each payload.
         root = {"type": "record", "name": "root", "fields": [{"name": "value", "type": self._plain(kind)}]}
         parsed: Any = fastavro.parse_schema(root)
         for named in (parsed, *parsed["__named_schemas"].values()):
@@ -61,6 +67,7 @@ class AvroPayloads:
         self._schema = parsed
 
     def _plain(self, kind: AvroType) -> Any:
+        """Return the simplified schema of a type, as the module's docstring describes it."""
         if kind.kind == "union":
             name = self._new_name(kind)
             branches = ("null" if one.kind == "null" else self._plain(one) for one in kind.parts)
@@ -85,7 +92,7 @@ class AvroPayloads:
         return payload.getvalue()
 
     def read(self, payload: bytes) -> Any:
-        """Raises MismatchError."""
+        """Decode a payload by the simplified schema. Raise MismatchError if it does not fit, or if bytes are left."""
         source, _EmptyValues.left = BytesIO(payload), EMPTY_VALUES_MAX + 10 * len(payload)
         try:
             found: Any = fastavro.schemaless_reader(source, self._schema)
@@ -99,7 +106,7 @@ class AvroPayloads:
 
 
 def _with_unions(parsed: Any) -> Any:
-    """Make each list a `_Union`, down to the next named type."""
+    """Replace each list of branches in a type that fastavro has parsed by a `_Union`, but not inside named types."""
     if isinstance(parsed, list):
         return _Union(parsed)
     if isinstance(parsed, dict):

@@ -1,4 +1,4 @@
-"""An Avro schema, with all that it refers to."""
+"""The `ParsedSchema` for Avro, which is made from a schema and all schemas that it refers to."""
 
 import json
 from functools import cached_property
@@ -29,7 +29,9 @@ class AvroSchema(ParsedSchema):
             self.text = file.text
             try:
                 self._type, canonical = parser.parse_file(parse_json(self.text, file.name))
-            except RegistryError:  # only then, so that a valid text and its fingerprint never change
+            except RegistryError:
+                # The text may be in Java's dialect. It is rewritten only after the parser has refused it, so that a
+                # valid text and its fingerprint never change.
                 document = in_order_of_use(parse_json(without_comments(file.text), file.name), parser.names)
                 self.text = json.dumps(document, separators=(",", ":"))
                 self._type, canonical = parser.parse_file(parse_json(self.text, file.name))
@@ -60,7 +62,7 @@ class AvroSchema(ParsedSchema):
 
     @cached_property
     def _converters(self) -> dict[bool, JsonConverter]:
-        """By `is_v2`."""
+        """The converters for the two JSON forms, with the value of `is_v2` as the key."""
         return {is_v2: JsonConverter(self._payloads.names, is_v2=is_v2) for is_v2 in (False, True)}
 
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:
@@ -74,6 +76,7 @@ class AvroSchema(ParsedSchema):
         self._read(payload, is_v2=True)
 
     def _read(self, payload: bytes, *, is_v2: bool) -> Any:
-        """Serializers leave out the length if the whole schema is `bytes`."""
+        """Decode a payload, and return its value in the form for JSON. Raise MismatchError if it does not fit."""
+        # If the whole schema is `bytes`, serializers write the bytes without their length.
         value = payload if self._type.kind == "bytes" else self._payloads.read(payload)
         return to_json(self._type, value, self._converters[is_v2])

@@ -1,7 +1,10 @@
-"""Parses Avro schemas into types, and into the form that decides whether two are the same.
+"""Parse Avro schemas into types, and into the canonical form that decides whether two schemas are the same.
 
-That form has full names and no `{"type":"string"}`. Unlike Avro's Parsing Canonical Form it keeps defaults, docs and
-logical types. A default need not fit its type, since connectors write such schemas; it then counts as none.
+The canonical form has full names, and has `"string"` for `{"type":"string"}`. Unlike Avro's Parsing Canonical Form, it
+keeps defaults, docs and logical types.
+
+The parser accepts a default that does not fit its field's type, because connectors write such schemas. The field then
+counts as having no default.
 """
 
 from __future__ import annotations
@@ -24,13 +27,13 @@ _NAME: Final = re.compile(r"[^\W\d]\w*")
 @dataclass(eq=False, slots=True)
 class AvroType:
     kind: str
-    """A primitive, or record, enum, fixed, array, map, union."""
+    """The name of a primitive type, or one of record, enum, fixed, array, map and union."""
     attributes: dict[str, Any] = field(default_factory=dict)
     name: str = ""
     """The full name of a record, enum or fixed."""
     fields: list[AvroField] = field(default_factory=list)
     parts: list[AvroType] = field(default_factory=list)
-    """The branches of a union, or the one type in an array or map."""
+    """The branches of a union. For an array or a map, the list has only the type of the items or values."""
 
     @property
     def label(self) -> str:
@@ -45,11 +48,11 @@ class AvroField:
 
 
 class AvroParser:
-    """Knows the named types of all files that it has parsed."""
+    """Parses the files of a schema one after the other. A file can use the named types of the earlier files."""
 
     def __init__(self) -> None:
         self.odd_names: list[str] = []
-        """Names in the last file that Avro's specification does not allow."""
+        """The names in the last parsed file that Avro's specification forbids. The parser only collects them."""
         self._named: dict[str, AvroType] = {}
         self._of_this_file: set[str] = set()
 
@@ -58,7 +61,10 @@ class AvroParser:
         return self._named.keys()
 
     def parse_file(self, document: Any) -> tuple[AvroType, Any]:
-        """Return the type, and the canonical form of the document. A file that is refused defines no types."""
+        """Parse the JSON document of one file, and return its type and its canonical form.
+
+        Raise INVALID_SCHEMA for an invalid file. The parser then forgets all types that this file has defined.
+        """
         self._of_this_file, self.odd_names = set(), []
         before = dict(self._named)
         try:
@@ -111,6 +117,7 @@ class AvroParser:
         canonical = {key: value for key, value in document.items() if key != "namespace"} | {"name": name}
         if aliases := _aliases_in(document, place):
             canonical["aliases"] = sorted(full_name(alias, namespace) for alias in aliases)
+        # The type is known before its fields are parsed, so that a record can contain itself.
         defined = self._named[name] = AvroType("record" if kind == "error" else kind, canonical, name)
         if kind == "enum":
             self._check_enum(document, place)

@@ -1,7 +1,8 @@
-"""Which branch of a union a plain JSON value means, if it fits several.
+"""The rules for choosing the branch of an Avro union when a plain JSON value fits several branches.
 
-Our JSON leaves out the name of the branch where it can. A value that fits several branches takes the one that changes
-it least. Two records, enums or fixed that take it equally well differ only in their meaning, so it has to name one.
+Kraft's JSON leaves out the name of the branch where it can. A value that fits several branches gets the branch that
+changes the value least. If two records, enums or fixed types fit equally well, they differ only in their meaning, so
+the writer must name the branch.
 """
 
 import sys
@@ -16,7 +17,10 @@ _FRACTIONAL: Final = ("float", "double")
 
 
 def rank_for_number(branch: AvroType, number: float) -> int:
-    """Whole numbers come first, and last the branches that may round this number."""
+    """Return the rank of a branch for a JSON number. Branches with a lower rank are tried first.
+
+    Plain ints and longs come first, and the branches that may round this number come last.
+    """
     if branch.kind == "double":
         text = str(number)
         return 2 if len(text) > sys.float_info.dig and text != repr(float(text)) else 1
@@ -26,14 +30,17 @@ def rank_for_number(branch: AvroType, number: float) -> int:
 
 
 def _rank_for_text(branch: AvroType) -> int:
-    """Strings, enums and times come first. Bytes come last, since many words are valid base64 by chance."""
+    """Return the rank of a branch for a JSON string. Branches with a lower rank are tried first.
+
+    Strings, enums and times come first. Bytes come last, because many words are valid base64 by chance.
+    """
     if branch.kind in _FRACTIONAL or is_decimal(branch):
         return 1
     return 2 if branch.kind in ("bytes", "fixed") else 0
 
 
 def _json_types(branch: AvroType) -> tuple[type, ...]:
-    """The types of the numbers and texts that a branch may take."""
+    """Return which of the types int, float and str a JSON value may have if this branch is to accept it."""
     if branch.kind in _FRACTIONAL or is_decimal(branch):
         return int, float, str  # "NaN" is a text
     if branch.kind in _WHOLE:
@@ -42,20 +49,27 @@ def _json_types(branch: AvroType) -> tuple[type, ...]:
 
 
 class UnionRules:
-    """What is known of a union before any value comes, so that most unions cost nothing for each value."""
+    """Facts about one union that help to choose its branches.
+
+    They are computed once for the union, so that most unions need no extra work for each value.
+    """
 
     def __init__(self, union: AvroType) -> None:
         branches = self._branches = union.parts
         self.text_order = sorted(range(len(branches)), key=lambda at: _rank_for_text(branches[at]))
-        """The indexes of the branches, in the order in which a text tries them."""
+        """The indexes of the branches, in the order in which they are tried for a JSON string."""
         counts = Counter(branch.kind for branch in branches)
         self.twins = {kind for kind, count in counts.items() if count > 1}
-        """The kinds of which the union has several: record, enum or fixed."""
+        """The kinds (record, enum or fixed) of which the union has more than one branch."""
         self.doubtful = self._doubtful_scalars()
-        """The pairs of a branch's index and a type of JSON whose plain values might be read back as another branch."""
+        """The cases in which a value without its branch's name might be written back to a different branch.
+
+        Each case is a pair of the branch's index and the Python type of the JSON value.
+        """
         self.doubtful |= self._doubtful_objects(has_map="map" in counts)
 
     def _doubtful_scalars(self) -> set[tuple[int, type]]:
+        """Return the cases of `doubtful` for numbers and strings: the branch is not tried first, or it has a twin."""
         branches, doubtful = self._branches, set[tuple[int, type]]()
         for json_type in (int, float, str):
             order = self.text_order
@@ -66,7 +80,11 @@ class UnionRules:
         return doubtful
 
     def _doubtful_objects(self, *, has_map: bool) -> set[tuple[int, type]]:
-        """The JSON of a record has all its fields, so only a map or a record with the same fields is its rival."""
+        """Return the cases of `doubtful` for records and maps.
+
+        The JSON of a record has all its fields, so it can be confused only with a map, or with a record that has the
+        same field names.
+        """
         names = {
             at: frozenset(field.name for field in branch.fields)
             for at, branch in enumerate(self._branches)
@@ -83,6 +101,9 @@ class UnionRules:
 
 
 def best_twins(twins: list[AvroType], value: Any) -> list[AvroType]:
-    """Of several named types that take a value, return the best: a record that adds no default beats one that does."""
+    """Return the best of several named types that all accept `value`. More than one result means a tie.
+
+    A record whose fields are all in `value` is better than a record that has to fill in a default.
+    """
     exact = [twin for twin in twins if twin.kind == "record" and len(twin.fields) == len(value)]
     return exact or twins

@@ -1,11 +1,12 @@
-"""Converts between JSON and the values of `AvroPayloads`.
+"""Convert between JSON and the values that `AvroPayloads` reads and writes.
 
-In our JSON a union is its plain value, bytes are base64, times are ISO 8601 and decimals are text. In that of v2, which
-is Avro's own, a union is `{"branch": value}`, bytes are Latin-1, and logical types are what they are stored as. A
-writer may always name the branch, and give a time as its number.
+There are two JSON forms. In Kraft's own form, a union is its plain value, bytes are base64, times are ISO 8601, and
+decimals are text. The form of the v2 API is Avro's own JSON encoding: a union is `{"branch": value}`, bytes are
+Latin-1, and logical types appear as they are stored. In both forms, a writer may name the branch of a union, and may
+give a time as its stored number.
 
-Invariant: JSON that was read from a payload is written with the same branches again. So our JSON names the branch too
-where the plain value would mean another one.
+Invariant: if JSON that was read from a payload is written again, each union gets the same branch as before. So Kraft's
+form also names the branch wherever the plain value would select a different branch.
 """
 
 from __future__ import annotations
@@ -40,13 +41,17 @@ _WANTED: Final = {
 
 
 def to_json(kind: AvroType, value: Any, converter: JsonConverter) -> Any:  # noqa: C901, PLR0911 - a line for each kind of type
-    """Convert what was read to JSON that `converter` turns back into the same value; raises MismatchError."""
+    """Convert a value that `AvroPayloads` has read into JSON, which `converter` turns back into the same value.
+
+    Raise MismatchError if an int or the index of an enum is out of range.
+    """
     if "logicalType" in kind.attributes and not converter.is_v2 and (text := to_logical(kind, value)) is not None:
         return text
     match kind.kind:
         case "record":
             return {field.name: to_json(field.type, value[field.name], converter) for field in kind.fields}
         case "union":
+            # `AvroPayloads` reads a union as a record with one field, whose name is the index of the branch.
             [(index, inner)] = value.items()
             if inner is None:
                 return None
@@ -81,7 +86,7 @@ def _symbol(kind: AvroType, index: int) -> str:
 
 
 def _shortest(value: float) -> float:
-    """The number with the fewest digits that is the same in 32 bits: 0.1, not 0.10000000149011612."""
+    """Return the number with the fewest digits that is the same 32-bit float: 0.1, not 0.10000000149011612."""
     for digits in (6, 7, 8):
         shorter = float(f"{value:.{digits}g}")
         if _fits_float(shorter) and struct.pack("<f", shorter) == struct.pack("<f", value):
@@ -103,7 +108,7 @@ class _RulesByUnion(dict[AvroType, UnionRules]):
 
 
 class JsonConverter:
-    """Converts JSON to what fastavro writes; raises MismatchError."""
+    """Converts JSON values to the values that `AvroPayloads` writes. Raises MismatchError if a value does not fit."""
 
     def __init__(self, names: dict[AvroType, str], *, is_v2: bool) -> None:
         self._names = names
@@ -142,10 +147,12 @@ class JsonConverter:
                 return self._record(kind, value)
             case "union", _:
                 at, converted = self._branch(kind, value)
+                # A pair of a record's name and a value is fastavro's notation for choosing the branch of a union.
                 return f"{self._names[kind]}_{at}", {str(at): converted}
         raise MismatchError(f"must be {_wanted(kind)}, not {quote(value)}")
 
     def _inner(self, kind: AvroType, value: Any, step: str | int) -> Any:
+        """Convert an item or a field. If it does not fit, add `step`, its index or name, to the path in the error."""
         try:
             return self.convert(kind, value)
         except MismatchError as mismatch:
@@ -179,21 +186,23 @@ class JsonConverter:
         return converted
 
     def means(self, union: AvroType, at: int, value: Any) -> bool:
-        """Whether a value of the output, when it is printed and written again, takes the branch with this index."""
+        """Return whether `value` would select the union's branch `at` if a client read it as JSON and wrote it back."""
         return self._takes(union, at, parse_value(compact_json(value), WrittenNumber))
 
     def _takes(self, union: AvroType, at: int, value: Any) -> bool:
+        """Return whether writing the JSON value `value` selects the union's branch `at`, and keeps the value whole."""
         try:
             chosen = self._branch(union, value)
             if isinstance(value, dict) and value.keys() == {union.parts[at].label}:
-                # If this key were taken for the branch's name, the value would keep its branch but lose the key.
+                # The object's only key equals the branch's name. If the key were read as that name, the branch would
+                # be right but the key would be lost. So the converted values are compared too.
                 return chosen == (at, self.convert(union.parts[at], value))
             return chosen[0] == at
         except MismatchError:
             return False
 
     def _branch(self, union: AvroType, value: Any) -> tuple[int, Any]:
-        """Return the index of the branch that the value names or means, and the converted value."""
+        """Choose the union's branch for a JSON value. Return the branch's index and the converted value."""
         if isinstance(value, dict) and len(value) == 1:
             for at, branch in enumerate(union.parts):
                 if branch.label in value:
@@ -201,7 +210,10 @@ class JsonConverter:
         return self._plain_branch(union, value)
 
     def _named_branch(self, union: AvroType, at: int, value: dict[str, Any]) -> tuple[int, Any]:
-        """Choose for an object whose only key is the name of a branch. It may also be a map or a record."""
+        """Choose the branch for an object whose only key is the name of the branch `at`.
+
+        The key usually selects that branch, but the object may also be a plain map or record with such a key.
+        """
         [inner] = value.values()
         try:
             named = at, self.convert(union.parts[at], inner)
@@ -210,13 +222,17 @@ class JsonConverter:
         if not self.is_v2 and any(branch.kind in ("map", "record") for branch in union.parts):
             with suppress(MismatchError):
                 plain = self._plain_branch(union, value)
-                # It fits both ways. The key is a name only if the inner value has no other way to get its branch.
+                # The object fits both as a named branch and as a plain map or record. The key counts as a branch's
+                # name only if the inner value needs it, because it would not get that branch by itself.
                 if self._takes(union, at, inner):
                     return plain
         return named
 
     def _plain_branch(self, union: AvroType, value: Any, *earlier: MismatchError) -> tuple[int, Any]:
-        """Choose the branch that changes the value least. `earlier`: why it does not fit the branch that it names."""
+        """Choose the branch that changes the value least. Return the branch's index and the converted value.
+
+        If the value seemed to name a branch but did not fit it, `earlier` has that error, which may then be reported.
+        """
         rules, mismatches = self.rules[union], list(earlier)
         order = rules.text_order if isinstance(value, str) else range(len(union.parts))
         if isinstance(value, int | float):
@@ -231,13 +247,18 @@ class JsonConverter:
                 mismatches.append(mismatch)
             else:
                 return self._best_twin(union, at, value, converted) if branch.kind in rules.twins else (at, converted)
+        # No branch fits. The error of the branch that matched furthest into the value is the most specific one.
         deepest = max(mismatches, key=lambda mismatch: len(mismatch.place), default=None)
         if deepest is not None and (deepest.place or len(mismatches) == 1):
             raise deepest
         raise MismatchError(f"must be {_wanted(union)}, not {quote(value)}")
 
     def _best_twin(self, union: AvroType, first: int, value: Any, converted: Any) -> tuple[int, Any]:
-        """Choose between the first record, enum or fixed that takes a value and the later ones of its kind."""
+        """Choose among several records, enums or fixed types of a union. Return the index and the converted value.
+
+        `first` is the first branch that accepts `value`, and `converted` is its result. The later branches of the same
+        kind are tried too. Raise MismatchError if two branches fit equally well.
+        """
         fitting = {union.parts[first]: (first, converted)}
         for at, branch in enumerate(union.parts[first + 1 :], first + 1):
             if branch.kind == union.parts[first].kind:
@@ -251,7 +272,7 @@ class JsonConverter:
 
 
 class _DefaultConverter(JsonConverter):
-    """Converts the defaults of fields. Avro gives a default the first branch of a union that it fits."""
+    """Converts the defaults of fields. In a union, Avro gives a default the first branch that the default fits."""
 
     def _branch(self, union: AvroType, value: Any) -> tuple[int, Any]:
         for at, branch in enumerate(union.parts):

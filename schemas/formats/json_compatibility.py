@@ -1,9 +1,9 @@
-"""Whether a reader's JSON Schema accepts every document that a writer's does.
+"""Check whether a reader's JSON Schema accepts every document that a writer's schema accepts.
 
-The verdicts are meant to be those of Confluent's registry, so that a subject can move between the two. That includes
-the surprising one: an open object allows any value under a name that it does not declare, so to declare it is a
-restriction. Like that registry, this compares keywords one by one and does not look into `if`, `format`,
-`propertyNames` and `contains`.
+The verdicts are meant to equal those of Confluent's registry, so that a subject can move between the two registries.
+One verdict surprises: an open object allows any value under a name that it does not declare, so declaring a new
+property is a restriction. Like Confluent's registry, this module compares keywords one by one, and does not look into
+`if`, `format`, `propertyNames` and `contains`.
 """
 
 import re
@@ -36,9 +36,11 @@ Problems = Iterator[Problem]
 
 
 def problems_between(reader: Shape, writer: Shape) -> list[str]:
+    """Return the reasons why `reader` may refuse a document that `writer` accepts, each with its path."""
     failed: dict[tuple[Shape, Shape], list[Problem]] = {}
     while True:
-        # A pair that contains itself counts as compatible meanwhile. If it is not, what relied on that is done again.
+        # In a recursive schema, a pair of shapes is met again while it is being compared, and is then assumed to be
+        # compatible. If such a pair turns out to be incompatible, the comparison is repeated with that knowledge.
         comparison = _Comparison(failed)
         problems = comparison.compare(reader, writer)
         failed = {pair: found for pair, found in comparison.results.items() if found}
@@ -49,6 +51,7 @@ def problems_between(reader: Shape, writer: Shape) -> list[str]:
 class _Comparison:
     def __init__(self, failed: dict[tuple[Shape, Shape], list[Problem]]) -> None:
         self.results: dict[tuple[Shape, Shape], list[Problem] | None] = dict(failed)
+        """The problems of each pair of a reader's and a writer's shape. None while the pair is being compared."""
         self.assumed: set[tuple[Shape, Shape]] = set()
 
     def compare(self, reader: Shape, writer: Shape) -> list[Problem]:
@@ -105,15 +108,24 @@ class _Comparison:
             yield from self._match(reader, readers, writers)
 
     def _any_of(self, pairs: list[tuple[Shape, Shape]], reader: Shape, writer: Shape) -> Problems:
-        """One compatible pair is enough; else the problems of the first pair of one kind are the most helpful."""
+        """Yield no problem if at least one of the `pairs` is compatible.
+
+        Otherwise yield the problems of the first pair whose shapes are of the same kind, because these help most. If
+        there is no such pair, report that `reader` and `writer` differ in kind.
+        """
         if all(self.compare(*pair) for pair in pairs):
             alike = next((pair for pair in pairs if _family(pair[0]) == _family(pair[1])), None)
             yield from [_other_kind(reader, writer)] if alike is None else self.compare(*alike)
 
     def _match(self, reader: Shape, readers: list[Shape], writers: list[Shape]) -> Problems:
-        """Each member of the shorter list needs a compatible one of its own in the other."""
+        """Pair the members of two combinations, and yield problems if that fails.
+
+        Each member of the shorter list needs a compatible partner in the other list, and no partner may be used twice.
+        """
         partners: dict[int, int] = {}
 
+        # This is bipartite matching: a writer's member may take a partner that is in use, if the member that has this
+        # partner can get another one. `partners` maps a reader's index to a writer's index.
         def assign(written: int, tried: set[int]) -> bool:
             for offset in range(len(readers)):
                 read = (written + offset) % len(readers)
@@ -171,7 +183,7 @@ class _Comparison:
                     yield Problem(f"/{keyword}/{name}", f"only the reader requires {quote(added)} with it")
 
     def _rest(self, reader: Shape, writer: Shape, keyword: str) -> Problems:
-        """Compare what two schemas allow of the properties or items that they do not declare."""
+        """Compare what two schemas allow for the properties or items that they do not declare, as `keyword` says."""
         yield from self._rests(keyword, reader, writer, reader.keywords.get(keyword), writer.keywords.get(keyword))
 
     def _rests(self, keyword: str, reader: Shape, writer: Shape, read: Any, written: Any) -> Problems:
@@ -217,7 +229,7 @@ def _name(shape: Shape) -> str:
 
 
 def _may_replace(reader: Shape, writer: Shape) -> bool:
-    """Whether the reader's kind of combination can stand for the writer's."""
+    """Return whether the reader's kind of combination (allOf, anyOf or oneOf) may replace the writer's kind."""
     if reader.kind in (writer.kind, "anyOf"):
         return True
     if len(writer.members) == 1:
@@ -255,7 +267,7 @@ def _values(reader: Shape, writer: Shape) -> Problems:
 
 
 def _value(value: Any) -> object:
-    """Equal for equal values of JSON: 1 is 1.0, but not true."""
+    """Return a key by which JSON values can be compared and hashed. 1 equals 1.0, but does not equal true."""
     return value if type(value) in (int, float) else canonical_json(value)
 
 
@@ -270,6 +282,7 @@ def _list(shape: Shape, keyword: str) -> list[Any]:
 
 
 def _is_open(shape: Shape) -> bool:
+    """Return whether an object's schema allows any value under every name that it does not declare."""
     return (
         shape.keywords.get("additionalProperties", True) is True
         and not _mapping(shape, "patternProperties")
@@ -278,7 +291,7 @@ def _is_open(shape: Shape) -> bool:
 
 
 def _undeclared_schema(shape: Shape, name: str) -> Any:
-    """The schema that an object has for a property that it does not declare; None if it has none."""
+    """Return the schema that an object applies to the undeclared property `name`, or None if it has no such schema."""
     for pattern, schema in _mapping(shape, "patternProperties").items():
         try:
             if re.search(pattern, name):
@@ -296,7 +309,10 @@ def _undeclared(shape: Shape, name: str) -> Shape:
 
 
 def _items(shape: Shape) -> tuple[list[Any], Any, Any]:
-    """The schemas of the first items, of those after them, and of all items; None for what the array lacks."""
+    """Return an array's schemas: a list for its first items, one for the items after them, and one for all items.
+
+    If the array does not have such a schema, the list is empty or the value is None.
+    """
     keywords = shape.keywords
     if "prefixItems" in keywords:
         return _list(shape, "prefixItems"), keywords.get("items"), None

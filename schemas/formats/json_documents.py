@@ -1,6 +1,6 @@
-"""The documents of a JSON Schema, and what a `$ref` in them means.
+"""The documents of a JSON Schema and of its references, and the resolution of each `$ref` in them.
 
-Invariant: a `$ref` is looked up in the schema and its references only, never over the network or in a file.
+Invariant: a `$ref` is looked up only in the schema and its references, never over the network or in a file.
 """
 
 import re
@@ -13,14 +13,18 @@ from schemas.formats.parsed import parse_json, quote
 from schemas.model import Definition
 
 BASE: Final = "https://schema.invalid/"
-"""The address of a schema without `$id`."""
+"""The base address of a schema that has no `$id`."""
 _DRAFT: Final = re.compile(r"https?://json-schema\.org/(?:draft-0([467])|draft/(2019|2020)-\d\d)/schema#?")
 _NOT_SCHEMAS: Final = frozenset({"const", "default", "enum", "examples"})
+"""The keywords whose values are data. A `$id` or `pattern` inside such a value is not a keyword."""
 _SCHEMAS_BY_NAME: Final = frozenset({"properties", "patternProperties", "definitions", "$defs", "dependentSchemas"})
 
 
 def draft_of(document: Any) -> int:
-    """4, 6, 7, 2019 or 2020; 7 without a known `$schema`, as Confluent's registry assumes."""
+    """Return the draft of JSON Schema that a document uses: 4, 6, 7, 2019 or 2020.
+
+    Without a known `$schema` the draft is 7, as in Confluent's registry.
+    """
     found = _DRAFT.fullmatch(str(document.get("$schema"))) if isinstance(document, dict) else None
     return 7 if found is None else int(found[1] or found[2])
 
@@ -34,7 +38,7 @@ class JsonDocuments:
             raise invalid_schema(f"a JSON Schema is an object, true or false, not {quote(self.root)}")
         self._by_address: dict[str, Any] = {BASE: self.root}
         self._bases: dict[int, str] = {}
-        """The address of each object that is a schema, by its identity."""
+        """The base address of each schema object, against which its `$ref` is resolved. The key is the `id()`."""
         self._index(self.root, BASE)
         for name, document in self._named.items():
             address = _join(self._bases.get(id(self.root), BASE), name)
@@ -42,6 +46,7 @@ class JsonDocuments:
             self._index(document, address)
 
     def _index(self, schema: Any, base: str) -> None:
+        """Record the base address of `schema` and of all schemas in it, and the addresses of their ids and anchors."""
         if isinstance(schema, list):
             for one in schema:
                 self._index(one, base)
@@ -62,7 +67,10 @@ class JsonDocuments:
                 )
 
     def document_at(self, address: str) -> Any:
-        """Raises LookupError. A reference with a relative name is found from any base."""
+        """Return the schema or the reference that has this address. Raise LookupError if there is none.
+
+        A reference with a relative name matches every address that ends with that name, whatever the base is.
+        """
         if address in self._by_address:
             return self._by_address[address]
         for name in sorted(self._named, key=len, reverse=True):
@@ -71,7 +79,7 @@ class JsonDocuments:
         raise LookupError("it is none of the schema's references")
 
     def target_of(self, schema: dict[str, Any]) -> Any:
-        """What the `$ref` of this schema names."""
+        """Return the schema to which the `$ref` of `schema` points. Raise INVALID_SCHEMA if there is none."""
         reference = str(schema["$ref"])
         address = _join(self._bases.get(id(schema), BASE), reference)
         base, fragment = urldefrag(address)
@@ -87,7 +95,7 @@ class JsonDocuments:
 
 
 def with_patterns(schema: Any, change: Callable[[str], str]) -> Any:
-    """Return a copy of a schema in which each pattern is changed."""
+    """Return a copy of a schema, with `change` applied to each `pattern` and to each key of `patternProperties`."""
     if isinstance(schema, list):
         return [with_patterns(member, change) for member in schema]
     if not isinstance(schema, dict):
@@ -109,7 +117,7 @@ def with_patterns(schema: Any, change: Callable[[str], str]) -> Any:
 
 
 def _join(base: str, reference: str) -> str:
-    """As `urljoin`, also for a fragment in a base like `urn:example`."""
+    """Resolve `reference` against `base` as `urljoin` does, but also add a fragment to a base like `urn:example`."""
     try:
         return base + reference if reference.startswith("#") else urljoin(base, reference)
     except ValueError:

@@ -1,8 +1,9 @@
-r"""Translates the patterns of JSON Schemas that jsonschema-rs refuses, or would misread, for its backtracking engine.
+r"""Translate a JSON Schema's regular expressions into a syntax that the backtracking engine of jsonschema-rs reads.
 
-Schemas are written for JavaScript or Java, and the library's engines have the syntax of Rust. They refuse `[\w-.]` and
-`\Q..\E`, and in a pattern that looks ahead they let `\d` and `\w` match the digits and letters of all scripts. So every
-class of characters is spelled out as ranges of code points. The engine then refuses what is no pattern in any dialect.
+Schemas are written for JavaScript or Java, but the library's engines have Rust's syntax. They refuse `[\w-.]` and
+`\Q..\E`. In a pattern that looks ahead, they also let `\d` and `\w` match the digits and letters of all scripts. So the
+translation spells out every character class as ranges of code points. It leaves it to the engine to refuse a pattern
+that is invalid in every dialect.
 """
 
 import re
@@ -12,13 +13,13 @@ from schemas.errors import invalid_schema
 from schemas.formats.parsed import quote
 
 Ranges: TypeAlias = list[tuple[int, int]]
-"""Of code points, each with its first and its last."""
+"""Ranges of code points. Each range is a pair of its first and its last code point."""
 
 _LAST: Final = 0x10FFFF
 _ANY: Final = r"[\x{0}-\x{10ffff}]"
 _BLANKS: Final = "\t\t  \xa0\xa0\u1680\u1680\u2000\u200a\u202f\u202f\u205f\u205f\u3000\u3000"
 _SHORTHANDS: Final = {"d": "09", "w": "09AZ__az", "h": _BLANKS, "s": f"{_BLANKS}\n\r\u2028\u2029\ufeff\ufeff"}
-"""Each pair of characters is a range."""
+r"""The characters that `\d`, `\w`, `\h` and `\s` match. Each two characters are the first and the last of a range."""
 _JAVA_PROPERTIES: Final = {
     "alnum": "09AZaz",
     "blank": "\t\t  ",
@@ -65,7 +66,10 @@ _QUOTED: Final = re.compile(r"\\Q(.*?)(?:\\E|\Z)|\\.", re.DOTALL)
 
 
 def translate(pattern: str) -> str:
-    """Raises RegistryError for a pattern whose meaning would change."""
+    """Return a JavaScript or Java pattern in the syntax of the backtracking engine.
+
+    Raise RegistryError if the pattern has Java's flag U, because the translation would change the pattern's meaning.
+    """
     unquoted = _QUOTED.sub(lambda match: match[0] if match[1] is None else _literal(match[1]), pattern)
     groups: list[str] = []
     pieces = []
@@ -85,7 +89,8 @@ def translate(pattern: str) -> str:
         elif len(token) > 1 and token[0] == "\\" and not isinstance(meaning := _meaning(token), str):
             piece = _bracketed(_spelled([(meaning, meaning)] if isinstance(meaning, int) else meaning))
         pieces.append(piece)
-    # The library refuses an atomic group, unless it has met a look-ahead before and so leaves the pattern alone.
+    # The library refuses an atomic group, but it leaves a pattern alone once it has met a look-ahead. So a pattern
+    # with an atomic group gets an empty look-ahead at its start.
     return ("(?=)" if "(?>" in pattern else "") + "".join(pieces)
 
 
@@ -94,7 +99,10 @@ def _literal(text: str) -> str:
 
 
 def _meaning(token: str) -> int | Ranges | str:
-    """Return the code point or the ranges of a character or an escape; the token itself if the engine has to judge."""
+    """Return what a character or an escape matches: one code point, or ranges of code points.
+
+    Return the token itself if it is unknown here, so that the engine interprets or refuses it.
+    """
     if len(token) == 1 or not (token[1].isascii() and token[1].isalnum()):
         return ord(token[-1])
     letter, rest = token[1], token[2:].strip("{}")
@@ -120,7 +128,10 @@ def _complement(ranges: Ranges) -> Ranges:
 
 
 def _spelled(ranges: Ranges) -> str:
-    """Return the inside of a class. No text has halves of surrogate pairs, and the engine refuses to name them."""
+    """Return the ranges as the text between the brackets of a character class.
+
+    Surrogate code points are left out, because the engine refuses them in a pattern, and no text contains them.
+    """
     text = ""
     for first, last in ranges:
         begins_in_gap, ends_in_gap = 0xD800 <= first <= 0xDFFF, 0xD800 <= last <= 0xDFFF
@@ -130,13 +141,18 @@ def _spelled(ranges: Ranges) -> str:
 
 
 def _bracketed(inside: str, *, is_negated: bool = False) -> str:
+    """Return the character class with this content. An empty class matches nothing, or everything if it is negated."""
     if not inside:
         return _ANY if is_negated else f"[^{_ANY[1:]}"
     return f"[^{inside}]" if is_negated else f"[{inside}]"
 
 
 def _class(text: str) -> str:
-    """Translate a class with its brackets. The library knows no classes in a class, so these become alternatives."""
+    """Translate a character class, which `text` has with its brackets.
+
+    The library does not support nested classes, so these become alternatives. Java's intersection `&&` becomes a
+    look-ahead.
+    """
     is_negated = text.startswith("[^")
     waiting: list[str] = _CLASS_TOKEN.findall(text[1 + is_negated : -1])[::-1]
     inside, inner_classes, conditions = "", list[str](), ""
@@ -158,7 +174,10 @@ def _class(text: str) -> str:
 
 
 def _end_of_range(waiting: list[str], first: int) -> int:
-    """Take `-` and a character from the end of `waiting`, and return that character; else return `first`."""
+    """Return the last code point of the range that begins with `first`, or `first` itself if no range begins there.
+
+    `waiting` has the remaining tokens of the class in reverse order. The `-` and the range's end are removed from it.
+    """
     if len(waiting) > 1 and waiting[-1] == "-":
         end = waiting[-2]
         if (len(end) == 1 or end[0] == "\\") and isinstance(last := _meaning(end), int):

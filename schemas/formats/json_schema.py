@@ -1,7 +1,7 @@
-"""A JSON Schema: its payloads are JSON, which jsonschema-rs validates.
+"""The `ParsedSchema` for JSON Schema. Its payloads are JSON, which the library jsonschema-rs validates.
 
-Patterns are matched in linear time where that is possible. Those that look ahead or back, or have Java's syntax, are
-translated for an engine that backtracks, and the worker's limit of time bounds them.
+Patterns are matched in linear time where that is possible. Patterns that look ahead or behind, or use Java's syntax,
+are translated for an engine that backtracks. The worker process's limit of CPU time bounds such a match.
 """
 
 from collections.abc import Callable
@@ -28,7 +28,10 @@ _VALIDATORS: Final = {
 }
 _LINEAR: Final = jsonschema_rs.RegexOptions()
 _BACKTRACKING: Final = jsonschema_rs.FancyRegexOptions(backtrack_limit=2**31, size_limit=128 * 1024 * 1024)
-"""The worker's time ends before this many steps. At its own limit the library would take a match for a mismatch."""
+"""The options of the backtracking engine, with a limit of steps so high that the worker's time runs out first.
+
+If the library reached its own limit, it would report a matching text as a mismatch.
+"""
 _BUILD_ERRORS: Final = (ValueError, jsonschema_rs.ReferencingError)
 _LINE_BREAKS_AS_SPACES: Final = bytes.maketrans(b"\r\n", b"  ")
 
@@ -38,7 +41,7 @@ class JsonSchema(ParsedSchema):
         self._documents = JsonDocuments(definition)
         self._shapes = Shapes(self._documents)
         self._originals: dict[str, str] = {}
-        """The schema's own patterns by their translations, for messages."""
+        """The original pattern for each translated pattern, so that error messages can quote the original."""
         self.canonical = canonical_json(self._documents.root)
         self.text = definition.files[-1].text
 
@@ -53,13 +56,17 @@ class JsonSchema(ParsedSchema):
         return problems_between(self._shapes.of(self._documents.root), writer._shapes.of(writer._documents.root))
 
     def _new_validator(self) -> Any:
-        """Raises RegistryError."""
+        """Build the library's validator for this schema. Raise RegistryError if the schema is invalid.
+
+        The patterns are translated only if the library refuses the schema as it is.
+        """
         with suppress(*_BUILD_ERRORS):
             return self._build(lambda document: document)
         translated = cache(self._translate)
         try:
             # The library checks a schema against the meta-schema, which allows only JavaScript's patterns. So it
-            # checks a copy without the translated patterns, and then gets the whole through a `$ref`, unchecked.
+            # first checks a copy in which the patterns that need translation are empty. Then it gets the translated
+            # schema through a `$ref`, whose target it does not check.
             self._build(lambda document: with_patterns(document, lambda own: own if translated(own) == own else ""))
             return self._build(lambda document: with_patterns(document, translated), is_translated=True)
         except jsonschema_rs.ValidationError as error:
@@ -69,7 +76,7 @@ class JsonSchema(ParsedSchema):
             raise invalid_schema(_reason(str(error))) from None
 
     def _translate(self, pattern: str) -> str:
-        """Return a pattern that the linear engine takes as it is, and any other one translated."""
+        """Return the pattern unchanged if the linear engine accepts it, and otherwise its translation."""
         validator = _VALIDATORS[self._documents.draft]
         with suppress(*_BUILD_ERRORS):
             validator({"pattern": pattern}, pattern_options=_LINEAR)
@@ -97,7 +104,10 @@ class JsonSchema(ParsedSchema):
 
     @cached_property
     def _validator(self) -> Any:
-        """Or the reason why there is none: an import keeps invalid schemas."""
+        """The library's validator, or an error message if the schema is invalid.
+
+        A stored schema can be invalid, because an import keeps such schemas.
+        """
         try:
             return self._new_validator()
         except RegistryError as error:
@@ -109,6 +119,7 @@ class JsonSchema(ParsedSchema):
 
     def decode(self, payload: bytes, *, is_v2: bool) -> bytes:  # noqa: ARG002 - as above
         parse_value(payload)
+        # Valid JSON has line breaks only between its tokens, so spaces in their place do not change the value.
         return payload.translate(_LINE_BREAKS_AS_SPACES)
 
     def validate(self, payload: bytes) -> None:
@@ -124,7 +135,7 @@ class JsonSchema(ParsedSchema):
 
 
 def _without_dialect(document: Any) -> Any:
-    """The library would try to fetch a `$schema` that it does not know."""
+    """Return the document without `$schema`, because the library would try to fetch an unknown `$schema`."""
     return (
         {key: value for key, value in document.items() if key != "$schema"} if isinstance(document, dict) else document
     )

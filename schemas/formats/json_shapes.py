@@ -1,4 +1,7 @@
-"""A JSON Schema as the rules of compatibility see it: each schema is of one kind, or a combination of others."""
+"""The shapes of a JSON Schema, which are the simplified view that the compatibility check works on.
+
+A shape is either of one kind, such as string or object, or a combination of other shapes.
+"""
 
 from __future__ import annotations
 
@@ -26,20 +29,20 @@ _KEYWORDS: Final = {
     "number": {"minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"},
     "string": {"minLength", "maxLength", "pattern", "format"},
 }
-"""A schema without `type` is of the kinds whose keywords it has."""
+"""The keywords of each JSON type. A schema without `type` counts as being of each type whose keywords it uses."""
 
 
 @dataclass(eq=False, slots=True)
 class Shape:
     kind: str
-    """A type of JSON, one of `COMBINATIONS`, `ANYTHING`, `NOTHING`, or the keyword enum, const, not or if."""
+    """A JSON type, one of `COMBINATIONS`, `ANYTHING`, `NOTHING`, or one of the keywords enum, const, not and if."""
     keywords: dict[str, Any]
     shapes: Shapes
     members: list[Any] = field(default_factory=list)
-    """Of a combination: shapes, or the schemas that stand for them."""
+    """The members of a combination. Each member is a shape, or a schema that `parts` turns into a shape."""
 
     def inner(self, schema: Any) -> Shape:
-        """The shape of a schema inside this one."""
+        """Return the shape of a schema that is nested in this shape, such as the schema of a property."""
         return schema if isinstance(schema, Shape) else self.shapes.of(schema)
 
     def parts(self) -> list[Shape]:
@@ -47,13 +50,14 @@ class Shape:
 
 
 class Shapes:
-    """The shapes of one schema with its references, each made once and when it is first needed."""
+    """Makes the shapes of one schema and its references. Each shape is made once, when it is first needed."""
 
     def __init__(self, documents: JsonDocuments) -> None:
         self._documents = documents
         self._made: dict[int, Shape] = {}
 
     def of(self, schema: Any) -> Shape:
+        """Return the shape of `schema`, following each `$ref`. Raise INVALID_SCHEMA if a `$ref` leads to itself."""
         followed: set[int] = set()
         while isinstance(schema, dict) and "$ref" in schema and not self._has_more_than_reference(schema):
             if id(schema) in followed:
@@ -65,7 +69,10 @@ class Shapes:
         return self._made[id(schema)]
 
     def _has_more_than_reference(self, schema: dict[str, Any]) -> bool:
-        """Before the draft of 2019, keywords beside `$ref` have no effect."""
+        """Return whether a schema with a `$ref` has other keywords that restrict a value.
+
+        Before the draft of 2019, keywords beside `$ref` have no effect.
+        """
         return self._documents.draft > 7 and bool(self._demands(schema))
 
     def _make(self, schema: Any) -> Shape:
@@ -80,7 +87,7 @@ class Shapes:
         return Shape("allOf" if members else ANYTHING, schema, self, members)
 
     def _demands(self, schema: dict[str, Any]) -> list[Shape]:
-        """All that a value must meet, besides a `$ref`."""
+        """Return one shape for each demand that `schema` makes of a value, apart from its `$ref`."""
         shapes = [Shape(kind, schema, self) for kind in ("enum", "const", "not", "if") if kind in schema]
         for kind in COMBINATIONS:
             if isinstance(members := schema.get(kind), list):

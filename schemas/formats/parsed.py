@@ -1,4 +1,4 @@
-"""What a parsed schema of any format can do, and the reading of schemas that are JSON."""
+"""The interface that parsed schemas of all three formats share, and functions that read and write JSON for them."""
 
 import json
 from abc import ABC, abstractmethod
@@ -11,26 +11,41 @@ from schemas.model import DEPTH_MAX
 
 
 class ParsedSchema(ABC):
-    """Its constructor raises RegistryError(INVALID_SCHEMA). Methods for payloads raise MismatchError.
+    """A parsed schema, which can be compared with other schemas, and can convert and validate payloads.
 
-    `is_v2` selects the JSON of Confluent's REST proxy v2, where it differs from ours.
+    The constructor raises RegistryError(INVALID_SCHEMA) for an invalid schema. `encode`, `decode` and `validate` raise
+    MismatchError for data that does not fit the schema. `is_v2` selects the JSON form of Confluent's REST proxy v2,
+    where that differs from Kraft's own JSON form.
     """
 
     canonical: bytes
-    """The schema without what it refers to, in one spelling. It must never change: stored fingerprints have it."""
+    """The schema in one standard spelling, without the schemas that it refers to.
+
+    The way in which it is computed must never change, because stored fingerprints are made from it.
+    """
     text: str
+    """The text of the schema, as the registry stores and serves it."""
     descriptor = b""
 
     def check_new(self) -> None:  # noqa: B027 - most formats have no such faults
-        """Refuse faults that do not prevent reading. An import keeps schemas that have them."""
+        """Raise RegistryError if the schema can be parsed, but has a fault that a new version must not have.
+
+        An import skips this check, and so keeps such schemas.
+        """
 
     @abstractmethod
     def normal_form(self) -> bytes:
-        """Return what is equal also for the spellings that clients' libraries print. It is never stored."""
+        """Return a form of the schema that stays the same when a client's library parses and prints the schema.
+
+        Look-ups compare these forms. Unlike `canonical`, the normal form is never stored, so a release may change it.
+        """
 
     @abstractmethod
     def problems_reading(self, writer: Self) -> list[str]:
-        """Why a reader with this schema could fail on records of the writer's; each with its place."""
+        """Return the reasons why a reader with this schema could fail on records that were written with `writer`.
+
+        Each reason names its place in the schema. An empty list means that the schemas are compatible.
+        """
 
     @abstractmethod
     def encode(self, document: bytes, *, is_v2: bool) -> bytes:
@@ -45,7 +60,10 @@ class ParsedSchema(ABC):
 
 
 def parse_json(text: str, name: str) -> Any:
-    """Parse the text of a schema; `name` is that of the reference, if it is one."""
+    """Parse the JSON text of a schema. Raise INVALID_SCHEMA if the text is not JSON or is nested too deeply.
+
+    `name` is the name of the reference that has this text, for the error message. It is empty for the main schema.
+    """
     where = f"in the reference {shorten(name)!r}: " if name else ""
     try:
         document = json.loads(text, parse_constant=_refuse_constant)
@@ -62,7 +80,10 @@ def parse_json(text: str, name: str) -> Any:
 
 
 class WrittenNumber(float):
-    """A number with a point or an exponent. Its text may have more digits than the float, and `str` returns them."""
+    """A JSON number with a decimal point or an exponent, as a float that remembers its original text.
+
+    `str` returns that text, which may have more digits than the float can hold.
+    """
 
     __slots__ = ("_text",)
 
@@ -73,12 +94,15 @@ class WrittenNumber(float):
         return self._text
 
     def is_integer(self) -> bool:
-        """Protobuf asks this before it takes the float for a whole number, so a rounded one must say no."""
+        """Return whether the number is whole, and the float holds it exactly.
+
+        The Protobuf library calls this before it uses a float as an integer, and must not get a rounded value.
+        """
         return super().is_integer() and Decimal(self._text) == Decimal(self)
 
 
 def parse_value(document: bytes, parse_float: Callable[[str], float] = float) -> Any:
-    """Parse the JSON of a key or value."""
+    """Parse the JSON of a record's key or value. Raise MismatchError if it is not JSON."""
     try:
         return json.loads(document.decode(), parse_float=parse_float, parse_constant=_refuse_constant)
     except ValueError as error:
@@ -90,7 +114,7 @@ def canonical_json(document: Any) -> bytes:
 
 
 def with_whole_numbers(document: Any) -> Any:
-    """Return the document with `1` for `1.0`, as JavaScript and Go print it."""
+    """Return the document with each whole float as an integer (`1` for `1.0`), as JavaScript and Go print it."""
     if isinstance(document, dict):
         return {key: with_whole_numbers(value) for key, value in document.items()}
     if isinstance(document, list):
@@ -103,7 +127,7 @@ def compact_json(value: Any) -> bytes:
 
 
 def quote(value: Any) -> str:
-    """A value for a message."""
+    """Return a value as shortened JSON text, for use in an error message."""
     return shorten(str(value) if isinstance(value, WrittenNumber) else json.dumps(value, ensure_ascii=False), 60)
 
 

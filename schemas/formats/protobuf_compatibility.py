@@ -1,6 +1,7 @@
-"""Whether a reader's Protobuf schema can read what a writer's writes, with the verdicts of Confluent's registry.
+"""Check whether a reader's Protobuf schema can read what a writer's schema writes, as Confluent's registry does.
 
-Fields are compared by number and wire type. No message may disappear, since any of them can be that of a record.
+Fields are compared by their number and wire type. The reader must have every message type of the writer, because a
+record may have any of these types.
 """
 
 from collections.abc import Iterator, Mapping
@@ -18,17 +19,17 @@ _ENCODINGS: Final = {
     "sfixed32": "fixed32",
     "sfixed64": "fixed64",
 }
-"""Types with the same encoding can replace each other."""
+"""The wire encoding of each type that shares it with other types. Types with one encoding can replace each other."""
 
 
 class Types:
-    """A file, and the messages of it and its imports by full name."""
+    """A Protobuf file, with an index by full name of the message types in the file and in its imports."""
 
     def __init__(self, file: File, imports: Mapping[str, File]) -> None:
         self.file = file
         self.messages: dict[str, Any] = {}
         self.local_names: dict[str, str] = {}
-        """The names without the package."""
+        """For the full name of each message type, the name without the package."""
         for one in (*imports.values(), file):
             self._add(one.message_type, f".{one.package}." if one.package else ".", "")
 
@@ -104,19 +105,24 @@ class _Comparison:
 
 
 def _label(field: Any, types: Types) -> str:
-    """As the text has it; empty if it has none."""
+    """Return the label (optional, required or repeated) that the `.proto` text gives a field, or "" for no label."""
     label = str(FieldDescriptorProto.Label.Name(field.label).removeprefix("LABEL_").lower())
     is_written = field.proto3_optional or (types.file.syntax in ("", "proto2") and not field.HasField("oneof_index"))
     return label if label != "optional" or is_written else ""
 
 
 def _members(message: Any) -> dict[int, str]:
-    """The oneof of each field that is in one, by the field's number."""
+    """Return the name of the oneof of each field that is in a oneof, by the field's number."""
     fields = (field for field in message.field if field.HasField("oneof_index") and not field.proto3_optional)
     return {field.number: message.oneof_decl[field.oneof_index].name for field in fields}
 
 
 def _oneofs(read: dict[int, str], written: dict[int, str], numbers: Any, former_numbers: Any, place: str) -> Problems:
+    """Yield the problems that come from changed oneofs of one message.
+
+    `read` and `written` are the `_members` of the reader's and the writer's message. `numbers` has all field numbers of
+    the reader, and `former_numbers` has those of the writer.
+    """
     origins: dict[str, set[str | int]] = {}
     for number, oneof in read.items():
         if number in former_numbers:

@@ -1,4 +1,4 @@
-"""Protobuf files: those that need no reference, and the form that decides whether two are the same."""
+"""The built-in Protobuf files, which need no reference, and the canonical form that identifies a Protobuf file."""
 
 import importlib
 import re
@@ -11,9 +11,9 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from schemas.model import BUILT_IN_FILES
 
 File: TypeAlias = Any
-"""A `FileDescriptorProto`."""
+"""A parsed Protobuf file, which is a `FileDescriptorProto`."""
 Compiler: TypeAlias = Callable[[str, list[File]], File]
-"""Compiles the text of a file, given those that it may import; raises RegistryError(INVALID_SCHEMA)."""
+"""A function that compiles a `.proto` text, given the files that it may import. It raises INVALID_SCHEMA on errors."""
 
 META: Final = "confluent/meta.proto"
 _OPTIONS_WITH_META: Final = {
@@ -37,17 +37,20 @@ _OF_CONFLUENT: Final = {
     "confluent/type/variant.proto": "package confluent.type; message Variant { bytes metadata = 1; bytes value = 2; }",
     "confluent/types/decimal.proto": 'import public "confluent/type/decimal.proto";',
 }
-"""What Confluent's serializers expect a registry to know: only the names and numbers, which the wire format needs."""
+"""The texts of the files that Confluent's serializers expect every registry to have built in.
+
+They have only the names and numbers, because the wire format needs no more.
+"""
 _BUILT_IN_NAME: Final = re.compile(r"(?:google|confluent)/[a-z_/]+\.proto")
 
 
 def built_in_names(text: str) -> list[str]:
-    """The names in a text that may be imports of built-in files."""
+    """Return the file names in a `.proto` text that may be imports of built-in files."""
     return _BUILT_IN_NAME.findall(text)
 
 
 def with_built_in(names: Iterable[str], compiler: Compiler, files: dict[str, File]) -> dict[str, File]:
-    """Add the built-in files among `names` to `files`, each after those that it imports."""
+    """Add the built-in files among `names` to `files`, each after the files that it imports. Return `files`."""
     for name in names:
         if name not in files and (file := built_in(name, compiler)) is not None:
             with_built_in(file.dependency, compiler, files)[name] = file
@@ -75,7 +78,7 @@ def _of_confluent(name: str, compiler: Compiler) -> File:
 
 
 def messages_in(parent: Any) -> Iterator[Any]:
-    """All messages of a file, also nested ones."""
+    """Yield all message types in a file or message, including the nested ones."""
     for message in parent.message_type if hasattr(parent, "message_type") else parent.nested_type:
         yield message
         yield from messages_in(message)
@@ -87,9 +90,10 @@ def derived_json_name(name: str) -> str:
 
 
 def canonical_form(compiled: File) -> bytes:
-    """Of protoc's output: without the file's name, and without the order of imports, enums, fields and oneofs.
+    """Return a file that protoc has compiled in the form that decides whether two files are the same schema.
 
-    The order of messages counts, since payloads name their message by its index.
+    The form ignores the file's name, and the order of imports, enums, fields and oneofs. It keeps the order of
+    messages, because a payload names its message type by index.
     """
     file = FileDescriptorProto.FromString(compiled.SerializeToString())
     public = {file.dependency[index] for index in file.public_dependency}

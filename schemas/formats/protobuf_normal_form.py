@@ -14,7 +14,11 @@ from schemas.formats.protobuf_files import File, messages_in
 
 
 def normal_form(canonical: bytes, read_options: Callable[[Any], Any]) -> bytes:
-    """`read_options` parses a message of options again, with the custom ones that the file can use."""
+    """Return the normal form of a file, given its canonical form.
+
+    `read_options` takes an options message and parses it again, so that the custom options which the file can use are
+    recognised.
+    """
     file = FileDescriptorProto.FromString(canonical)
     messages = list(messages_in(file))
     for parent in (file, *messages):
@@ -37,7 +41,11 @@ def normal_form(canonical: bytes, read_options: Callable[[Any], Any]) -> bytes:
 
 
 def _sort_values(enum: Any) -> None:
-    """The first value stays first, because it is the default. Aliases keep their order, because JSON has the first."""
+    """Sort the values of an enum by their number.
+
+    The first value stays first, because it is the default. Aliases of one number keep their order, because JSON uses
+    the first alias.
+    """
     default_name = enum.value[0].name
     enum.value.sort(key=lambda value: (value.name != default_name, value.number))
 
@@ -48,10 +56,11 @@ def _sort_reserved(parent: Any) -> None:
 
 
 def _normalise_implied_messages(message: Any, scope: str) -> None:
-    """Move the messages of maps and groups to the end, and name those of maps after their fields.
+    """Move the nested messages that maps and groups imply to the end, and name each map's message after its field.
 
-    Such a message stands at the place of its field, and printers move fields. Java's dynamic messages also call the
-    message of the map `labels` `labelsEntry`, where protoc calls it `LabelsEntry`.
+    They are moved because such a message stands at the place of its field, and printers reorder fields. They are
+    renamed because libraries disagree: for the map `labels`, Java's dynamic messages have `labelsEntry`, and protoc has
+    `LabelsEntry`.
     """
     scope = f"{scope}.{message.name}"
     fields = {field.type_name: field for field in message.field}

@@ -1,6 +1,6 @@
-"""Prints a Protobuf descriptor as the text of a `.proto` file.
+"""Print a Protobuf descriptor as the text of a `.proto` file.
 
-Invariant: protoc makes the same descriptor of the text, with the messages in the same order.
+Invariant: protoc compiles the printed text to the same descriptor, with the messages in the same order.
 """
 
 import json
@@ -18,7 +18,11 @@ Lines = Iterator[str]
 
 
 def print_file(file: File, read_options: Callable[[Any], Any]) -> str:
-    """`read_options` parses a message of options again, with the custom ones that the file's imports declare."""
+    """Return the `.proto` text of a file's descriptor.
+
+    `read_options` takes an options message and parses it again, so that the custom options which the file's imports
+    declare are recognised.
+    """
     return "\n".join(_Printer(file, read_options).lines()) + "\n"
 
 
@@ -53,7 +57,11 @@ class _Printer:
         return _block(f"message {message.name}", self._body(message, f"{scope}.{message.name}"))
 
     def _body(self, message: Any, scope: str) -> Lines:
-        """A map or a group declares its message where it stands, so the nested messages before it are printed first."""
+        """Yield the lines between the braces of a message.
+
+        A map or group field implicitly declares a nested message at the place of the field. So the nested messages that
+        come before that message are printed before the field, which keeps their order.
+        """
         nested = {f"{scope}.{one.name}": one for one in message.nested_type}
         implied = {one.type_name: nested[one.type_name] for one in message.field if self._implies(one, nested)}
         waiting = list(nested)
@@ -67,6 +75,7 @@ class _Printer:
         oneofs: dict[object, list[Any]] = {}
         for field in message.field:
             is_member = field.HasField("oneof_index") and not field.proto3_optional
+            # A field outside any oneof gets a unique key, so that it keeps its place among the oneofs.
             oneofs.setdefault(field.oneof_index if is_member else object(), []).append(field)
         for key, fields in oneofs.items():
             yield from nested_before(fields)
@@ -86,6 +95,7 @@ class _Printer:
         yield from self._extensions(message.extension)
 
     def _implies(self, field: Any, nested: dict[str, Any]) -> bool:
+        """Return whether a field is a map or a group, whose declaration also declares one of the `nested` messages."""
         inner = nested.get(field.type_name)
         is_group = field.type == FieldDescriptorProto.TYPE_GROUP and self._syntax == "proto2"
         return inner is not None and (is_group or inner.options.map_entry)

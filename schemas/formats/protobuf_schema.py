@@ -1,7 +1,7 @@
-"""A Protobuf schema, which clients give as the text of a `.proto` file or as its descriptor in base64.
+"""The `ParsedSchema` for Protobuf. Clients send the text of a `.proto` file, or its descriptor in base64.
 
-A descriptor is printed and compiled like a text, so both forms of a schema are the same one. A payload begins with the
-indexes of its message; JSON is written as the first message of the file.
+A descriptor is first printed as text and then compiled, so that both forms give the same schema. A payload begins with
+the indexes that select its message type in the file. JSON is always encoded as the file's first message type.
 """
 
 import base64
@@ -32,6 +32,7 @@ from schemas.model import BUILT_IN_FILES, DEPTH_MAX, Definition, SchemaFile
 
 OWN_NAME: Final = "registered schema.proto"
 FIRST_MESSAGE: Final = b"\0"
+"""The short form of the indexes before a payload that select the file's first message type."""
 _MAP_ENTRY: Final = re.compile(r"\boption\s+map_entry\s*=\s*true\s*;")
 _MAP_ENTRY_MARK: Final = "this_is_a_map_entry"
 _OPTION_OF_CONFLUENT: Final = re.compile(r"\((confluent\.\w+_meta)\)")
@@ -63,7 +64,7 @@ class ProtobufSchema(ParsedSchema):
         return normal_form(self.canonical, partial(_read_options, pool))
 
     def _load(self, source: SchemaFile) -> tuple[File, str]:
-        """Return the compiled file and its text; adds the built-in files that it imports to `_imports`."""
+        """Return the compiled form and the text of one file. Add the built-in files that it imports to `_imports`."""
         if source.descriptor:
             file = _parse_descriptor(source.descriptor)
             with_built_in(file.dependency, self._compiler, self._imports)
@@ -87,9 +88,13 @@ class ProtobufSchema(ParsedSchema):
             raise invalid_schema(f"the descriptor is inconsistent: {shorten(str(error))}") from None
 
     def _compile(self, text: str) -> File:
-        """Java's serializers write two things that protoc refuses: a map as its message, and Meta without an import."""
+        """Compile a `.proto` text, also if it has two things that Java's serializers write and protoc refuses.
+
+        These are a map that is written out as its entry message, and Confluent's Meta options without their import.
+        """
         if "(confluent." in text and META not in text and "confluent." not in "".join(self._packages()):
             text += f'\nimport "{META}";'
+        # protoc refuses `option map_entry`. So a reserved name marks these messages, and the option is set afterwards.
         text = _MAP_ENTRY.sub(f'reserved "{_MAP_ENTRY_MARK}";', text)
         with_built_in(built_in_names(text), self._compiler, self._imports)
         try:
@@ -122,6 +127,7 @@ class ProtobufSchema(ParsedSchema):
         return _pool_with({**self._imports, OWN_NAME: self._file})
 
     def _new_message(self, indexes: list[int]) -> Any:
+        """Return an empty message of the type that `indexes` select, with one index for each level of nesting."""
         name, messages = self._file.package, self._file.message_type
         for index in indexes:
             if 0 <= index < len(messages) and messages[index].options.map_entry:  # Java does not count these
@@ -156,6 +162,7 @@ class ProtobufSchema(ParsedSchema):
             raise MismatchError("is required, but missing", missing[0])
 
     def _read(self, payload: bytes) -> Any:
+        """Parse a payload, which has the number of indexes, the indexes of the message type, and then the message."""
         count, at = _read_index(payload, 0)
         if not 0 <= count <= DEPTH_MAX:
             raise MismatchError("the payload does not begin with the indexes of a message")
@@ -172,10 +179,10 @@ class ProtobufSchema(ParsedSchema):
 
 
 def _mend_print_of_java(text: str) -> str:
-    """Mend what Java's printer writes and protoc refuses.
+    """Return the text with two faults of Java's printer corrected, which protoc refuses.
 
-    It writes the default of `bytes` without quotes. It also writes Confluent's options without a leading dot, so in a
-    package like `io.confluent.shop` protoc looks for them in `io.confluent`.
+    The printer writes the default of a `bytes` field without quotes. It also writes Confluent's options without a
+    leading dot, so in a package like `io.confluent.shop` protoc looks for them in `io.confluent`.
     """
     return _BARE_DEFAULT_OF_BYTES.sub(r'\1"\2"', _OPTION_OF_CONFLUENT.sub(r"(.\1)", text))
 
@@ -198,7 +205,7 @@ def _pool_with(files: dict[str, File]) -> Any:
 
 
 def _read_options(pool: Any, options: Any) -> Any:
-    """Parse a message of options again, with the custom options that the pool declares."""
+    """Parse an options message again, so that the custom options which `pool` declares become readable fields."""
     try:
         kind = pool.FindMessageTypeByName(options.DESCRIPTOR.full_name)
     except KeyError:
@@ -210,7 +217,7 @@ def _read_options(pool: Any, options: Any) -> Any:
 
 
 def _read_index(payload: bytes, start: int) -> tuple[int, int]:
-    """Read a zigzag varint; returns it and the position after it."""
+    """Read the zigzag varint at `start`. Return its value and the position after it."""
     value = 0
     for count, byte in enumerate(payload[start : start + 5]):
         value |= (byte & 0x7F) << 7 * count
