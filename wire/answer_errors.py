@@ -1,6 +1,6 @@
-"""Find the error codes of an answer: its own, and those of its topics, partitions, groups and so on.
+"""Find the error codes in an answer, at its top level and in its topics, partitions, groups and so on.
 
-A function for each message is compiled on first use, since it runs for every answer.
+The search runs for every answer, so a function for each message class is generated and compiled on first use.
 """
 
 from collections.abc import Callable
@@ -16,7 +16,7 @@ Finder = Callable[[Message], list[int]]
 
 
 def error_codes(answer: Message) -> list[int]:
-    """Return every error code but 0, as often as it occurs."""
+    """Return all error codes in an answer except 0. A code that occurs several times is listed each time."""
     return _finder(type(answer))(answer)
 
 
@@ -30,7 +30,7 @@ def _finder(message: type[Message]) -> Finder:
 
 
 def _write(source: Source, message: type[Message], expression: str) -> None:
-    """Write the lines that look into one struct and those inside it."""
+    """Generate the code that collects the error codes of the struct `expression` and of the structs inside it."""
     for field in fields_of(message):
         value = f"{expression}.{field.name}"
         match field.kind:
@@ -48,7 +48,7 @@ def _write(source: Source, message: type[Message], expression: str) -> None:
 
 @cache
 def _has_code(message: type[Message]) -> bool:
-    """Return whether the struct or one inside it has an error code."""
+    """Return whether this struct, or any struct inside it, has a field for an error code."""
     for field in fields_of(message):
         kind = field.kind.element if isinstance(field.kind, Array) else field.kind
         if field.name in CODES or (isinstance(kind, Nested) and _has_code(kind.message)):

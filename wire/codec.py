@@ -1,8 +1,8 @@
 """Encode and decode Kafka's messages.
 
-A function for each message and version is compiled on first use (wire/decoding.py, wire/encoding.py) from the
-declarations under wire/messages/. Malformed bytes raise DecodeError and nothing else; decoding never recurses, and
-allocates at most a small multiple of the bytes.
+wire/decoding.py and wire/encoding.py generate a function for each message and version on first use, from the
+declarations in wire/messages/. Malformed bytes raise DecodeError and no other exception. Decoding never recurses, and
+allocates at most a small multiple of the input's size.
 """
 
 import struct
@@ -31,13 +31,13 @@ _REQUEST_DECODERS: Final[dict[tuple[type[Message], int], RequestDecoder]] = {}
 
 
 class EncodeError(ValueError):
-    """A value does not fit its field or version: a bug in the code that made the message."""
+    """A value does not fit its field or version. This is a bug in the code that made the message."""
 
 
 def encode(message: Message, version: int) -> list[Buffer]:
-    """Encode a message into one or more buffers, without copying record batches; raises EncodeError.
+    """Encode a message into one or more buffers, without copying its record batches.
 
-    Fields that the version does not have are left out.
+    Fields that the version does not have are left out. Raise EncodeError if a value does not fit its field.
     """
     compiled = _ENCODERS.get((type(message), version)) or _compiled_encoder(type(message), version)
     try:
@@ -48,9 +48,10 @@ def encode(message: Message, version: int) -> list[Buffer]:
 
 
 def decode(cls: type[_MessageType], buffer: Buffer, version: int, *, exact: bool = False) -> _MessageType:
-    """Decode the message at the start of `buffer`; its records are views into `buffer`. Raises DecodeError.
+    """Decode the message at the start of `buffer`. Raise DecodeError if the bytes are malformed.
 
-    Bytes after the message are an error only if `exact`: librdkafka sends some, and Kafka ignores them.
+    The record batches in the message are views into `buffer`. Bytes after the message are an error only if `exact` is
+    set, because librdkafka sends such bytes, and Kafka ignores them.
     """
     message, end = decode_from(cls, buffer, 0, version)
     if exact and end != len(buffer):
@@ -59,7 +60,7 @@ def decode(cls: type[_MessageType], buffer: Buffer, version: int, *, exact: bool
 
 
 def decode_from(cls: type[_MessageType], buffer: Buffer, position: int, version: int) -> tuple[_MessageType, int]:
-    """Decode the message at `position`; returns it and its end."""
+    """Decode the message that starts at `position`. Return the message and the position after it."""
     compiled = _DECODERS.get((cls, version)) or _compiled_decoder(cls, version)
     try:
         return compiled(memoryview(buffer), position, len(buffer))
@@ -68,7 +69,11 @@ def decode_from(cls: type[_MessageType], buffer: Buffer, position: int, version:
 
 
 def decode_request(cls: type[Message], body: memoryview, version: int, entries_max: int) -> Message:
-    """As `decode`, for a version that exists; raises TooManyEntriesError before it decodes more than `entries_max`."""
+    """Decode a request's body like `decode`, but with a limit on its entries. The caller must have checked `version`.
+
+    Raise TooManyEntriesError before more than `entries_max` entries are decoded. Array elements and tagged fields count
+    as entries, and a long string counts as several.
+    """
     compiled = _REQUEST_DECODERS.get((cls, version))
     if compiled is None:
         is_flexible = cls.wire_versions.is_flexible(version)
@@ -81,7 +86,7 @@ def decode_request(cls: type[Message], body: memoryview, version: int, entries_m
 
 
 def decoding_error(cls: type[Message], version: int, error: Exception) -> DecodeError:
-    """Return the error of a generated decoder as a DecodeError that names the message."""
+    """Turn an exception of a generated decoder into a DecodeError that names the message and its version."""
     if isinstance(error, DecodeError):
         return type(error)(f"{cls.__name__} v{version}: {error}")
     return DecodeError(f"{cls.__name__} v{version}: ends before its fields do")

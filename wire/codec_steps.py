@@ -1,4 +1,7 @@
-"""Decode requests and encode answers with long lists as generators, which yield wherever the caller may pause."""
+"""Decode requests and encode answers that have long lists in small steps.
+
+The functions return generators, which yield wherever the caller may pause to let other work run.
+"""
 
 import struct
 from collections.abc import Generator
@@ -13,7 +16,7 @@ from wire.schema import Buffer, Message
 def decode_request_in_steps(
     cls: type[Message], body: memoryview, version: int, entries_max: int
 ) -> Generator[None, None, Message]:
-    """As `codec.decode_request`."""
+    """Decode a request like `codec.decode_request`, as a generator that yields between elements and returns it."""
     try:
         request: Message = yield from _decoder(cls, version)(body, len(body), entries_max)
     except (DecodeError, struct.error, IndexError) as error:
@@ -22,7 +25,10 @@ def decode_request_in_steps(
 
 
 def encode_in_steps(message: Message, version: int) -> Generator[None, None, list[Buffer]]:
-    """As `codec.encode`, for a version that exists."""
+    """Return a generator that encodes a message like `codec.encode`, yields between elements, and returns the buffers.
+
+    The caller must have checked that the message has this version.
+    """
     steps: Generator[None, None, list[Buffer]] = _encoder(type(message), version)(message)
     return steps
 

@@ -1,10 +1,12 @@
 """Compress and decompress the records of Kafka's record batches.
 
-Two forms of snappy are read: the xerial framing of Java clients (a header, then blocks of at most 32 KiB) and
-librdkafka's single raw block. The xerial form is written, since every client reads it. Data that is invalid or larger
-than `decompressed_bytes_max` is refused (INVALID_RECORD). Invariant: no output buffer exceeds that limit.
+This module reads two forms of snappy: the xerial framing of Java clients (a header, then blocks of at most 32 KiB), and
+librdkafka's single raw block. It writes the xerial form, because every client reads that. It refuses data with
+INVALID_RECORD if the data is invalid or decompresses to more than `decompressed_bytes_max`.
 
-The codecs take 1.5 MiB of memory, so each function imports them when it needs them.
+Invariant: no output buffer is larger than that limit.
+
+The library of the codecs takes 1.5 MiB of memory, so each function imports it only when it is needed.
 """
 
 import mmap
@@ -26,11 +28,11 @@ class Compression(IntEnum):
 
 
 class TooLargeError(RefusedError):
-    """INVALID_RECORD: the records decompress to more than the limit. They may well be valid."""
+    """The records decompress to more than the limit, although they may be valid. The code is INVALID_RECORD."""
 
 
-# A producer's batch may grow 256-fold up to 64 MiB, a small one always to 8 MiB, and a large one always 16-fold.
-# Real logs compress 5 to 30-fold.
+# A producer's batch may decompress to 256 times its size, but to 64 MiB at most. Regardless of this rule, 8 MiB and
+# 16 times the compressed size are always allowed. For comparison, real logs compress 5 to 30-fold.
 RATIO_MAX: Final = 256
 RATIO_ALWAYS_ALLOWED: Final = 16
 DECOMPRESSED_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -49,13 +51,13 @@ _LZ4_CONTENT_CHECKSUM: Final = 0x04
 
 
 def decompressed_bytes_cap(compressed_bytes: int) -> int:
-    """The limit of the decompressed size of a producer's batch with this compressed size."""
+    """Return the largest size to which a producer's batch of `compressed_bytes` may decompress."""
     by_ratio = max(DECOMPRESSED_BYTES_ALWAYS_ALLOWED, compressed_bytes * RATIO_MAX)
     return max(min(by_ratio, DECOMPRESSED_BYTES_MAX), compressed_bytes * RATIO_ALWAYS_ALLOWED)
 
 
 DEFAULT_LEVELS: Final = {Compression.GZIP: 6, Compression.LZ4: 9, Compression.ZSTD: 3}
-"""The levels of Kafka's clients; snappy has none."""
+"""The default compression levels of Kafka's clients. Snappy has no levels."""
 
 
 def compress(codec: Compression, data: bytes, *, level: int | None = None) -> bytes:
@@ -77,7 +79,10 @@ def compress(codec: Compression, data: bytes, *, level: int | None = None) -> by
 
 
 def decompress(codec: Compression, data: bytes, *, decompressed_bytes_max: int | None = None) -> bytes:
-    """Decompress; raises RefusedError if invalid or larger than the limit (default: `decompressed_bytes_cap`)."""
+    """Decompress the records of a batch. Raise RefusedError if they are invalid or exceed the limit.
+
+    The limit is `decompressed_bytes_max`, or by default the limit for a producer's batch (`decompressed_bytes_cap`).
+    """
     limit = decompressed_bytes_cap(len(data)) if decompressed_bytes_max is None else decompressed_bytes_max
     if codec is Compression.NONE:
         return data
@@ -94,21 +99,28 @@ def decompress(codec: Compression, data: bytes, *, decompressed_bytes_max: int |
 
 
 def decompress_stored(codec: Compression, data: bytes) -> bytes:
-    """As `decompress`, but up to 64 MiB at any ratio: a mirror or a restore brings what another broker has accepted."""
+    """Decompress the records of a stored batch, for which 64 MiB are allowed at any compression ratio.
+
+    The limit is higher than that of `decompress`, because a mirror or a restore brings batches that another broker has
+    accepted.
+    """
     limit = max(DECOMPRESSED_BYTES_MAX, decompressed_bytes_cap(len(data)))
     return decompress(codec, data, decompressed_bytes_max=limit)
 
 
 def check_lz4(data: bytes) -> None:
-    """Raise RefusedError unless `data`, which decompresses, is what Kafka's clients read: one frame of independent
-    blocks.
+    """Raise RefusedError unless `data` is a single lz4 frame with independent blocks, as Kafka's clients need it.
+
+    The caller must already have decompressed `data` successfully, because this function trusts the lengths in it.
     """
+    # The shortest frame header has 7 bytes: the magic number, the flags, the largest block size and a checksum.
     flags, position, end = data[4], 7, len(data)
     if not flags & _LZ4_INDEPENDENT:
         raise RefusedError(
             ErrorCode.INVALID_RECORD, "lz4: the blocks depend on each other, which Java clients cannot read"
         )
     position += 8 * bool(flags & _LZ4_CONTENT_SIZE)
+    # The top bit of a block's size only marks an uncompressed block. A size of 0 ends the frame.
     while size := int.from_bytes(data[position : position + 4], "little") & 0x7FFFFFFF:
         position += 4 + size + 4 * bool(flags & _LZ4_BLOCK_CHECKSUM)
     position += 4 + 4 * bool(flags & _LZ4_CONTENT_CHECKSUM)
@@ -126,7 +138,10 @@ def _too_large(codec: Compression, limit: int) -> RefusedError:
 
 
 def _decompress_frames(codec: Compression, data: bytes, limit: int) -> bytes:
-    """Decompress gzip, lz4 or zstd into a growing buffer, since Java's frames have no content size."""
+    """Decompress gzip, lz4 or zstd, and retry with a larger buffer until the result fits or `limit` is reached.
+
+    The size has to be guessed, because the frames of Java clients do not state it.
+    """
     import cramjam  # noqa: PLC0415 - see the module's docstring
 
     decompress_into = getattr(cramjam, codec.name.lower()).decompress_into
@@ -136,6 +151,7 @@ def _decompress_frames(codec: Compression, data: bytes, limit: int) -> bytes:
         try:
             written = decompress_into(data, output)
         except cramjam.DecompressionError as error:
+            # Only the text of cramjam's error distinguishes a buffer that is too small from invalid data.
             if "whole buffer" not in str(error):
                 raise
             if size >= limit:
@@ -146,14 +162,21 @@ def _decompress_frames(codec: Compression, data: bytes, limit: int) -> bytes:
 
 
 def copy_bytes(source: memoryview) -> bytes:
-    """A copy. Other threads run while a large one is made: they wait for a piece, but not for `join`."""
+    """Return a copy of `source`, without blocking other threads for long.
+
+    A large copy is made in pieces that are then joined. Other threads wait only for one piece at a time, because `join`
+    lets them run.
+    """
     if len(source) < _LARGE_BYTES:
         return bytes(source)
     return b"".join([bytes(source[at : at + _PIECE_BYTES]) for at in range(0, len(source), _PIECE_BYTES)])
 
 
 def _make_output(size: int) -> bytearray | mmap.mmap:
-    """A buffer to decompress into. Other threads would wait while a large bytearray is filled with zeros."""
+    """Return a buffer of `size` bytes to decompress into.
+
+    A large buffer is an anonymous mmap, because other threads would wait while a bytearray is filled with zeros.
+    """
     return bytearray(size) if size < _LARGE_BYTES else mmap.mmap(-1, size)
 
 
@@ -188,7 +211,11 @@ def _decompress_snappy(data: bytes, limit: int) -> bytes:
 
 
 def _decompress_raw_snappy(data: bytes, *, left: int, limit: int) -> bytes:
-    """Decompress one raw block; its size comes first, so the limit is checked before the allocation."""
+    """Decompress one raw snappy block. Raise TooLargeError if the result would have more than `left` bytes.
+
+    A block begins with its decompressed size, so the check comes before the allocation. `limit` is the limit of the
+    whole batch, for the error message.
+    """
     import cramjam  # noqa: PLC0415 - see the module's docstring
 
     size = cramjam.snappy.decompress_raw_len(data)

@@ -1,8 +1,8 @@
-"""The protocol state of one Kafka connection, for servers and clients, without input or output.
+"""The protocol state of one Kafka connection, for servers and for clients. This module does no I/O.
 
-It handles headers, the exceptions for ApiVersions, and the order of a client's answers. An invalid length, API key or
-header raises DecodeError; the caller must then close the connection. A frame's body is a writable view
-(wire/frames.py).
+It reads and writes headers, handles the special cases of ApiVersions, and matches a client's answers to its requests.
+An invalid length, API key or header raises DecodeError, and the caller must then close the connection. A frame's body
+is a writable view of the receive buffer (wire/frames.py).
 """
 
 import struct
@@ -41,10 +41,11 @@ _NO_TAGS: Final = b"\x00"
 CORRELATION_ID_MAX: Final = 0x7FFFFFFF
 
 KNOWN_HEADER_BYTES_MAX: Final = 1024
+"""The size of the largest request header that a `ServerConnection` remembers, to compare the next header with it."""
 
 
 class RequestFrame(Struct, frozen=True, gc=False):
-    """A request with its decoded header. The API may not have its version."""
+    """A received request whose header is decoded, but whose body is not. Its version may be unknown to the API."""
 
     header: RequestHeader
     body: memoryview
@@ -60,19 +61,24 @@ class RequestFrame(Struct, frozen=True, gc=False):
         return self.header.api_version in self.api.versions
 
     def request(self) -> Message:
-        """Decode the body; raises DecodeError."""
+        """Decode the body and return the request. Raise DecodeError if the body is malformed."""
         header = self.header
         return decode_from(API[header.api_key].request, self.body, 0, header.api_version)[0]
 
     def short_request(self, entries_max: int) -> Message:
-        """As `request`, for a known version; raises TooManyEntriesError before it decodes more entries."""
+        """Decode the body like `request`, but raise TooManyEntriesError if it has more than `entries_max` entries.
+
+        The caller must have checked `has_known_version`.
+        """
         header = self.header
         return decode_request(API[header.api_key].request, self.body, header.api_version, entries_max)
 
 
 class InvalidFrameError(DecodeError):
-    """A frame holds no request. `requests` stand in front of it and get their answers; `frame_bytes` is its length
-    where that is the reason.
+    """A received frame is not a valid request.
+
+    `requests` has the valid requests that came before the frame, which the server should still answer. If the frame was
+    refused for its length, `frame_bytes` is that length, and otherwise None.
     """
 
     def __init__(self, error: DecodeError, requests: list[RequestFrame]) -> None:
@@ -82,42 +88,46 @@ class InvalidFrameError(DecodeError):
 
 
 class ServerConnection:
-    """The server's side of a connection."""
+    """The server's side of a connection, which splits received bytes into requests and encodes their answers."""
 
     def __init__(self, max_request_bytes: int, buffers: ReceiveBuffers | None = None) -> None:
-        """With `buffers` use `space` and `received` in turns, otherwise `receive`."""
+        """Create the connection's state. `buffers` decides how the caller passes in received bytes.
+
+        With `buffers`, the caller reads into `space()` and then calls `received`. Without, it calls `receive`.
+        """
         self._frames = Frames(max_request_bytes, buffers)
         self.space = self._frames.space
-        """The buffer for the next received bytes."""
+        """The function that returns the buffer into which the caller should read the next bytes."""
         self._header = RequestHeader()
         self._client = b""
-        """How the last request named its client: its header from the correlation id on."""
+        """The bytes of the last request's header after the correlation id: the client id and any tagged fields."""
 
     @property
     def pending_bytes(self) -> int:
-        """Received bytes of an incomplete request."""
+        """The number of bytes that have arrived of a request that is still incomplete."""
         return self._frames.pending_bytes
 
     @property
     def frame_bytes(self) -> int:
-        """The size of the incomplete request with its length prefix; 0 if not known yet."""
+        """The full size of the incomplete request, with its length prefix, or 0 if the prefix has not arrived yet."""
         return self._frames.frame_bytes
 
     def receive(self, data: Buffer) -> list[RequestFrame]:
-        """Add received bytes; returns the complete requests, in order. Raises InvalidFrameError."""
+        """Add received bytes, and return the complete requests in order. Raise InvalidFrameError for a bad frame."""
         try:
             return self._requests(self._frames.receive(data), None)
         except FrameLengthError as error:
             return self._requests(error.frames, error)
 
     def received(self, count: int) -> list[RequestFrame]:
-        """As `receive`, for `count` bytes written into the last `space`."""
+        """Return the complete requests like `receive`, after the caller has read `count` bytes into `space()`."""
         try:
             return self._requests(self._frames.received(count), None)
         except FrameLengthError as error:
             return self._requests(error.frames, error)
 
     def _requests(self, frames: list[memoryview], refusal: DecodeError | None) -> list[RequestFrame]:
+        """Decode the header of each frame. Raise InvalidFrameError if a header is invalid, or if `refusal` is given."""
         requests: list[RequestFrame] = []
         try:
             for frame in frames:
@@ -129,7 +139,10 @@ class ServerConnection:
         return requests
 
     def _read(self, frame: memoryview) -> RequestFrame:
-        """As `read_request`; a client's headers mostly differ in the correlation id only."""
+        """Return the request in a frame like `read_request`, but reuse the last request's header where possible.
+
+        This saves decoding, because the headers of one client mostly differ only in the correlation id.
+        """
         client, last = self._client, self._header
         if client and len(frame) >= _REQUEST_IDS.size:
             ids: tuple[int, int, int] = _REQUEST_IDS.unpack_from(frame)
@@ -149,7 +162,7 @@ class ServerConnection:
         return request
 
     def close(self) -> None:
-        """Return the receive buffer."""
+        """Give the borrowed receive buffer back to the `ReceiveBuffers`."""
         self._frames.close()
 
     @staticmethod
@@ -168,7 +181,7 @@ class ServerConnection:
 
 
 def frame_answer(request: RequestHeader, buffers: list[Buffer], *, is_flexible: bool) -> list[Buffer]:
-    """Put the length and the header before an encoded response."""
+    """Put the length prefix and the response header before an encoded response. Changes and returns `buffers`."""
     if request.api_key == _API_VERSIONS:
         is_flexible = False  # every client must be able to read this header (KIP-511)
     size = _CORRELATION_ID_BYTES + is_flexible + sum(map(len, buffers))
@@ -186,7 +199,10 @@ class ClientConnection:
         max_response_bytes: int = 0x7FFFFFFF,
         buffers: ReceiveBuffers | None = None,
     ) -> None:
-        """With `buffers` use `space` and `received` in turns, otherwise `receive`."""
+        """Create the connection's state. `buffers` decides how the caller passes in received bytes.
+
+        With `buffers`, the caller reads into `space()` and then calls `received`. Without, it calls `receive`.
+        """
         self._client_id = client_id
         self._frames = Frames(max_response_bytes, buffers)
         self._correlation_id = 0
@@ -194,11 +210,14 @@ class ClientConnection:
 
     @property
     def awaited_count(self) -> int:
-        """The number of outstanding answers."""
+        """The number of sent requests that still wait for their answer."""
         return len(self._awaited)
 
     def send(self, api_key: int, version: int, request: Message) -> tuple[int, list[Buffer]]:
-        """Encode a request; returns its correlation id and buffers. A Produce with acks=0 has no answer."""
+        """Encode a request, and return its correlation id and the buffers that the caller must send.
+
+        The connection then expects an answer to the request, unless the request is a Produce with acks=0.
+        """
         api = API[api_key]
         assert isinstance(request, api.request), (api.name, request)
         body = encode(request, version)
@@ -211,25 +230,29 @@ class ClientConnection:
         return correlation_id, buffers
 
     def receive(self, data: Buffer) -> list[tuple[int, Message]]:
-        """Add received bytes; returns the complete answers with their correlation ids. Raises DecodeError."""
+        """Add received bytes, and return each complete answer with its correlation id.
+
+        Raise DecodeError if an answer is malformed, or is not for the oldest unanswered request.
+        """
         return [self._answer(frame) for frame in self._frames.receive(data)]
 
     def space(self) -> memoryview:
-        """The buffer for the next received bytes."""
+        """Return the buffer into which the caller should read the next bytes."""
         return self._frames.space()
 
     def received(self, count: int) -> list[tuple[int, Message]]:
-        """As `receive`, for `count` bytes written into the last `space`."""
+        """Return the complete answers like `receive`, after the caller has read `count` bytes into `space()`."""
         return [self._answer(frame) for frame in self._frames.received(count)]
 
     def close(self) -> None:
-        """Return the receive buffer."""
+        """Give the borrowed receive buffer back to the `ReceiveBuffers`."""
         self._frames.close()
 
     def _answer(self, frame: memoryview) -> tuple[int, Message]:
         if not self._awaited:
             raise DecodeError("an answer without a request")
         correlation_id, api, version = self._awaited.popleft()
+        # The answer to ApiVersions has header version 0 even in flexible versions (KIP-511).
         header_version = 0 if api.key is ApiKey.API_VERSIONS else int(version >= api.flexible_from)
         header, start = decode_from(ResponseHeader, frame, 0, header_version)
         if header.correlation_id != correlation_id:
@@ -238,7 +261,10 @@ class ClientConnection:
 
 
 def read_request(frame: memoryview) -> RequestFrame:
-    """The request in a frame, without its length prefix. Raises DecodeError."""
+    """Decode the header of the request in `frame`, which comes without its length prefix.
+
+    Raise DecodeError if the header is malformed or its API key is unknown.
+    """
     if len(frame) < _REQUEST_START.size:
         raise DecodeError(f"a request of {len(frame)} bytes has no header")
     api_key, api_version = _REQUEST_START.unpack_from(frame)
@@ -250,11 +276,14 @@ def read_request(frame: memoryview) -> RequestFrame:
 
 
 def _request_header_version(api: Api, version: int) -> int:
-    """The request header's version; that of a flexible version which the API does not have yet is 2 too."""
+    """Return the version of the request header: 2 from the API's first flexible version on, and otherwise 1.
+
+    This also holds for a version that is newer than all versions which the API has.
+    """
     return 2 if version >= api.flexible_from else 1
 
 
 def _frame(header: RequestHeader, header_version: int, body: list[Buffer]) -> list[Buffer]:
-    """The frame's buffers: length, header and first buffer of the body joined, then the others."""
+    """Return the buffers of a request's frame. The length, the header and `body[0]` are joined into the first one."""
     first = b"".join((*encode(header, header_version), body[0]))
     return [_LENGTH.pack(len(first) + sum(map(len, body[1:]))) + first, *body[1:]]

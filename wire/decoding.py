@@ -1,11 +1,11 @@
 """Generate the function that decodes one message in one version.
 
 `decoder(message, version)` returns `decode(buffer, position, limit) -> (message, position)`, which raises DecodeError,
-struct.error or IndexError for malformed bytes. Nested structs are decoded inline, without recursion. One unpack reads a
-sequence of fields of constant size and the length or count after them.
+struct.error or IndexError for malformed bytes. The generated code decodes nested structs inline, without recursion. It
+reads consecutive fields of constant size, and the length or count after them, with a single unpack.
 
-Invariants: a length is checked against the remaining bytes before it is used, and a count against the remaining bytes
-and ELEMENTS_MAX.
+Invariants: a length is checked against the remaining bytes before it is used. A count is checked against the remaining
+bytes and against ELEMENTS_MAX.
 """
 
 import struct
@@ -37,13 +37,17 @@ from wire.text import AS_JAVA
 Decoder = Callable[[memoryview, int, int], tuple[Any, int]]
 RequestDecoder = Callable[[memoryview, int, int], Any]
 
-# The limit of array elements and tagged fields in one message. An element may need fifty times its bytes and half a
-# microsecond: without a limit a frame of 100 MiB takes gigabytes and half a minute. Integers do not count.
+# The most array elements and tagged fields that one message may have. Arrays of integers do not count. A decoded
+# element may need fifty times its encoded size and half a microsecond, so without a limit a frame of 100 MiB would
+# take gigabytes and half a minute.
 ELEMENTS_MAX: Final = 250_000
 TEXT_BYTES_AN_ENTRY: Final = 256
-"""Names are hashed, checked and repeated in answers, so in a request a long one counts as several elements."""
+"""A string in a request counts as one more element for each this many bytes of its length.
+
+Long names cost time, because the broker hashes and checks them, and repeats them in its answer.
+"""
 TEXT_BYTES_MAX: Final = 2**15 - 1
-"""Of a string in a request, as in Kafka."""
+"""The most bytes that a string in a request may have, as in Kafka."""
 
 
 class DecodeError(ValueError):
@@ -68,13 +72,15 @@ def decoder(message: type[Message], version: int, *, flexible: bool) -> Decoder:
 
 
 def request_decoder(message: type[Message], version: int, *, flexible: bool, in_steps: bool) -> RequestDecoder:
-    """Return `decode(buffer, limit, elements_left) -> message`, for which integers and long strings count too.
+    """Generate `decode(buffer, limit, elements_left) -> message`, which decodes a request with a limit on elements.
 
-    `in_steps`: it is a generator, which yields after each element.
+    Unlike in `decoder`, integers in arrays and long strings count as elements too. With `in_steps`, the generated
+    function is a generator, which yields after each element that is not a number.
     """
     writer = _DecoderWriter(version, flexible=flexible, is_request=True, in_steps=in_steps)
     writer.source.line("position = 0")
     if in_steps:
+        # This makes the function a generator even if the message has no array.
         writer.source.line("yield")
     writer.source.line(f"return {writer.message(message)}")
     return writer.source.compile_function(
@@ -83,7 +89,10 @@ def request_decoder(message: type[Message], version: int, *, flexible: bool, in_
 
 
 class _DecoderWriter:
-    """Generates code that reads fields in wire order; `_run` collects fields of constant size for one unpack."""
+    """Generates the code that reads a message's fields in their order on the wire.
+
+    Consecutive fields of constant size are collected in `_run`, so that `flush` can read them with a single unpack.
+    """
 
     def __init__(self, version: int, *, flexible: bool, is_request: bool = False, in_steps: bool = False) -> None:
         self.version = version
@@ -107,7 +116,7 @@ class _DecoderWriter:
             self.source.names[name] = value
 
     def message(self, message: type[Message]) -> str:
-        """Read a struct; returns the expression that constructs it."""
+        """Generate the code that reads a struct's fields, and return the expression that constructs the struct."""
         present = fields_in(message, self.version)
         values = {field.name: self.field(field) for field in present if field.tag is None}
         if self.flexible:
@@ -115,6 +124,7 @@ class _DecoderWriter:
         else:
             self.flush()
         every = fields_of(message)
+        # Trailing fields that this version lacks need no argument, because the constructor has their defaults.
         while every and every[-1].name not in values:
             every = every[:-1]
         arguments = [values[field.name] if field.name in values else self.default(field) for field in every]
@@ -129,7 +139,10 @@ class _DecoderWriter:
         return "[]" if field.default == [] else self.source.bind("default", field.default)
 
     def value(self, kind: Kind, name: str, *, flexible: bool, is_nullable: bool = False) -> str:
-        """Read a value; returns its expression, valid until the end of its struct."""
+        """Generate the code that reads one value, and return the expression for that value.
+
+        The expression stays valid until the end of the enclosing struct.
+        """
         match kind:
             case Fixed(code):
                 target = self.take(code, name)
@@ -142,12 +155,13 @@ class _DecoderWriter:
                 return self.nested(message, name, is_nullable=is_nullable)
 
     def take(self, code: str, name: str) -> str:
+        """Add a field of constant size to `_run`. Return the variable that has its value after the next `flush`."""
         target = self.source.local(name)
         self._run.append((code, target))
         return target
 
     def flush(self) -> None:
-        """Read the fields collected in `_run`."""
+        """Generate the code that reads all fields collected in `_run`, and empty `_run`."""
         if [code for code, _ in self._run] == ["B"]:
             self.source.line(f"{self._run[0][1]} = buffer[position]")
             self.source.line("position += 1")
@@ -167,8 +181,12 @@ class _DecoderWriter:
         return target
 
     def length(self, name: str, *, flexible: bool, code: str, is_nullable: bool) -> tuple[str, str]:
-        """Read a length or count; returns its variable (-1: null) and that of the value."""
+        """Generate the code that reads the length of a string or bytes, or the count of an array.
+
+        Return the name of the variable with the length (-1 for null), and a new variable name for the value itself.
+        """
         if flexible:
+            # Flexible versions send the length plus 1, so that 0 can mean null (KIP-482).
             size = self.varint(name + "_length")
             self.source.line(f"{size} -= 1")
         else:
@@ -264,7 +282,7 @@ class _DecoderWriter:
         return target
 
     def tagged(self, fields: list[Field]) -> dict[str, str]:
-        """Read the tagged fields at the end of a struct; returns their variables by field name."""
+        """Generate the code that reads the tagged fields at a struct's end. Return their variables by field name."""
         source = self.source
         count = self.take("B", "tags")
         self.flush()
@@ -304,7 +322,7 @@ class _DecoderWriter:
 # ---- called by the generated functions
 
 
-# As _PACKERS in wire/encoding.py.
+# Prepared functions that unpack short arrays, by `struct` code and array length. See _PACKERS in wire/encoding.py.
 _UNPACKERS: Final = {
     code: [struct.Struct(f">{count}{code}").unpack_from for count in range(16)] for code in FIXED_BYTES
 }
@@ -312,13 +330,16 @@ _UNPACKERS: Final = {
 
 @lru_cache(maxsize=4096)
 def uuid_of(raw: bytes) -> UUID:
-    """The UUID of 16 bytes; cached, since making one costs more than decoding the rest of a partition."""
+    """Return the UUID with these 16 bytes.
+
+    The result is cached, because making a UUID costs more than decoding the rest of a partition's entry.
+    """
     value = UUID(bytes=raw)
     return NO_UUID if value == NO_UUID else value
 
 
 def longer_varint(buffer: memoryview, position: int, first: int) -> tuple[int, int]:
-    """Read the rest of an unsigned varint of more than one byte; returns the value and its end."""
+    """Read the rest of an unsigned varint whose first byte is `first`. Return its value and the position after it."""
     byte = buffer[position]
     value = first & 0x7F | (byte & 0x7F) << 7
     if byte < 0x80:
@@ -338,9 +359,9 @@ def longer_varint(buffer: memoryview, position: int, first: int) -> tuple[int, i
 
 
 def skip_tagged(buffer: memoryview, position: int, count: int, elements_left: int) -> tuple[int, int]:
-    """Skip unknown tagged fields; returns their end and the remaining number of elements.
+    """Skip the tagged fields of a struct that declares none. Return the position after them and `elements_left`.
 
-    `count` is the first byte of their number.
+    `count` is the first byte of the varint that gives their number. Each skipped field reduces `elements_left` by 1.
     """
     if count > 127:
         count, position = longer_varint(buffer, position, count)
@@ -363,7 +384,7 @@ def skip_tagged(buffer: memoryview, position: int, count: int, elements_left: in
 
 
 def count_text(name: str, size: int, elements_left: int) -> int:
-    """Return the remaining number of elements after a long string."""
+    """Count a long string of `size` bytes against a request's limit on elements, and return the elements left."""
     if size > TEXT_BYTES_MAX:
         raise DecodeError(f"{name} has {size} bytes, a string may have {TEXT_BYTES_MAX}")
     elements_left -= size // TEXT_BYTES_AN_ENTRY

@@ -1,8 +1,9 @@
 """Generate the function that encodes one message in one version.
 
 `encoder(message, version)` returns `encode(message) -> buffers`, which raises struct.error, TypeError or AttributeError
-for a value that does not fit its field. Each record batch is a buffer of its own and not copied; the first buffer is
-never one. One pack writes a sequence of fields of constant size and the length after them.
+for a value that does not fit its field. Record batches are not copied, but become separate buffers in the result. The
+first buffer never holds record batches. The generated code writes consecutive fields of constant size, and the length
+after them, with a single pack.
 """
 
 import struct
@@ -28,12 +29,18 @@ from wire.source import Source
 Encoder = Callable[[Any], Any]
 
 PARTS_MAX: Final = 4_096
-"""An encoder in steps joins its parts at this number, since each takes more memory than it holds."""
+"""An encoder that works in steps joins its pieces of output into one buffer when it has more than this many.
+
+This saves memory, because the overhead of a small bytes object is larger than its content.
+"""
 _CONSTANTS: Final = frozenset({"-1", "0", "1"})
 
 
 def encoder(message: type[Message], version: int, *, flexible: bool, in_steps: bool = False) -> Encoder:
-    """`in_steps`: the function is a generator, which yields after each element of an array."""
+    """Generate `encode(message) -> buffers` for one message class and version.
+
+    With `in_steps`, the generated function is a generator, which yields after each array element that is not a number.
+    """
     writer = _EncoderWriter(version, flexible=flexible, in_steps=in_steps)
     if in_steps:
         writer.source.line("yield")
@@ -49,7 +56,10 @@ def encoder(message: type[Message], version: int, *, flexible: bool, in_steps: b
 
 
 class _EncoderWriter:
-    """Generates code that writes fields in wire order; `_run` collects values of constant size for one pack."""
+    """Generates the code that writes a message's fields in their order on the wire.
+
+    Consecutive values of constant size are collected in `_run`, so that `flush` can write them with a single pack.
+    """
 
     def __init__(self, version: int, *, flexible: bool, in_steps: bool = False) -> None:
         self._in_steps = in_steps
@@ -84,6 +94,7 @@ class _EncoderWriter:
             self._whole(kind, name, target, flexible=flexible)
             return
         before = list(self._run)
+        # Only one of the two generated branches runs, so each of them must write the values collected so far.
         with self.source.block(f"if {target} is None"):
             self._run.append(_null(kind, flexible=flexible))
             self.flush()
@@ -93,6 +104,7 @@ class _EncoderWriter:
             self.flush()
 
     def _whole(self, kind: Kind, name: str, target: str, *, flexible: bool) -> None:
+        """Generate the code that writes the value in the variable `target`, which is not null."""
         match kind:
             case Text():
                 self.source.line(f"{target} = {target}.encode()")
@@ -113,7 +125,7 @@ class _EncoderWriter:
                 raise AssertionError("written by value()")
 
     def records(self, target: str, *, flexible: bool) -> None:
-        """Finish the current buffer, then add the records uncopied."""
+        """Generate the code that ends the current buffer, and adds record batches as buffers without copying them."""
         line, block = self.source.line, self.source.block
         size, is_in_parts = self.source.local("size"), self.source.local("is_in_parts")
         line(f"{is_in_parts} = isinstance({target}, (list, tuple))")
@@ -146,7 +158,7 @@ class _EncoderWriter:
                 self.source.line("yield")
 
     def length(self, size: str, *, flexible: bool, code: str) -> None:
-        """Write the collected values and a length or count."""
+        """Generate the code that writes the values collected in `_run`, and then the length or count `size`."""
         if not flexible:
             self._run.append((code, size))
             self.flush()
@@ -173,7 +185,7 @@ class _EncoderWriter:
         self._run = []
 
     def tagged(self, fields: list[Field], expression: str) -> None:
-        """Write the tagged fields of a struct that differ from their defaults."""
+        """Generate the code that writes those tagged fields of a struct that differ from their defaults."""
         if not fields:
             self._run.append(("B", "0"))
             return
@@ -189,6 +201,7 @@ class _EncoderWriter:
             self.flush()
 
     def differs(self, field: Field, expression: str) -> str:
+        """Return an expression that is true if this field of the struct `expression` differs from its default."""
         value = f"{expression}.{field.name}"
         if field.default == [] or field.default is False:
             return value
@@ -201,7 +214,7 @@ class _EncoderWriter:
 
 
 def _tag_section(fields: list[Field], version: int) -> Callable[[Any], bytes]:
-    """A function that encodes the tagged fields that differ from their defaults, after their count."""
+    """Generate a function that encodes the tagged fields which differ from their defaults, with their count first."""
     writer = _EncoderWriter(version, flexible=True)
     source = writer.source
     source.line("tags = []")
@@ -222,6 +235,7 @@ def _tag_section(fields: list[Field], version: int) -> Callable[[Any], bytes]:
 
 
 def _null(kind: Kind, *, flexible: bool) -> tuple[str, str]:
+    """Return the `struct` code and the constant that encode null for this kind of value."""
     if isinstance(kind, Nested):
         return "b", "-1"
     if flexible:
@@ -232,8 +246,8 @@ def _null(kind: Kind, *, flexible: bool) -> tuple[str, str]:
 # ---- called by the generated functions
 
 
-# By `struct` code and array length. Most arrays are the replicas of a partition: without these packers a Metadata
-# response takes twice as long.
+# Prepared functions that pack short arrays, by `struct` code and array length. Most arrays are short, because they
+# list the replicas of a partition. Without these functions, encoding a Metadata response takes twice as long.
 _PACKERS: Final = {code: [struct.Struct(f">{count}{code}").pack for count in range(16)] for code in NUMBERS}
 _ONE_BYTE: Final = [bytes([value]) for value in range(128)]
 

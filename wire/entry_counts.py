@@ -1,6 +1,7 @@
-"""Find out whether a message has many entries in its lists, at a small part of the cost of encoding it.
+"""Find out whether a message has many entries in its lists, for much less than it costs to encode the message.
 
-A function for each message is compiled on first use, since it runs for every answer. Lists of numbers do not count.
+The check runs for every answer, so a function for each message class is generated and compiled on first use. Lists of
+values with a constant size, such as numbers, do not count.
 """
 
 from collections.abc import Callable
@@ -30,7 +31,7 @@ def _compile(message: type[Message]) -> Check:
 
 
 def _write(source: Source, message: type[Message], expression: str) -> None:
-    """Write the lines that count the lists of one struct and of those inside them."""
+    """Generate the code that counts the list entries of the struct `expression` and of the structs in its lists."""
     for name, kind in _lists_of(message):
         entries = source.local(name)
         with source.block(f"if {entries} := {expression}.{name}"):

@@ -1,7 +1,7 @@
 """Kafka's error codes, and the exception for refused requests.
 
-Every package raises `RefusedError` with a code and a message that names the field and the fix; the HTTP API, the Kafka
-API and the command line translate it.
+Every package raises `RefusedError` with a code, and with a message that names the wrong field and says how to fix it.
+The HTTP API, the Kafka API and the command line each translate the exception for their users.
 """
 
 from collections.abc import Sequence
@@ -126,12 +126,12 @@ class ErrorCode(IntEnum):
 
     @classmethod
     def _missing_(cls, value: object) -> "ErrorCode | None":
-        """A code of a newer release is an error like any other, so that its answer can still be read."""
+        """Map an unknown code to UNKNOWN_SERVER_ERROR, so that the answer of a newer release can still be read."""
         return cls.UNKNOWN_SERVER_ERROR if isinstance(value, int) else None
 
 
 class RefusedError(Exception):
-    """A valid request that is refused; `message` is for the user."""
+    """A well-formed request was refused. `code` is Kafka's error code, and `message` explains it to the user."""
 
     __slots__ = ()  # without it, the fields of compiled subclasses would overwrite those of this class
 
@@ -145,16 +145,19 @@ class RefusedError(Exception):
 
 
 class InvalidRecord(NamedTuple):
-    """An invalid record; `batch_index` counts all records that were sent together, from 0."""
+    """A record that was refused, with the reason.
+
+    `batch_index` is the record's position, from 0, among all records that were sent together.
+    """
 
     batch_index: int
     message: str
 
 
 class InvalidRecordsError(RefusedError):
-    """A refusal because of single records (KIP-467); no record sent with them was written.
+    """A write was refused because some of its records are invalid (KIP-467). None of its records was written.
 
-    `records` are in the order of their indexes, as librdkafka expects.
+    `records` lists the invalid records in the order of their indexes, because librdkafka expects that order.
     """
 
     def __init__(self, code: ErrorCode, message: str, records: Sequence[InvalidRecord]) -> None:

@@ -1,13 +1,14 @@
-"""Split a stream into length-prefixed frames, and manage the buffers that receive it.
+"""Split a stream into length-prefixed frames, and manage the buffers that receive the stream.
 
-A large frame is received into a kept buffer and stays there. Other bytes are received into a buffer that all
-connections share, then copied. A negative length, or one above the limit, raises DecodeError.
+A buffer that a large frame has filled is *kept* for reuse. A later large frame is received directly into a kept buffer,
+and is not copied. All other bytes are received into one buffer that all connections share, and are then copied. A
+negative length, or a length above the limit, raises DecodeError.
 
 Invariants
-- A connection allocates only as much as it has received, whatever length a frame announces. The few kept buffers were
-  filled by an earlier frame.
-- A frame's bytes do not change while a view of them exists. Python refuses to resize a bytearray with a view, which
-  shows whether a kept buffer is free.
+- A connection allocates only as many bytes as it has received, whatever length a frame announces. This also holds for
+  the few kept buffers, because an earlier frame has filled each of them.
+- A frame's bytes do not change while a view of them exists. Python refuses to resize a bytearray that has a view, and
+  that refusal shows whether a kept buffer is free.
 """
 
 import struct
@@ -20,12 +21,12 @@ _LENGTH: Final = struct.Struct(">i")
 LENGTH_BYTES: Final = _LENGTH.size
 SHARED_BYTES: Final = 256 * 1024
 KEPT_BYTES_MIN: Final = 64 * 1024
-"""Smaller frames are copied, which is cheaper than finding a free buffer."""
+"""The size from which a frame is received into a kept buffer. Copying a smaller frame costs less than finding one."""
 KEPT_BUFFERS_MAX: Final = 4
 
 
 class FrameLengthError(DecodeError):
-    """A frame's length is negative or above the limit. `frames` are the complete frames in front of it."""
+    """A frame's length is negative or above the limit. `frames` has the complete frames that came before it."""
 
     def __init__(self, frame_bytes: int, frame_bytes_max: int, frames: list[memoryview]) -> None:
         super().__init__(f"a frame has {frame_bytes} bytes, the limit is {frame_bytes_max}")
@@ -34,7 +35,11 @@ class FrameLengthError(DecodeError):
 
 
 class ReceiveBuffers:
-    """Receive buffers for all connections of one loop; `kept_bytes_max` limits the kept ones."""
+    """The receive buffers that all connections of one event loop share.
+
+    There is one buffer for small frames, and a few large buffers that are kept for reuse and lent to one connection at
+    a time. `kept_bytes_max` limits the total size of the large buffers.
+    """
 
     def __init__(self, kept_bytes_max: int) -> None:
         self.shared = memoryview(bytearray(SHARED_BYTES))
@@ -43,7 +48,7 @@ class ReceiveBuffers:
         self._kept_bytes = self._lent_count = 0
 
     def lend(self, size_bytes: int) -> bytearray | None:
-        """The longest free buffer of at least `size_bytes`, or None."""
+        """Lend the longest free buffer if it has at least `size_bytes`, and otherwise return None."""
         for position, buffer in enumerate(self._ready):
             if len(buffer) < size_bytes:
                 return None
@@ -53,17 +58,18 @@ class ReceiveBuffers:
         return None
 
     def take_back(self, buffer: bytearray) -> None:
-        """Return a lent buffer; views of it may still exist."""
+        """Take back a lent buffer. Views of it may still exist, and it is not lent again until they are gone."""
         self._lent_count -= 1
         self._ready.append(buffer)
         self._ready.sort(key=len, reverse=True)
 
     def keep(self, buffer: bytearray) -> None:
-        """Keep a buffer that a frame has filled, in place of shorter ones if necessary."""
+        """Keep a buffer that a frame has filled for reuse, if the limits allow. Shorter buffers are dropped for it."""
         size_bytes = len(buffer)
         while self._ready and not self._has_space(size_bytes) and len(self._ready[-1]) < size_bytes:
             self._kept_bytes -= len(self._ready.pop())
         if size_bytes >= KEPT_BYTES_MIN and self._has_space(size_bytes):
+            # The new buffer is counted as lent for a moment, so that `take_back` can sort it in.
             self._kept_bytes += size_bytes
             self._lent_count += 1
             self.take_back(buffer)
@@ -74,28 +80,31 @@ class ReceiveBuffers:
 
 
 class Frames:
-    """Splits one stream into frames; use either `space` and `received` in turns, or `receive`."""
+    """Splits one stream of bytes into frames.
+
+    The caller either reads into `space()` and then calls `received`, or passes its own bytes to `receive`.
+    """
 
     def __init__(self, max_frame_bytes: int, buffers: ReceiveBuffers | None = None) -> None:
-        """`space` needs `buffers`."""
+        """Create the splitter for a new stream. `buffers` is needed only for `space` and `received`."""
         self._max_frame_bytes = max_frame_bytes
         self._buffers = buffers
         self._received = bytearray()
         self._lent: bytearray | None = None
         self._start = self._end = 0  # of the incomplete frame in `_lent`
         self.pending_bytes = 0
-        """Received bytes of an incomplete frame."""
+        """The number of bytes that have arrived of a frame that is still incomplete."""
 
     @property
     def frame_bytes(self) -> int:
-        """The size of the incomplete frame with its length prefix; 0 if not known yet."""
+        """The full size of the incomplete frame, with its length prefix, or 0 if the prefix has not arrived yet."""
         if self.pending_bytes < LENGTH_BYTES:
             return 0
         size: int = _LENGTH.unpack_from(self._received if self._lent is None else self._lent, self._start)[0]
         return LENGTH_BYTES + size
 
     def space(self) -> memoryview:
-        """The buffer for the next received bytes; call `received` after writing to it."""
+        """Return the buffer into which the caller should read the next bytes. The caller must then call `received`."""
         buffers = self._buffers
         assert buffers is not None, "made without buffers"
         if self._lent is None:
@@ -113,7 +122,7 @@ class Frames:
         return memoryview(self._lent)[self._end :]
 
     def received(self, count: int) -> list[memoryview]:
-        """As `receive`, for `count` bytes written into the last `space`."""
+        """Return the complete frames like `receive`, after the caller has read `count` bytes into `space()`."""
         buffers, lent = self._buffers, self._lent
         assert buffers is not None, "made without buffers"
         if lent is None:
@@ -121,6 +130,7 @@ class Frames:
         self._end += count
         frames, self._start, size_bytes = self._cut(lent, self._start, self._end)
         rest_bytes = self._end - self._start
+        # The connection holds on to the lent buffer only while a large frame that fits into it is arriving.
         if rest_bytes < LENGTH_BYTES or size_bytes < KEPT_BYTES_MIN or self._start + size_bytes > len(lent):
             self._received = lent[self._start : self._end]
             self._lent = None
@@ -130,7 +140,10 @@ class Frames:
         return frames
 
     def receive(self, data: Buffer) -> list[memoryview]:
-        """Add received bytes; returns the complete frames without their length prefixes. Raises FrameLengthError."""
+        """Add received bytes, and return the complete frames without their length prefixes.
+
+        Raise FrameLengthError if a frame's length is negative or above the limit.
+        """
         assert self._lent is None, "call received after space"
         self._received += data
         received = self._received
@@ -143,7 +156,7 @@ class Frames:
         return frames
 
     def close(self) -> None:
-        """Return the lent buffer."""
+        """Give the borrowed buffer, if there is one, back to the `ReceiveBuffers`."""
         if self._lent is not None and self._buffers is not None:
             self._buffers.take_back(self._lent)
         self._lent = None
@@ -151,7 +164,11 @@ class Frames:
         self.pending_bytes = len(self._received)
 
     def _cut(self, buffer: bytearray, start: int, end: int) -> tuple[list[memoryview], int, int]:
-        """The complete frames, the start of the next one, and its size with its length prefix (0: not known)."""
+        """Cut the complete frames out of `buffer[start:end]`, as views.
+
+        Return these frames, the position of the next frame, and the size of that frame with its length prefix. The size
+        is 0 if the prefix is incomplete.
+        """
         frames: list[memoryview] = []
         whole = memoryview(buffer)
         while end - start >= LENGTH_BYTES:
@@ -167,7 +184,7 @@ class Frames:
 
 
 def _is_free(buffer: bytearray) -> bool:
-    """Whether no view of the buffer exists."""
+    """Return whether no view of the buffer exists. The test is a resize, which Python refuses while there is a view."""
     try:
         last = buffer.pop()
     except BufferError:

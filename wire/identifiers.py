@@ -1,4 +1,4 @@
-"""Types for identifiers, by Kafka's names, and Kafka's text form of a uuid."""
+"""Types for ids, epochs and offsets, named as in Kafka, and the conversion of UUIDs to and from Kafka's text form."""
 
 import base64
 import uuid
@@ -20,12 +20,12 @@ NO_MEMBER: Final = ""
 
 
 def uuid_to_text(value: uuid.UUID) -> str:
-    """Kafka's text form of a uuid: 22 characters of base64url without padding."""
+    """Return a UUID in Kafka's text form, which is 22 characters of base64url without padding."""
     return base64.urlsafe_b64encode(value.bytes).rstrip(b"=").decode()
 
 
 def uuid_from_text(text: str) -> uuid.UUID:
-    """Parse Kafka's text form; raises ValueError."""
+    """Parse a UUID in Kafka's text form. Raise ValueError if the text has another form."""
     raw = base64.urlsafe_b64decode(text + "==")
     if len(text) != 22 or len(raw) != 16:
         raise ValueError(f"not a uuid in Kafka's text form (22 characters of base64url): {text!r}")

@@ -1,7 +1,8 @@
 """Transaction markers: the control batches that end a producer's transaction in one partition (KIP-98).
 
-A marker has one record. Its key is a version and a type (0 abort, 1 commit), its value a version and the coordinator's
-epoch. It takes an offset, but no sequence of its producer.
+A marker has one record. The record's key holds a version and a type (0 for abort, 1 for commit). Its value holds a
+version and the coordinator's epoch. A marker takes an offset in the log, but uses none of its producer's sequence
+numbers.
 """
 
 import struct
@@ -46,9 +47,10 @@ def build_marker(marker: Marker, *, timestamp_ms: int) -> bytearray:
 
 
 def read_marker(batch: RecordBatch) -> Marker | None:
-    """The marker in a batch; None for data, for an empty control batch and for other types of control records.
+    """Return the marker in a batch, or None if the batch has data, is empty, or has another type of control record.
 
-    Raises RefusedError(INVALID_RECORD) for a malformed control record. Later versions may append fields.
+    Raise RefusedError(INVALID_RECORD) for a malformed control record. Extra bytes after the known fields are ignored,
+    because later versions may append fields.
     """
     if not batch.is_control or not batch.record_count:
         return None

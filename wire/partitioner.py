@@ -2,8 +2,9 @@
 
 Source: org.apache.kafka.common.utils.Utils.murmur2 and BuiltInPartitioner.
 
-Many keys of one length are hashed together: they lie side by side in one large integer, each in a lane of 64 bits, of
-which the lower half holds its value and the upper half what a multiplication carries.
+For speed, many keys of the same length are hashed at once. One large integer holds the state of all their hashes side
+by side, each in a *lane* of 64 bits. The lower half of a lane holds the 32-bit state. The upper half takes the overflow
+of a multiplication, so that the overflow does not reach the next lane.
 """
 
 import struct
@@ -15,11 +16,11 @@ _MULTIPLIER: Final = 0x5BD1E995
 _MASK: Final = 0xFFFFFFFF
 _LANE_BYTES: Final = 8
 TOGETHER_MIN: Final = 16
-"""For fewer keys of one length, each by itself is quicker."""
+"""The fewest keys of the same length that are hashed at once. For fewer keys, hashing each key alone is faster."""
 
 
 def murmur2(data: bytes) -> int:
-    """Kafka's murmur2 of `data` as an unsigned 32-bit integer."""
+    """Return Kafka's murmur2 hash of `data`, as an unsigned 32-bit integer."""
     length = len(data)
     value = _SEED ^ (length & _MASK)
     whole = length & ~3
@@ -35,13 +36,13 @@ def murmur2(data: bytes) -> int:
 
 
 def partition_for_key(key: bytes, partitions: int) -> int:
-    """The partition (0 <= p < `partitions`) of a key: `(murmur2(key) & 0x7fffffff) % partitions`."""
+    """Return the partition for a key, which is `(murmur2(key) & 0x7fffffff) % partitions`."""
     assert partitions > 0, partitions
     return (murmur2(key) & 0x7FFFFFFF) % partitions
 
 
 def partitions_for_keys(keys: Sequence[bytes], partitions: int) -> list[int]:
-    """`partition_for_key` of each key."""
+    """Return the partition for each key, like `partition_for_key` but faster for many keys."""
     if partitions == 1:
         return [0] * len(keys)
     by_length: dict[int, list[bytes]] = {}
@@ -55,14 +56,14 @@ def partitions_for_keys(keys: Sequence[bytes], partitions: int) -> list[int]:
 
 
 def _murmur2_of_many(keys: Sequence[bytes]) -> Sequence[int]:
-    """Return `murmur2` of keys of one length, in the lower 32 bits of each number."""
+    """Hash keys that all have the same length. The lower 32 bits of each returned number are that key's `murmur2`."""
     count, length = len(keys), len(keys[0])
     joined = b"".join(keys)
     ones = int.from_bytes(b"\1".ljust(_LANE_BYTES, b"\0") * count, "little")
     mask = ones * _MASK
 
     def lanes_of(start: int, width: int) -> int:
-        """Return the number that begins at `start` in each key."""
+        """Return one large integer whose lanes hold the `width` bytes at `start` of each key, as little-endian."""
         lanes = bytearray(_LANE_BYTES * count)
         for byte in range(width):
             lanes[byte::_LANE_BYTES] = joined[start + byte :: length]

@@ -1,8 +1,10 @@
-"""Kafka's record batch, format 2, as it is sent and stored: read, validate, stamp and build.
+"""Read, validate, stamp and build Kafka's record batches of format 2, as they are sent and stored.
 
-`RecordBatch` is a view without a copy; its attributes are the header when it was read, before any later `stamp`.
-Brokers parse the records only for HTTP and compaction. Invalid batches raise RefusedError. A partial batch at the end
-of a buffer is an error from a producer, but not for a reader, since a fetch may cut off the last batch.
+A `RecordBatch` is a view of a buffer, not a copy. Its attributes are read from the header once, so a later `stamp` does
+not change them. Brokers parse the records in a batch only where they need them, as for HTTP and compaction.
+
+An invalid batch raises RefusedError. A partial batch at the end of a buffer is an error if a producer has sent it. For
+a reader it is no error, because a fetch may cut off the last batch.
 
 The CRC does not cover `base_offset` and `partition_leader_epoch`, so a leader can stamp them in place (KIP-98).
 """
@@ -80,7 +82,7 @@ assert _HEADER.size == HEADER_BYTES
 
 
 class RecordBatch:
-    """The batch at `position` in `source`, with the header's fields as attributes."""
+    """A view of the batch that starts at `position` in `source`. The fields of the batch's header are attributes."""
 
     __slots__ = (
         "attributes",
@@ -146,14 +148,14 @@ class RecordBatch:
 
     @property
     def last_sequence(self) -> int:
-        """The sequence of the last record, or -1 without a producer id. Sequences wrap to 0 after 2^31 - 1."""
+        """The sequence number of the last record, or -1 without a producer id. After 2^31 - 1, sequences wrap to 0."""
         if self.producer_id < 0:
             return NO_SEQUENCE
         return (self.base_sequence + self.last_offset_delta) & SEQUENCE_MAX
 
     @property
     def compression(self) -> Compression:
-        """The codec; raises RefusedError(INVALID_RECORD) for an unknown one."""
+        """The batch's compression codec. Raises RefusedError(INVALID_RECORD) if the codec is unknown."""
         codec = self.attributes & CODEC_MASK
         if codec > Compression.ZSTD:
             raise invalid(f"compression codec {codec} is unknown: use 0 to 4")
@@ -177,7 +179,10 @@ class RecordBatch:
         return memoryview(self.source)[self.position : self.position + self.size_bytes]
 
     def records_at_least(self, start_offset: int) -> int:
-        """The number of records from `start_offset` on; a lower bound if compaction has removed some before it."""
+        """Return how many of the batch's records have an offset of `start_offset` or more, judged by the header alone.
+
+        The true number may be higher if compaction has removed records of this batch before `start_offset`.
+        """
         return max(self.record_count - max(start_offset - self.base_offset, 0), 0)
 
     def crc_is_valid(self) -> bool:
@@ -185,16 +190,17 @@ class RecordBatch:
         return bool(crc32c(view[self.position + ATTRIBUTES_AT : self.position + self.size_bytes]) == self.crc)
 
     def records(self, *, is_stored: bool = True) -> list[Record]:
-        """Decompress and parse the records; see `plain_records`."""
+        """Decompress and parse all records of the batch. `plain_records` explains `is_stored` and the errors."""
         return self._parse(self.plain_records(is_stored=is_stored), self.record_count)
 
     def record_runs(
         self, start_offset: int, count_max: int = RECORDS_PER_BATCH_MAX, *, is_stored: bool = True
     ) -> Iterator[list[Record]]:
-        """As `records`, but a large batch in several lists.
+        """Parse the records like `records`, but yield a large batch as several lists, so that callers can pause.
 
-        They have at least the first `count_max` records from `start_offset` on, and others only where that costs less.
-        Raises TooManyHeadersError when it reaches such a record.
+        The lists contain at least the first `count_max` records from `start_offset` on. They may contain other records
+        too, where leaving these out would cost more. Raise TooManyHeadersError on reaching a record with more than
+        `RUN_HEADERS_MAX` headers.
         """
         data, count, skipped = (
             self.plain_records(is_stored=is_stored),
@@ -216,9 +222,10 @@ class RecordBatch:
             yield records
 
     def plain_records(self, *, is_stored: bool = True) -> bytes:
-        """The encoded records, decompressed; raises RefusedError(INVALID_RECORD).
+        """Return the records' bytes, decompressed but not parsed. Raise RefusedError(INVALID_RECORD) if that fails.
 
-        `is_stored` is False for a producer's batch before its append, which has a lower limit of size.
+        Pass `is_stored=False` for a producer's batch that is not appended yet. Such a batch has a lower limit on its
+        decompressed size.
         """
         data = bytes(memoryview(self.source)[self.position + HEADER_BYTES : self.position + self.size_bytes])
         if not (compression := self.compression):
@@ -226,7 +233,11 @@ class RecordBatch:
         return decompress_stored(compression, data) if is_stored else decompress(compression, data)
 
     def _parse_part(self, data: bytes, skipped: int, count_max: int) -> list[Record] | None:
-        """None if the part is large or invalid: parsing all runs bounds the work, and finds the reason."""
+        """Parse only up to `count_max` records from the offset delta `skipped` on.
+
+        Return None if these records are large or invalid. The caller then parses the batch in runs, which bounds the
+        work of each step and reports what is invalid.
+        """
         count, offsets = self.record_count, self.last_offset_delta + 1
         try:
             part = cut_records(data, count=count, offsets=offsets, skipped=skipped, count_max=count_max)
@@ -249,12 +260,13 @@ class RecordBatch:
 
 
 def read_header(buffer: Buffer, position: int = 0) -> RecordBatch | None:
-    """The batch at `position`, or None if it is incomplete.
+    """Return a view of the batch at `position`, or None if the buffer ends before the batch does.
 
-    Raises RefusedError: CORRUPT_MESSAGE for an invalid length or magic, UNSUPPORTED_FOR_MESSAGE_FORMAT for the formats
-    before Kafka 0.11 (magic 0 and 1).
+    Raise RefusedError with CORRUPT_MESSAGE for an invalid length or magic, and with UNSUPPORTED_FOR_MESSAGE_FORMAT for
+    the formats before Kafka 0.11 (magic 0 and 1).
     """
     left = len(buffer) - position
+    # The magic is checked first, because a whole message of an old format can be shorter than a header of format 2.
     if left > MAGIC_AT and buffer[position + MAGIC_AT] != 2:
         raise _wrong_magic(buffer[position + MAGIC_AT], position)
     if left < HEADER_BYTES:
@@ -279,7 +291,7 @@ def _corrupt(message: str) -> RefusedError:
 
 
 def iterate_batches(buffer: Buffer) -> Iterator[RecordBatch]:
-    """The complete batches of `buffer`, in order. Raises as `read_header`."""
+    """Yield the batches in `buffer` in order, and ignore a partial batch at the end. Raises as `read_header` does."""
     position = 0
     while (batch := read_header(buffer, position)) is not None:
         yield batch
@@ -287,13 +299,17 @@ def iterate_batches(buffer: Buffer) -> Iterator[RecordBatch]:
 
 
 def check_batches(buffer: Buffer, *, max_batch_bytes: int, has_sequences: bool = True) -> list[RecordBatch]:
-    """Validate the batches of a producer by the rules of Kafka's LogValidator, and return them, at least one.
+    """Validate a producer's batches by the rules of Kafka's LogValidator, and return them. There must be at least one.
 
-    If one batch is transactional, all are, with the same producer and epoch. `has_sequences`: False for the batches
-    that a group coordinator writes in a producer's name.
-    Raises RefusedError: CORRUPT_MESSAGE (CRC, lengths, trailing bytes), MESSAGE_TOO_LARGE (above `max_batch_bytes`),
-    INVALID_RECORD (counts, control batches, unknown codec, a producer id without epoch or sequence),
-    INVALID_TIMESTAMP (LogAppendTime, which only the broker sets), UNSUPPORTED_FOR_MESSAGE_FORMAT (magic 0 and 1).
+    If one batch is transactional, all must be, with the same producer id and epoch. Pass `has_sequences=False` for the
+    batches that a group coordinator writes in a producer's name, which have no sequence numbers.
+
+    Raise RefusedError with one of these codes:
+    - CORRUPT_MESSAGE for a wrong CRC, a wrong length or trailing bytes.
+    - MESSAGE_TOO_LARGE for a batch above `max_batch_bytes`.
+    - INVALID_RECORD for wrong counts, a control batch, an unknown codec, or a producer id without epoch or sequence.
+    - INVALID_TIMESTAMP for the timestamp type LogAppendTime, which only the broker may set.
+    - UNSUPPORTED_FOR_MESSAGE_FORMAT for magic 0 and 1.
     """
     batches: list[RecordBatch] = []
     position = 0
@@ -352,7 +368,7 @@ def _invalid_reason(batch: RecordBatch, *, has_sequences: bool) -> str | None:
 
 
 def _producer_reason(batch: RecordBatch, *, has_sequences: bool) -> str | None:
-    """The reason why the producer's fields are invalid (KIP-98), or None."""
+    """Return why the batch's producer id, epoch or sequence is invalid (KIP-98), or None if they are valid."""
     if batch.producer_id < 0:
         return f"producer_id {batch.producer_id} is invalid: send the one from InitProducerId, or {NO_PRODUCER_ID}"
     if (has_sequences and batch.base_sequence < 0) or batch.producer_epoch < 0:
@@ -361,7 +377,7 @@ def _producer_reason(batch: RecordBatch, *, has_sequences: bool) -> str | None:
 
 
 def stamp(buffer: bytearray | memoryview, position: int, *, base_offset: int, leader_epoch: int) -> None:
-    """Set the offset and leader epoch in place; the CRC does not cover them."""
+    """Set the base offset and leader epoch of the batch at `position` in place. The CRC does not cover these fields."""
     _OFFSET.pack_into(buffer, position, base_offset)
     _EPOCH.pack_into(buffer, position + EPOCH_AT, leader_epoch)
 
@@ -382,6 +398,7 @@ def shift_timestamps(buffer: bytearray | memoryview, position: int, *, delta_ms:
 
 
 def _update_crc(buffer: bytearray | memoryview, position: int) -> None:
+    # `batch_length` follows the 8 bytes of the base offset, and is an int32 like the epoch.
     (batch_length,) = _EPOCH.unpack_from(buffer, position + 8)
     crc = crc32c(memoryview(buffer)[position + ATTRIBUTES_AT : position + LENGTH_END + batch_length])
     _CRC.pack_into(buffer, position + CRC_AT, crc)
@@ -399,10 +416,11 @@ def build_batch(
     leader_epoch: int = -1,
     is_transactional: bool = False,
 ) -> bytearray:
-    """Build a batch of one or more records (key, value, headers, timestamp_ms).
+    """Build a batch from one or more records, each given as (key, value, headers, timestamp_ms).
 
-    As in Kafka's clients, records that compression would enlarge stay uncompressed. Raises RefusedError:
-    INVALID_TIMESTAMP beyond +-2^62 ms, INVALID_RECORD for a header name that can't be encoded as UTF-8.
+    As in Kafka's clients, the records stay uncompressed if compression would enlarge them. Raise RefusedError with
+    INVALID_TIMESTAMP for a timestamp beyond +-2^62 ms, and with INVALID_RECORD for a header name that can't be encoded
+    as UTF-8.
     """
     assert records, "a record batch has at least one record"
     timestamps = {record[3] for record in records}
@@ -438,7 +456,10 @@ def assemble_batch(
     leader_epoch: int = -1,
     is_transactional: bool = False,
 ) -> bytearray:
-    """Build a batch of `count` encoded records; `timestamps`: the base timestamp, and the latest one."""
+    """Build a batch from `count` records that are already encoded, and whose bytes are the joined `parts`.
+
+    `timestamps` is the pair of the batch's base timestamp and its highest timestamp.
+    """
     base_timestamp, max_timestamp = timestamps
     if compression is not Compression.NONE:
         plain = b"".join(parts)
@@ -478,7 +499,10 @@ def rebuild_batch(
     max_timestamp: int,
     record_count: int,
 ) -> bytearray:
-    """Build a batch with other records and the offsets, leader epoch, producer and sequences of `batch`."""
+    """Build a batch that has `payload` as its records, and the offsets, leader epoch, producer and sequence of `batch`.
+
+    `payload` must already be compressed with the codec that `attributes` names.
+    """
     buffer = bytearray().join([bytes(HEADER_BYTES), payload])
     _HEADER.pack_into(
         buffer,

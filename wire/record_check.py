@@ -1,10 +1,11 @@
-"""Check that consumers can read the records of a batch, without creating objects for them.
+"""Check that consumers can read the records of a batch, without creating an object for each record.
 
-Every consumer of a partition stops at a batch with invalid records. Accepted is what `wire.records` parses and Kafka's
-clients read; header names may be any bytes. Otherwise RefusedError(INVALID_RECORD), naming the record if a single one
-is invalid. Of a record's headers only the first `HEADERS_CHECKED_MAX` are checked.
+The check matters because every consumer of a partition would stop at a batch with invalid records. It accepts the
+records that both `wire.records` and Kafka's clients can parse, and allows any bytes in a header's name. Other records
+raise RefusedError(INVALID_RECORD), which names the record if the fault is in a single record. Only the first
+`HEADERS_CHECKED_MAX` headers of each record are checked.
 
-Optimized as the parser in `wire.records`: common records inline, others field by field.
+For speed, common records are checked inline and the others field by field, as in the parser of `wire.records`.
 """
 
 from collections.abc import Callable
@@ -17,16 +18,23 @@ from wire.record_filter import sent_records
 from wire.records import RECORD_BYTES_MIN, TIMESTAMP_MAX, invalid, read_varint
 
 STRIDE: Final = 500
-"""Records between two calls of `rest`: a third of a millisecond if this module is not compiled."""
+"""How many records are checked between two calls of `rest`.
+
+They take a third of a millisecond if this module is not compiled.
+"""
 HEADERS_CHECKED_MAX: Final = 64
-"""Callers estimate the time of a check by its records and bytes, but a hundred compressed bytes can hold a million."""
+"""How many headers of one record are checked.
+
+There is a limit because callers estimate the time of a check from the batch's records and bytes, but a hundred
+compressed bytes can hold a million headers.
+"""
 
 
 def check_records(batch: RecordBatch, *, first_index: int = 0, rest: Callable[[], object] = lambda: None) -> None:
-    """Raise RefusedError(INVALID_RECORD) if a consumer could not read the batch.
+    """Raise RefusedError(INVALID_RECORD) if a consumer could not read the records of a producer's batch.
 
-    `first_index`: the number of earlier records that were sent together with these. `rest`: called at intervals, so
-    that a thread that checks a large batch lets others run.
+    `first_index` is the number of records in the earlier batches of the same write, so that an error gives the right
+    index. `rest` is called at intervals, so that a thread which checks a large batch can let other threads run.
     """
     data, count = sent_records(batch), batch.record_count
     if batch.compression:
@@ -49,10 +57,11 @@ def check_records(batch: RecordBatch, *, first_index: int = 0, rest: Callable[[]
 
 
 def malformed_reason(batch: RecordBatch, *, rest: Callable[[], object] = lambda: None) -> str | None:
-    """Why the records of a batch that another broker has stored are malformed; None if they are not.
+    """Return why the records of a batch that another broker has stored are malformed, or None if they are valid.
 
-    Unlike a producer's batch, it may have offsets without a record. A batch that is too large to decompress passes
-    unread. Uncompressed records in `bytes` are not copied, however large they are.
+    Unlike a producer's batch, a stored batch may have offsets without a record. A batch that is too large to decompress
+    is not checked, and counts as valid. If the batch is uncompressed and its source is `bytes`, its records are not
+    copied, however large they are.
     """
     try:
         source, start, end = batch.source, batch.position + HEADER_BYTES, batch.position + batch.size_bytes
@@ -71,7 +80,10 @@ def malformed_reason(batch: RecordBatch, *, rest: Callable[[], object] = lambda:
 
 
 def _check_stored(batch: RecordBatch, data: bytes, position: int, end: int, rest: Callable[[], object]) -> None:
-    """Check the records, which must fill `data` from `position` to `end`; raises RefusedError and IndexError."""
+    """Check the records of a stored batch, which must exactly fill `data` from `position` to `end`.
+
+    Raise RefusedError for an invalid record, and IndexError if `data` ends inside a record.
+    """
     count, former_delta = batch.record_count, -1
     if count * RECORD_BYTES_MIN > end - position:
         raise invalid(f"the batch announces {count} records in {end - position} bytes")
@@ -93,7 +105,7 @@ def _check_stored(batch: RecordBatch, data: bytes, position: int, end: int, rest
 
 
 def _walk(data: bytes, position: int, indexes: range, first_index: int) -> int:
-    """Check the records with these offset deltas from `position` on; returns the end of the last one."""
+    """Check the records from `position` on, whose offset deltas must be `indexes`. Return the position after them."""
     for index in indexes:
         try:
             length = data[position]
@@ -122,7 +134,8 @@ def _walk(data: bytes, position: int, indexes: range, first_index: int) -> int:
                 value_size = value_size & 0x7F | data[at] << 7
                 at += 1
             at += value_size >> 1
-            # False for longer varints than were read here, negative ones and invalid values.
+            # The numbers above are still zigzag-encoded: twice the value, odd if negative, and 1 for null. The masks
+            # find negative numbers and varints that are longer than was read. `_end_of_record` checks such a record.
             is_short = (
                 offset == index + index
                 and not (length | value_size) & ~0x3FFE
@@ -137,7 +150,10 @@ def _walk(data: bytes, position: int, indexes: range, first_index: int) -> int:
 
 
 def _are_short_headers(data: bytes, at: int, end: int) -> bool:
-    """Whether the headers, with their count at `at`, fill the record up to `end`, all with sizes of one byte."""
+    """Return whether a record's headers are valid, end exactly at `end`, and have only sizes that take one byte.
+
+    `at` is the position of the header count.
+    """
     sizes = data[at]
     at += 1
     for _ in range(sizes >> 1):
@@ -150,7 +166,10 @@ def _are_short_headers(data: bytes, at: int, end: int) -> bool:
 
 
 def _end_of_record(data: bytes, position: int, index: int, first_index: int) -> int:
-    """Check any record; returns its end. Raises IndexError if `data` ends inside a varint."""
+    """Check the record at `position` field by field, and return the position after it.
+
+    The record's offset delta must be `index`. Raise IndexError if `data` ends inside a varint.
+    """
     length, at = read_varint(data, position)
     end = at + length
     if length < RECORD_BYTES_MIN - 1 or end > len(data):
@@ -175,7 +194,7 @@ def _end_of_record(data: bytes, position: int, index: int, first_index: int) -> 
 
 
 def _end_of_bytes(data: bytes, at: int, end: int, index: int, field: str, *, size_min: int = -1) -> int:
-    """Check a size and that many bytes; returns their end. A size of -1 means null."""
+    """Check a field that consists of a size and that many bytes, and return the position after it. Size -1 is null."""
     size = data[at]
     if size <= 0x7F:
         size, at = (size >> 1) ^ -(size & 1), at + 1

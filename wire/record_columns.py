@@ -1,7 +1,7 @@
 """Encode and parse all records of a batch at once, as columns: a list of keys, a list of values, and so on.
 
-Each step is one call that loops in C, which takes a third of the time of `wire.records`. That module is the reference:
-this one gives the same bytes and the same records, or leaves the batch to it.
+Each step is one call that loops in C, so this takes a third of the time of `wire.records`. That module is the
+reference. This module either gives the same bytes and records, or returns None so that the caller uses `wire.records`.
 """
 
 import re
@@ -24,17 +24,17 @@ from wire.records import (
 )
 
 RECORDS_MIN: Final = 32
-"""For fewer records in a batch, `wire.records` is quicker."""
+"""The fewest records in a batch for which columns are worthwhile. For fewer records, `wire.records` is faster."""
 _NULL: Final = varint(-1)
 _ZERO: Final = varint(0)
 _KEY_BYTES_MAX: Final = 63
-"""The length of such a key is one byte."""
+"""The longest key that `parse_columns` handles. The length of such a key still fits into a varint of one byte."""
 _PIECES: Final = 7
-"""Of each record, after a split at `_record_head`: its six groups, and the value."""
+"""How many pieces a split with `_record_head` gives for each record: the pattern's six groups, and the value."""
 
 
 class Columns(NamedTuple):
-    """Records in the order of their offsets."""
+    """The fields of several records, with one sequence for each field, in the order of the records' offsets."""
 
     offsets: Sequence[int]
     timestamps_ms: Sequence[int]
@@ -44,12 +44,12 @@ class Columns(NamedTuple):
 
     @classmethod
     def of(cls, records: Sequence[Record]) -> "Columns":
-        """The columns of one or more records."""
+        """Turn one or more records into columns."""
         return cls(*zip(*records, strict=True))
 
 
 def encode_columns(keys: Sequence[bytes] | None, values: Sequence[bytes], headers: Sequence[Header]) -> list[bytes]:
-    """As `encode_records`, for records with the batch's base timestamp and the same headers."""
+    """Encode records like `encode_records`, if they all have the batch's base timestamp and the same `headers`."""
     fields: list[Iterable[bytes]] = [repeat(_ZERO + _ZERO), _offset_deltas(len(values))]  # attributes, timestamp delta
     fields += [repeat(_NULL)] if keys is None else [_lengths(keys), keys]
     fields += [_lengths(values), values, repeat(encode_headers(headers))]
@@ -60,11 +60,13 @@ def encode_columns(keys: Sequence[bytes] | None, values: Sequence[bytes], header
 
 
 def parse_columns(batch: RecordBatch) -> Columns | None:
-    """Return what `batch.records()` does, as columns; raises RefusedError if the batch does not decompress.
+    """Return the same records as `batch.records()`, as columns. Raise RefusedError if the batch does not decompress.
 
-    None for a batch with headers, null values, long keys or gaps, with a value that looks like the start of a record,
-    or with invalid records. The bytes are split wherever a record seems to start. If each length in those places then
-    equals the length of what follows, the records are where a parser that follows the lengths would find them.
+    Return None if the batch has headers, null values, long keys, gaps in its offsets, invalid records, or a value that
+    looks like the start of a record.
+
+    A regular expression splits the bytes wherever a record seems to start. Then each length field is compared with the
+    real length of its piece. If all are equal, a parser that follows the lengths would find the same records.
     """
     count = batch.record_count
     if not 0 < count <= min(batch.last_offset_delta + 1, RECORDS_PER_BATCH_MAX):
@@ -72,7 +74,8 @@ def parse_columns(batch: RecordBatch) -> Columns | None:
     data = batch.plain_records()
     if not data.endswith(_ZERO) or abs(batch.base_timestamp) > TIMESTAMP_MAX:
         return None
-    # The header count of each record, a zero, marks the start of the next one.
+    # A record without headers ends with a zero, which the pattern uses to find the start of the next record. So the
+    # last record's zero is moved to the front, where the first record needs one.
     before, *pieces = _record_head().split(_ZERO + data[:-1], count)
     if before or len(pieces) != count * _PIECES:
         return None
@@ -91,7 +94,11 @@ def parse_columns(batch: RecordBatch) -> Columns | None:
 
 @cache
 def _record_head() -> re.Pattern[bytes]:
-    """A record up to its value: its length, then the rest, within which four fields are groups of their own."""
+    """Return the pattern that matches a zero byte and then a record up to the start of its value.
+
+    Its groups are the record's length, everything between that length and the value, and inside that second group the
+    timestamp delta, the offset delta, the key with its length, and the value's length.
+    """
     number = rb"[\x80-\xff]{0,4}+[\x00-\x7f]"
     key = b"|".join([_NULL, *(re.escape(varint(size)) + b".{%d}" % size for size in range(_KEY_BYTES_MAX + 1))])
     return re.compile(rb"\x00(%b)(\x00(%b)(%b)(%b)(%b))" % (number, number, number, key, number), re.DOTALL)
@@ -105,7 +112,7 @@ def _timestamps(batch: RecordBatch, deltas: Sequence[bytes]) -> list[int]:
 
 
 def _keys(fields: list[bytes]) -> Sequence[bytes | None]:
-    """The keys in fields that begin with their length."""
+    """Return the keys from encoded key fields, each of which is a length of one byte followed by the key."""
     nulls = fields.count(_NULL)
     if nulls == len(fields):
         return [None] * nulls
@@ -119,6 +126,7 @@ def _lengths(contents: Sequence[bytes]) -> list[bytes]:
 
 
 def _offset_deltas(count: int) -> list[bytes]:
+    # The count is rounded up to a power of two, so that the cache holds only a few lists.
     return _varints_below(1 << count.bit_length())[:count]
 
 

@@ -1,9 +1,10 @@
 """Remove records from a batch, for compaction.
 
-The new batch keeps the offsets, leader epoch, producer id, sequences and codec, and the encoded bytes of its records
-(Kafka's MemoryRecords.filterTo). A batch with tombstones may have a delete horizon (KIP-534), the time when they can be
-removed: an attribute bit marks it, and the base timestamp holds it. Malformed records raise
-RefusedError(INVALID_RECORD).
+The new batch keeps the offsets, leader epoch, producer id, sequences and codec of the old batch, and the remaining
+records keep their encoded bytes (Kafka's MemoryRecords.filterTo). Malformed records raise RefusedError(INVALID_RECORD).
+
+A batch with tombstones may have a delete horizon (KIP-534), which is the time from which the tombstones can be removed.
+A bit in the attributes marks such a batch, and its base timestamp then holds the horizon.
 """
 
 from collections.abc import Iterator, Sequence
@@ -17,7 +18,10 @@ from wire.records import RECORD_BYTES_MIN, invalid, read_varint, varint
 DELETE_HORIZON_BIT: Final = 0x40
 NO_TIMESTAMP: Final = -1
 REACH_BYTES: Final = 160
-"""At least the 143 bytes that the inline parser may read beyond a record that it misreads."""
+"""Records that start this close to the end of the data are parsed field by field, not inline.
+
+The inline parser may read 143 bytes beyond a record that it misreads, so the value must be at least that.
+"""
 
 __all__ = [
     "RecordSpan",
@@ -32,7 +36,10 @@ __all__ = [
 
 
 class RecordSpan(NamedTuple):
-    """The position of one record in the uncompressed records; `rest_at` is the position after its timestamp delta."""
+    """Where one record is in a batch's uncompressed records, with the fields that compaction needs.
+
+    `rest_at` is the position after the record's timestamp delta.
+    """
 
     start: int
     end: int
@@ -44,39 +51,42 @@ class RecordSpan(NamedTuple):
 
 
 def delete_horizon_ms(batch: RecordBatch) -> int | None:
-    """The wall-clock time when the batch's tombstones can be removed, or None if not set."""
+    """Return the wall-clock time from which the batch's tombstones can be removed, or None if no time is set."""
     return batch.base_timestamp if batch.attributes & DELETE_HORIZON_BIT else None
 
 
 def uncompressed_records(batch: RecordBatch) -> bytes:
-    """The decompressed bytes of all records of a stored batch; raises RefusedError(INVALID_RECORD)."""
+    """Return the decompressed bytes of a stored batch's records. Raise RefusedError(INVALID_RECORD) if that fails."""
     return decompress_stored(batch.compression, sent_records(batch))
 
 
 def _produced_spans(batch: RecordBatch) -> list[RecordSpan]:
-    """The records of a producer's batch, which has a lower limit of size than a stored one."""
+    """Return the spans of the records in a producer's batch, which may decompress to less than a stored batch may."""
     return record_spans(batch, decompress(batch.compression, sent_records(batch)))
 
 
 def sent_records(batch: RecordBatch) -> bytes:
-    """The bytes after the header, compressed or not."""
+    """Return a copy of the bytes after the batch's header. They are still compressed if the batch is compressed."""
     start = batch.position + HEADER_BYTES
     return copy_bytes(memoryview(batch.source)[start : batch.position + batch.size_bytes])
 
 
 def keyless_records(batch: RecordBatch) -> list[int]:
-    """The indexes of the records without a key; raises RefusedError(INVALID_RECORD)."""
+    """Return the indexes of the records that have no key. Raise RefusedError(INVALID_RECORD) for malformed records."""
     return [index for index, span in enumerate(_produced_spans(batch)) if span.key is None]
 
 
 def record_timestamps(batch: RecordBatch) -> list[int]:
-    """The timestamp of every record, in milliseconds; raises RefusedError(INVALID_RECORD)."""
+    """Return each record's timestamp in milliseconds. Raise RefusedError(INVALID_RECORD) for malformed records."""
     base_timestamp = batch.base_timestamp
     return [base_timestamp + span.timestamp_delta for span in _produced_spans(batch)]
 
 
 def offsets_and_timestamps(batch: RecordBatch) -> Iterator[tuple[int, int]]:
-    """Yield these of each record, and read nothing else of it; raises RefusedError(INVALID_RECORD)."""
+    """Yield the offset and the timestamp of each record, without reading its key, value or headers.
+
+    Raise RefusedError(INVALID_RECORD) on reaching a record with a wrong length, timestamp or offset.
+    """
     data, position, last_delta = uncompressed_records(batch), 0, -1
     append_time_ms = batch.max_timestamp if batch.is_log_append_time else None
     try:
@@ -98,7 +108,7 @@ def offsets_and_timestamps(batch: RecordBatch) -> Iterator[tuple[int, int]]:
 
 
 def record_spans(batch: RecordBatch, data: bytes) -> list[RecordSpan]:
-    """The positions of the records in `data`, the uncompressed records of `batch`."""
+    """Return the span of each record in `data`, which holds the uncompressed records of `batch`."""
     count = batch.record_count
     if count < 0 or count * RECORD_BYTES_MIN > len(data):
         raise invalid(f"the batch announces {count} records in {len(data)} bytes")
@@ -118,7 +128,7 @@ def record_spans(batch: RecordBatch, data: bytes) -> list[RecordSpan]:
 
 
 def _spans(data: bytes, count: int) -> list[RecordSpan]:
-    """Optimized as the parser in wire/records.py: common records inline."""
+    """Return the spans of `count` records. For speed, common records are parsed inline, as in wire/records.py."""
     spans: list[RecordSpan] = []
     add, make = spans.append, RecordSpan._make
     position, last_safe_position = 0, len(data) - REACH_BYTES
@@ -155,7 +165,7 @@ def _spans(data: bytes, count: int) -> list[RecordSpan]:
         if value_size > 0x7F:
             value_size = value_size & 0x7F | data[at] << 7
             at += 1
-        # Longer varints, negative and invalid values: field by field.
+        # A record with a longer varint, a negative number or a wrong length is parsed field by field.
         if (
             (length | offset) & ~0x3FFE
             or timestamp > 0x3FFF
@@ -174,7 +184,7 @@ def _spans(data: bytes, count: int) -> list[RecordSpan]:
 
 
 def _span_at(data: bytes, start: int) -> RecordSpan:
-    """The position of any record; raises IndexError if `data` ends inside a varint."""
+    """Parse the record at `start` field by field, and return its span. Raise IndexError if `data` ends in a varint."""
     length, at = read_varint(data, start)
     end = at + length
     if length < RECORD_BYTES_MIN - 1 or end > len(data):
@@ -195,15 +205,17 @@ def _span_at(data: bytes, start: int) -> RecordSpan:
 def filtered_batch(
     batch: RecordBatch, data: bytes, kept: Sequence[RecordSpan], *, horizon_ms: int | None = None
 ) -> bytearray:
-    """Build a batch with only the records `kept`, at least one; `data` has the uncompressed records of `batch`.
+    """Build a copy of `batch` that has only the records in `kept`, which must not be empty.
 
-    `horizon_ms`: the new delete horizon; None keeps that of `batch`.
+    `data` holds the uncompressed records of `batch`. `horizon_ms` is the new delete horizon. If it is None, the horizon
+    of `batch` stays as it is.
     """
     assert kept, "a batch without records is an empty_batch"
     old_base, base_timestamp, attributes = batch.base_timestamp, batch.base_timestamp, batch.attributes
     if horizon_ms is None or (horizon_ms == old_base and attributes & DELETE_HORIZON_BIT):
         payload = b"".join([data[span.start : span.end] for span in kept])
     else:
+        # The horizon replaces the base timestamp, so each record needs a new delta to keep its timestamp.
         base_timestamp, attributes = horizon_ms, attributes | DELETE_HORIZON_BIT
         payload = b"".join([_with_timestamp(data, span, old_base - horizon_ms) for span in kept])
     max_timestamp = batch.max_timestamp
@@ -220,7 +232,10 @@ def filtered_batch(
 
 
 def _with_timestamp(data: bytes, span: RecordSpan, shift_ms: int) -> bytes:
-    """Encode the record for a batch whose base timestamp is `shift_ms` earlier."""
+    """Return the bytes of a record with `shift_ms` added to its timestamp delta.
+
+    The record then keeps its timestamp in a batch whose base timestamp is `shift_ms` earlier.
+    """
     body = data[span.rest_at : span.end]
     timestamp = varint(span.timestamp_delta + shift_ms)
     return b"".join((varint(1 + len(timestamp) + len(body)), b"\x00", timestamp, body))

@@ -1,21 +1,27 @@
-"""The first bytes of the keys or values of a batch, for less than it costs to parse its records."""
+"""Read the first bytes of the keys or values in a batch, for less than it costs to parse the batch's records.
+
+Schema validation uses this to find the schema ids in a batch. `wire.records` explains the tests on undecoded varints.
+"""
 
 from typing import Final
 
 _NULL: Final = 1
-"""The size -1, as a varint."""
+"""The zigzag varint of -1, which is the size of a null key or value."""
 HEADERS_MAX: Final = 20_000
-"""Of a batch: one of a MiB could have half a million."""
+"""The most headers that are read in one batch. A batch of one MiB could have half a million headers."""
 
 
 def prefixes_of(  # noqa: C901, PLR0911, PLR0912, PLR0915 - a call for each varint would double its cost
     data: bytes, count: int, size_bytes: int, *, of_keys: bool, header: bytes
 ) -> tuple[set[bytes], set[bytes]] | None:
-    """Return the different beginnings, of up to `size_bytes`, of the keys or values that are not null.
+    """Return the distinct first `size_bytes` bytes of the records' values, or of their keys if `of_keys` is set.
 
-    Of records with a `header` that is not empty, the second set has the last such value instead. Returns None unless
-    `data` has just `count` valid records, with the offsets from 0, usual headers, and sizes and times that take at most
-    three bytes: `parse_records` then has the records or the reason.
+    The result is two sets. The first has these prefixes. If a record has a non-empty header named `header`, the last
+    such header's value goes into the second set instead. Null keys or values add nothing to either set.
+
+    Return None unless `data` has exactly `count` valid records of the usual kind: their offset deltas count from 0,
+    their headers are few and short, and their sizes and timestamp deltas take at most three bytes. The caller then uses
+    `parse_records`, which returns the records or reports what is wrong.
     """
     found: set[bytes] = set()
     in_headers: set[bytes] = set()
@@ -81,10 +87,10 @@ def prefixes_of(  # noqa: C901, PLR0911, PLR0912, PLR0915 - a call for each vari
 
 
 def _header_in(data: bytes, at: int, end: int, name: bytes) -> bytes | None:
-    """The last value of this header that is not empty, or no bytes. Raises IndexError.
+    """Return the last non-empty value of the header `name` in a record, or b"" if there is none.
 
-    None unless the headers fill `data` from `at` to `end`, are fewer than 64, and have names below 64 bytes and values
-    below 8 KiB.
+    `at` is the position of the header count. Return None unless the headers end exactly at `end`, are fewer than 64,
+    and have names below 64 bytes and values below 8 KiB. Raise IndexError if `data` ends inside the headers.
     """
     found, count = b"", data[at]
     if count & ~0x7E:

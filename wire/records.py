@@ -1,10 +1,15 @@
 """Encode and parse the records of a batch in format 2 (KIP-98).
 
-A record: length, attributes (one unused byte), timestamp delta, offset delta, key length, key, value length, value,
-header count, then for each header key length, key, value length, value. The numbers are zigzag varints; a null key or
-value has length -1. Malformed records raise RefusedError(INVALID_RECORD).
+A record consists of its length, attributes (one unused byte), timestamp delta, offset delta, key length, key, value
+length, value and header count. Then each header follows with its key length, key, value length and value. A null key or
+value has the length -1. Malformed records raise RefusedError(INVALID_RECORD).
 
-This is the hot path of the HTTP API, so common records are parsed inline, and others field by field in `_parse_record`.
+The numbers are zigzag varints, and the fast paths test them without decoding them. An encoded number is twice its
+value, it is odd if the value is negative, and 1 stands for -1. So `number & ~0x3FFE` is zero only for a number that is
+not negative and fits into two bytes, and `number & ~0x7E` makes the same test for one byte.
+
+This is the hot path of the HTTP API. So common records are parsed inline, and only the others field by field in
+`_parse_record`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -19,10 +24,11 @@ from wire.text import AS_JAVA
 
 Header = tuple[str, bytes | None]
 RecordFields = tuple[bytes | None, bytes | None, Sequence[Header], int]
+"""A record to encode: its key, value, headers and timestamp in milliseconds."""
 
 
 class Record(NamedTuple):
-    """One record of the log; with LogAppendTime all records of a batch have its timestamp."""
+    """One parsed record of the log. In a batch with LogAppendTime, every record has the batch's timestamp."""
 
     offset: int
     timestamp_ms: int
@@ -40,16 +46,23 @@ class TooManyHeadersError(Exception):
 
 
 _new_record: Final[Callable[[Iterable[object]], Record]] = partial(tuple.__new__, Record)
-"""`Record._make` without a call of Python code."""
+"""Makes a `Record` from its fields like `Record._make`, but faster, because it calls no Python code."""
 RECORD_BYTES_MIN: Final = 7
-# One compressed MiB can hold ten million empty records, whose objects would take gigabytes. Brokers refuse to store
-# larger batches, so every stored one can be parsed.
+# The most records that a batch may have. One compressed MiB can hold ten million empty records, whose objects would
+# take gigabytes. Brokers refuse to store a batch with more records, so every stored batch can be parsed.
 RECORDS_PER_BATCH_MAX: Final = 1 << 19
 RUN_BYTES: Final = 32 * 1024
+"""The approximate size of a run, which is the part of a large batch that is parsed in one step."""
 RUN_HEADERS_MAX: Final = 1 << 15
-"""Of a record in a run: they can't be parsed in steps, and a compressed batch of some KiB can hold millions."""
+"""The most headers that a record may have when its batch is parsed in runs.
+
+A record's headers can't be parsed in steps, and a compressed batch of a few KiB can hold millions of headers.
+"""
 WHOLE_BYTES_MAX: Final = 2 * RUN_HEADERS_MAX
-"""More bytes of records could take too long to parse at once: a header may have only two."""
+"""The most bytes of records that are parsed in one step without being cut into runs.
+
+More could take too long, because a header may have only two bytes.
+"""
 TIMESTAMP_MAX: Final = 1 << 62  # also for deltas: sums of two stay within Kafka's 64 bits
 _TABLE_SIZE: Final = 8192  # varints of at most two bytes
 _REACH_BYTES: Final = 160  # at least the 138 bytes that the inline parser may read beyond a misread record
@@ -73,20 +86,23 @@ _VARINTS: Final = [
     *[bytes(((value << 1) & 0x7F | 0x80, value >> 6)) for value in range(64, _TABLE_SIZE)],
 ]
 
-# The bytes between the length and the value's length of a record without a key, with the batch's base timestamp:
-# attributes, timestamp delta 0, offset delta, null key.
+# A plain record has no key, no headers, and the batch's base timestamp. For each offset delta, this table has the bytes
+# between such a record's length and its value's length: attributes, timestamp delta 0, offset delta and null key.
 _PLAIN_PREFIXES: Final = [b"\x00\x00" + delta + _NULL for delta in _VARINTS]
 _PLAIN_VALUE_BYTES_MAX: Final = _TABLE_SIZE - 10
-"""The length of a record with such a prefix is still in the table: eight bytes are not of its value."""
+"""The longest value for which the length of a plain record is still in `_VARINTS`.
+
+Besides the value, that length counts at most eight bytes.
+"""
 
 
 def varint(value: int) -> bytes:
-    """`encode_varint` with a table for small values."""
+    """Encode a zigzag varint like `encode_varint`, but take small values from a table."""
     return _VARINTS[value] if 0 <= value < _TABLE_SIZE else encode_varint(value)
 
 
 def varints(values: Sequence[int]) -> list[bytes]:
-    """`varint` of each value; none is negative."""
+    """Return the zigzag varint of each value. No value may be negative."""
     try:
         return list(map(_VARINTS.__getitem__, values))
     except IndexError:
@@ -94,7 +110,7 @@ def varints(values: Sequence[int]) -> list[bytes]:
 
 
 def encode_records(records: Sequence[RecordFields], base_timestamp: int) -> list[bytes]:
-    """Encode the records into parts to join, with offsets from 0."""
+    """Encode records with the offset deltas 0, 1, 2 and so on. Return pieces of bytes, which the caller joins."""
     pieces, encoded_count = _encode_plain_records(records, base_timestamp)
     add = pieces.extend
     varints, table_size = _VARINTS, _TABLE_SIZE
@@ -109,6 +125,7 @@ def encode_records(records: Sequence[RecordFields], base_timestamp: int) -> list
             value_length = varints[len(value)] if len(value) < table_size else encode_varint(len(value))
         size = len(timestamp) + len(offset) + len(value_length) + len(value)
         if key is None and not headers:
+            # The attributes, the null key and the header count take one byte each.
             size += 3
             length = varints[size] if size < table_size else encode_varint(size)
             add((length, _ZERO, timestamp, offset, _NULL, value_length, value, _ZERO))
@@ -125,9 +142,10 @@ def encode_records(records: Sequence[RecordFields], base_timestamp: int) -> list
 
 
 def _encode_plain_records(records: Sequence[RecordFields], base_timestamp: int) -> tuple[list[bytes], int]:
-    """Encode the leading records that have only a short value; returns their parts and their number.
+    """Encode the records at the start of `records` that have a short value, the base timestamp, and no key or headers.
 
-    Most records that come over HTTP are such, and all of their numbers are in tables.
+    Return their pieces of bytes and the number of these records. Most records that come over HTTP are of this kind, and
+    all their varints can be taken from tables.
     """
     pieces: list[bytes] = []
     add, varints, count = pieces.extend, _VARINTS, 0
@@ -144,7 +162,7 @@ def _encode_plain_records(records: Sequence[RecordFields], base_timestamp: int) 
 
 
 def encode_headers(headers: Sequence[Header]) -> bytes:
-    """Encode the end of a record: the number of headers, and each of them."""
+    """Encode the last part of a record, which is the number of headers followed by the headers."""
     pieces = [varint(len(headers))]
     for key, value in headers:
         try:
@@ -165,9 +183,9 @@ def parse_records(
     base_timestamp: int,
     append_timestamp: int | None = None,
 ) -> list[Record]:
-    """Parse exactly `count` records, which must fill `data`; raises RefusedError(INVALID_RECORD).
+    """Parse exactly `count` records, which must fill `data`. Raise RefusedError(INVALID_RECORD) if they are malformed.
 
-    A given `append_timestamp` replaces all timestamps. The memory used is bounded by the size of `data`.
+    If `append_timestamp` is given, every record gets that timestamp. The size of `data` bounds the memory that is used.
     """
     if count < 0 or count * RECORD_BYTES_MIN > len(data):
         raise invalid(f"the batch announces {count} records in {len(data)} bytes")
@@ -176,6 +194,7 @@ def parse_records(
     if not -TIMESTAMP_MAX <= base_timestamp <= TIMESTAMP_MAX:
         raise invalid(f"the batch's base timestamp {base_timestamp} is out of range")
     try:
+        # Each of the three parsers continues where the faster one before it has stopped.
         records, position = _parse_plain_records(data, count, base_offset, base_timestamp)
         position = _parse_common_records(
             data, count, base_offset, base_timestamp, position=position, data_end=len(data), records=records
@@ -194,10 +213,11 @@ def parse_records(
 
 
 def record_runs(data: bytes, *, count: int, skipped: int) -> Iterator[tuple[bytes, int]]:
-    """Cut `count` records into runs of about `RUN_BYTES` for `parse_records`; yields each with its number of records.
+    """Cut `count` encoded records into runs of about `RUN_BYTES`, and yield each run with its number of records.
 
-    Leaves out runs with only offset deltas below `skipped`. The last run has all bytes that remain, right or wrong.
-    Raises TooManyHeadersError after the runs before such a record.
+    The caller parses each run with `parse_records`. A run is left out if all its offset deltas are below `skipped`. The
+    last run has all remaining bytes, even malformed ones, so that `parse_records` reports them. For a record with too
+    many headers, yield the records before it and then raise TooManyHeadersError.
     """
     start = position = last = taken = 0
     with suppress(IndexError):
@@ -211,6 +231,7 @@ def record_runs(data: bytes, *, count: int, skipped: int) -> Iterator[tuple[byte
             taken += 1
             if position - start < RUN_BYTES:
                 continue
+            # Only a run's last record can have too many headers, because a record of that size always ends its run.
             offset_delta, headers_count = _offset_delta_and_headers_count(data, last)
             is_refused = headers_count > RUN_HEADERS_MAX and headers_count * 2 < position - last <= len(data) - last
             if offset_delta >= skipped and is_refused:
@@ -225,7 +246,7 @@ def record_runs(data: bytes, *, count: int, skipped: int) -> Iterator[tuple[byte
 
 
 def _offset_delta_and_headers_count(data: bytes, position: int) -> tuple[int, int]:
-    """Read these fields of the record at `position`; raises IndexError at the end of `data`."""
+    """Return the offset delta and header count of the record at `position`. Raise IndexError if `data` ends first."""
     _, position = read_varint(data, read_varint(data, position)[1] + 1, bytes_max=10)
     offset_delta, position = read_varint(data, position)
     for _ in ("key", "value"):
@@ -235,14 +256,16 @@ def _offset_delta_and_headers_count(data: bytes, position: int) -> tuple[int, in
 
 
 def cut_records(data: bytes, *, count: int, offsets: int, skipped: int, count_max: int) -> tuple[bytes, int] | None:
-    """Return up to `count_max` of `count` records, from the offset delta `skipped` on, and their number.
+    """Return the bytes and the number of up to `count_max` records, from the offset delta `skipped` on.
 
-    `offsets`: those of the batch, with or without a record. None if the part is too large to parse at once, or is
-    likely to be. Raises IndexError or RefusedError.
+    `data` has `count` encoded records. `offsets` is the number of offsets that the batch spans, including offsets
+    without a record. Return None if the wanted records are too large to parse in one step, or if the average size of a
+    record suggests so. Malformed records may raise IndexError or RefusedError.
     """
     if not 0 < count <= min(offsets, RECORDS_PER_BATCH_MAX):
         return None
-    passed = min(max(skipped - (offsets - count), 0), count)  # so many come before, wherever the holes are
+    # At least this many records come before `skipped`, even if all offsets without a record are before it too.
+    passed = min(max(skipped - (offsets - count), 0), count)
     if min(count_max, count - passed) * len(data) > count * WHOLE_BYTES_MAX:
         return None
     position = _skip_records(data, 0, passed)
@@ -254,13 +277,14 @@ def cut_records(data: bytes, *, count: int, offsets: int, skipped: int, count_ma
 
 
 def _skip_records(data: bytes, position: int, count: int) -> int:
-    """Return the end of `count` records, by their lengths alone. Raises IndexError or RefusedError."""
+    """Return the position after `count` records, reading only their lengths. May raise IndexError or RefusedError."""
     for _ in range(count):
         length = data[position]
         if length <= 0x7F:
             position += 1 + (length >> 1)
         elif (high := data[position + 1]) <= 0x7F:
-            position += (length >> 1) + (high << 6) - 62  # two bytes, less the 64 of the bit that continues the first
+            # The length itself takes 2 bytes, and its continuation bit adds 64 to `length >> 1`: 2 - 64 = -62.
+            position += (length >> 1) + (high << 6) - 62
         else:
             length, position = read_varint(data, position)
             position += abs(length)
@@ -276,10 +300,11 @@ def _offset_delta_at(data: bytes, position: int) -> int:
 def parse_in_place(
     data: bytes, position: int, end: int, *, count: int, base_offset: int, base_timestamp: int, records: list[Record]
 ) -> bool:
-    """Append the records that fill `data` from `position` to `end` and have all offsets from `base_offset` on.
+    """Parse the `count` records in `data[position:end]`, append them to `records`, and return True.
 
-    This costs less than `parse_records` for a few records, and copies nothing else. If the records are not such, it
-    returns False and appends none: `parse_records` has the reason.
+    For a few records this is faster than `parse_records`, and the batch need not be copied out of `data` first. The
+    records must be valid, fill the range exactly, and have consecutive offsets from `base_offset` on. Otherwise return
+    False and append nothing. The caller can then use `parse_records`, which reports what is wrong.
     """
     first = len(records)
     try:
@@ -312,9 +337,10 @@ def _check_offsets(offsets: list[int], first: int, last: int) -> None:
 
 
 def _parse_plain_records(data: bytes, count: int, base_offset: int, base_timestamp: int) -> tuple[list[Record], int]:
-    """Parse the leading records without key, headers, timestamp delta or offset gaps; returns them and their end.
+    """Parse the records at the start of `data` that have no key, headers, timestamp delta or gap in their offsets.
 
-    HTTP producers send such records. One comparison replaces the parsing of all fields but the lengths.
+    Return these records and the position after them. HTTP producers send such records. One comparison with a prepared
+    prefix replaces the parsing of all their fields except the lengths.
     """
     values: list[bytes] = []
     add = values.append
@@ -356,7 +382,11 @@ def _parse_common_records(
     data_end: int,
     records: list[Record],
 ) -> int:
-    """Append to `records` up to `count`, or until few bytes are left; returns the end of the last one."""
+    """Parse records from `position` on, and append them until `records` has `count`. Return the position after them.
+
+    The function stops early within `_REACH_BYTES` of the end of `data`, because the inline code reads ahead before it
+    checks the lengths. The caller must parse the remaining records.
+    """
     add, make = records.append, _new_record
     last_safe_position = len(data) - _REACH_BYTES
     for _ in range(count - len(records)):
@@ -393,7 +423,7 @@ def _parse_common_records(
             size = size & 0x7F | data[at] << 7
             at += 1
         tail = at + (size >> 1)
-        # Null, negative and long values: field by field.
+        # A record with a null value, a negative number, a long varint or a wrong length is parsed field by field.
         if (
             (length | size) & ~0x3FFE
             or delta > 0x3FFF
@@ -415,7 +445,10 @@ def _parse_common_records(
 def _parse_record(
     data: bytes, position: int, data_end: int, base_offset: int, base_timestamp: int
 ) -> tuple[Record, int]:
-    """Parse any record; returns it and its end. Raises IndexError if `data` ends inside a varint."""
+    """Parse the record at `position` field by field. Return the record and the position after it.
+
+    Raise IndexError if `data` ends inside a varint.
+    """
     length, position = read_varint(data, position)
     end = position + length
     if length < RECORD_BYTES_MIN - 1 or end > data_end:
@@ -464,7 +497,10 @@ def _parse_headers(data: bytes, position: int, end: int) -> tuple[Header, ...]:
 
 
 def read_varint(data: bytes, position: int, *, bytes_max: int = 5) -> tuple[int, int]:
-    """Read a varint of at most `bytes_max` bytes; returns it and its end. Raises IndexError at the end of `data`."""
+    """Read a zigzag varint of at most `bytes_max` bytes. Return its value and the position after it.
+
+    Raise IndexError if `data` ends inside the varint, and RefusedError if the varint is too long.
+    """
     value = shift = 0
     for at in range(position, position + bytes_max):
         byte = data[at]

@@ -1,14 +1,14 @@
-"""The declaration of Kafka messages: one class for each message, with the versions of each field.
+"""The vocabulary for declaring Kafka's messages: one class for each message, with the versions of each field.
 
     class FetchPartition(Message, frozen=True):
         partition: Int32 = 0
         current_leader_epoch: Annotated[Int32, since(9)] = -1
         replica_directory_id: Annotated[UUID, since(17), tag(0)] = NO_UUID
 
-Fields have their order on the wire, and Kafka's names and defaults; a version without the field decodes to the default.
-Integers need a width (`Int8` ...). `X | None` is nullable in all versions of its field, or from `nullable(since=...)`
-on. An invalid declaration raises TypeError when the message is first used. Messages are immutable: do not change a list
-after passing it to one.
+Fields are declared in their order on the wire, with Kafka's names and defaults. If a version lacks a field, the decoded
+message has the field's default. An integer needs a type with a width, such as `Int8`. A field of the type `X | None` is
+nullable in all its versions, unless `nullable(since=...)` names the first such version. An invalid declaration raises
+TypeError when the message is first used. Messages are immutable, so do not change a list after passing it to a message.
 """
 
 from collections.abc import Sequence
@@ -29,7 +29,7 @@ _Word = TypeVar("_Word")
 
 
 class Versions(NamedTuple):
-    """The versions of a top-level message, both ends inclusive, and the first flexible one (KIP-482)."""
+    """The first and the last version of a request, response or header, and its first flexible version (KIP-482)."""
 
     first: int
     last: int
@@ -40,7 +40,10 @@ class Versions(NamedTuple):
 
 
 class Message(Struct, frozen=True, gc=False):
-    """A request, a response, a header, or a struct inside one; a top-level one sets `wire_versions`."""
+    """The base class of requests, responses, headers, and the structs inside them.
+
+    A class that is not nested in another message sets `wire_versions`.
+    """
 
     wire_versions: ClassVar[Versions]
 
@@ -50,7 +53,7 @@ class Message(Struct, frozen=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class Fixed:
-    """A value of constant size, with its `struct` code."""
+    """The kind of a field with a constant size, such as an integer. `code` is its format for the `struct` module."""
 
     code: str
 
@@ -62,12 +65,12 @@ class Text:
 
 @dataclass(frozen=True, slots=True)
 class Blob:
-    """Opaque bytes, copied when decoded."""
+    """The kind of a field with opaque bytes, which the decoder copies out of the frame."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecordBatches:
-    """Record batches, not copied: they are decoded as a view of the frame."""
+    """The kind of a field with record batches, which the decoder returns as a view of the frame, without a copy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +88,7 @@ Kind = Fixed | Text | Blob | RecordBatches | Array | Nested
 
 @dataclass(frozen=True, slots=True)
 class Legacy:
-    """The field has the encoding of inflexible versions in all versions (client_id of the request header)."""
+    """Marks a field that keeps the old, non-flexible encoding in all versions, like the request header's client_id."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,32 +123,32 @@ LEGACY: Final = Legacy()
 
 
 def since(version: int) -> Present:
-    """Present from `version` on."""
+    """Declare that a field is present from `version` on."""
     return Present(version, EVER)
 
 
 def until(version: int) -> Present:
-    """Present up to and including `version`."""
+    """Declare that a field is present up to and including `version`."""
     return Present(0, version)
 
 
 def between(first: int, last: int) -> Present:
-    """Present from `first` to `last`, both included."""
+    """Declare that a field is present from version `first` to version `last`, both included."""
     return Present(first, last)
 
 
 def tag(number: int) -> Tag:
-    """A tagged field (KIP-482), left out if it has its default."""
+    """Declare a tagged field (KIP-482), which is left out on the wire if it has its default value."""
     return Tag(number)
 
 
 def nullable(*, since: int) -> NullableFrom:
-    """Nullable from version `since` on."""
+    """Declare that a field may be null only from version `since` on."""
     return NullableFrom(since)
 
 
 def empty() -> Any:
-    """The default of an array: a new empty list."""
+    """Declare that the default of an array field is a new empty list."""
     return msgspec_field(default_factory=list)
 
 
@@ -172,18 +175,21 @@ class Field:
 
 @cache
 def fields_of(message: type[Message]) -> tuple[Field, ...]:
-    """All fields of all versions in wire order."""
+    """Return the fields that a message has in any of its versions, in their order on the wire."""
     hints = get_type_hints(message, include_extras=True)
     return tuple(_field(info, hints[info.name]) for info in structs.fields(message))
 
 
 def fields_in(message: type[Message], version: int) -> tuple[Field, ...]:
-    """The fields in wire order that `version` has."""
+    """Return the fields that a message has in `version`, in their order on the wire."""
     return tuple(field for field in fields_of(message) if field.is_present(version))
 
 
 def min_bytes(kind: Kind, version: int, *, flexible: bool, is_nullable: bool = False) -> int:
-    """The smallest encoded size of a value, to check an array's count against the remaining bytes."""
+    """Return the smallest size that a value of this kind can have on the wire.
+
+    The decoder uses it to check an array's count against the remaining bytes.
+    """
     match kind:
         case Fixed(code):
             return FIXED_BYTES[code]
@@ -195,6 +201,7 @@ def min_bytes(kind: Kind, version: int, *, flexible: bool, is_nullable: bool = F
             if is_nullable:
                 return 1
             present = [field for field in fields_in(message, version) if field.tag is None]
+            # In a flexible version, a struct ends with at least one byte for the number of its tagged fields.
             return flexible + sum(
                 min_bytes(field.kind, version, flexible=flexible, is_nullable=field.is_nullable(version))
                 for field in present

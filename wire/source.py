@@ -1,4 +1,7 @@
-"""Generate and compile the source of a function. It comes from message declarations only, never from a peer's data."""
+"""Build the Python source of a function line by line, and compile it.
+
+The source is made only from the declarations of messages, and never from data that a peer has sent.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -25,11 +28,11 @@ class Source:
         self._indent -= 1
 
     def local(self, stem: str) -> str:
-        """A new variable name."""
+        """Return a variable name that begins with `stem` and is not used yet."""
         return f"{stem}_{next(self._numbers)}"
 
     def bind(self, stem: str, value: object) -> str:
-        """The name of `value` in the source; the same one for the same object."""
+        """Make `value` available to the generated code, and return its name there. An object gets only one name."""
         name = self._bound.get(id(value))
         if name is None:
             name = self._bound[id(value)] = f"{stem}_{next(self._numbers)}"

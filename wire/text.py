@@ -1,14 +1,15 @@
-"""Decode text as Kafka does: invalid UTF-8 becomes U+FFFD.
+"""Decode text as Kafka does, which replaces invalid UTF-8 by U+FFFD.
 
-Java's decoder replaces an encoded surrogate by one U+FFFD, Python's by up to three. This one agrees with Java's, so
-that two ids with invalid bytes are equal here if they are equal in Kafka.
+Java's decoder replaces an encoded surrogate by one U+FFFD, but Python's decoder by up to three. This module registers
+an error handler that agrees with Java, so that two ids with invalid bytes are equal in Kraft if they are equal in
+Kafka.
 """
 
 import codecs
 from typing import Final
 
 AS_JAVA: Final = "replace-as-java"
-"""For `errors=` of `str` and `bytes.decode`."""
+"""The name of the error handler, to pass as `errors=` to `str` and `bytes.decode`."""
 
 REPLACEMENT: Final = "\N{REPLACEMENT CHARACTER}"
 _SURROGATE_LEAD: Final = 0xED

@@ -1,7 +1,7 @@
-"""Kafka's messages, one file for each API, from the schemas of Kafka 4.4.
+"""Kafka's messages, with one file for each API, declared after the schemas of Kafka 4.4.
 
-`API` has every declared API; a listener advertises those with a handler. tests/wire compares the encoding with two
-other implementations.
+`API` has every declared API by its key. A listener advertises only the APIs for which it has a handler. The tests in
+tests/wire compare the encoding with two other implementations.
 """
 
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""AddOffsetsToTxn: add the partition that has a group's offsets to a transaction (KIP-98)."""
+"""AddOffsetsToTxn: add the partition that stores a group's committed offsets to a transaction (KIP-98)."""
 
 from typing import ClassVar
 

@@ -1,4 +1,8 @@
-"""AddPartitionsToTxn: add partitions to a transaction; from version 4 on to many, or only verify them (KIP-890)."""
+"""AddPartitionsToTxn: add partitions to a transaction.
+
+From version 4 on, a request can name several transactions, and can ask only to verify that the partitions are already
+part of them (KIP-890).
+"""
 
 from typing import Annotated, ClassVar
 

@@ -1,4 +1,4 @@
-"""AlterClientQuotas: set and remove single limits of entities; each entity succeeds or fails alone (KIP-546)."""
+"""AlterClientQuotas: set or remove quotas of entities such as users. Each entity succeeds or fails alone (KIP-546)."""
 
 from typing import ClassVar
 
@@ -9,14 +9,14 @@ VERSIONS = Versions(0, 1, flexible_from=1)
 
 
 class AlteredQuotaEntity(Message, frozen=True):
-    """A null name is the default."""
+    """One part of the entity whose quota is changed, such as a user. A null name means the default for that type."""
 
     entity_type: str = ""
     entity_name: str | None = ""
 
 
 class QuotaOperation(Message, frozen=True):
-    """Sets a limit, or with `remove` removes it."""
+    """Sets the quota `key` to `value`, or removes that quota if `remove` is true."""
 
     key: str = ""
     value: Float64 = 0.0

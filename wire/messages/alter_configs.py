@@ -1,4 +1,4 @@
-"""AlterConfigs: replaces all settings of a resource; old clients send it for IncrementalAlterConfigs (KIP-339)."""
+"""AlterConfigs: replace all settings of a resource. Old clients use it instead of IncrementalAlterConfigs (KIP-339)."""
 
 from typing import ClassVar
 

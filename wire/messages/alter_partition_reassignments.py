@@ -1,4 +1,7 @@
-"""AlterPartitionReassignments: moves partitions to other replicas; null replicas cancel (KIP-455, KIP-860)."""
+"""AlterPartitionReassignments: move partitions to other brokers (KIP-455, KIP-860).
+
+If a partition's `replicas` is null, the request cancels that partition's reassignment.
+"""
 
 from typing import Annotated, ClassVar
 

@@ -1,4 +1,4 @@
-"""AlterShareGroupOffsets: let a share group without members start again at other offsets (KIP-932)."""
+"""AlterShareGroupOffsets: set the offsets at which a share group starts. The group must have no members (KIP-932)."""
 
 from typing import ClassVar
 from uuid import UUID

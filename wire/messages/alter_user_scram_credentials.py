@@ -14,7 +14,10 @@ class ScramCredentialDeletion(Message, frozen=True):
 
 
 class ScramCredentialUpsertion(Message, frozen=True):
-    """`salted_password`: the client sends neither the password nor the keys that a broker stores."""
+    """A SCRAM credential to create or replace for the user `name`.
+
+    The client sends the salted password. It sends neither the password itself nor the keys that a broker stores.
+    """
 
     name: str = ""
     mechanism: Int8 = 0
@@ -23,7 +26,7 @@ class ScramCredentialUpsertion(Message, frozen=True):
     salted_password: bytes = b""
 
     def __repr__(self) -> str:
-        """Without the password."""
+        """Show only the user and the mechanism, so that the salted password is never printed."""
         return f"ScramCredentialUpsertion({self.name!r}, {self.mechanism})"
 
 
@@ -41,7 +44,7 @@ class AlterUserScramCredentialsResult(Message, frozen=True):
 
 
 class AlterUserScramCredentialsResponse(Message, frozen=True):
-    """One result for each user."""
+    """The answer, which has one result for each user that the request names."""
 
     wire_versions: ClassVar = VERSIONS
 

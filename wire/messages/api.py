@@ -1,4 +1,4 @@
-"""The keys of Kafka's APIs, and the pair of messages of an API."""
+"""The keys of Kafka's APIs, and the class `Api`, which pairs an API's request with its response."""
 
 from dataclasses import dataclass, field
 from enum import IntEnum
@@ -75,7 +75,10 @@ class ApiKey(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """One API. Its messages have the same versions; `name` is Kafka's, as in `ListOffsets`."""
+    """One of Kafka's APIs, with its request and response classes, which must declare the same versions.
+
+    `name` is Kafka's name for the API, such as `ListOffsets`.
+    """
 
     key: ApiKey
     request: type[Message]

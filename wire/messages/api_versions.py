@@ -1,7 +1,7 @@
-"""ApiVersions: the APIs and versions that a broker supports; the first request on a connection.
+"""ApiVersions: list the APIs and versions that a broker supports. This is the first request on a connection.
 
-The response always has header v0, so that every client can read it (KIP-511). A request of
-an unknown version is answered in version 0 with UNSUPPORTED_VERSION.
+The response always has header version 0, so that every client can read it (KIP-511). A request of an unknown version is
+answered in version 0 with UNSUPPORTED_VERSION.
 """
 
 from typing import Annotated, ClassVar
@@ -40,7 +40,10 @@ class FinalizedFeatureKey(Message, frozen=True):
 
 
 class ApiVersionsResponse(Message, frozen=True):
-    """Up to version 3 a feature whose min_version is 0 must be left out (KAFKA-17011)."""
+    """The APIs and features that the broker supports.
+
+    Up to version 3, the broker must leave out a supported feature whose `min_version` is 0 (KAFKA-17011).
+    """
 
     wire_versions: ClassVar = VERSIONS
 

@@ -1,4 +1,4 @@
-"""What configs belong to: `resource_type` of DescribeConfigs, AlterConfigs and ListConfigResources."""
+"""The values of `resource_type` in DescribeConfigs, AlterConfigs and ListConfigResources: what a setting belongs to."""
 
 from typing import Final
 

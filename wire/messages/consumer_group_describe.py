@@ -1,4 +1,4 @@
-"""ConsumerGroupDescribe: groups of KIP-848, with the present and the target assignment of each member."""
+"""ConsumerGroupDescribe: describe groups of KIP-848, with the current and the target assignment of each member."""
 
 from typing import Annotated, ClassVar, Final
 from uuid import UUID

@@ -11,7 +11,7 @@ VERSIONS = Versions(0, 1, flexible_from=0)
 JOIN_EPOCH: Final = 0
 LEAVE_EPOCH: Final = -1
 STATIC_LEAVE_EPOCH: Final = -2
-"""A static member leaves, and its successor will take its partitions."""
+"""The member epoch with which a static member leaves for a while. Its successor will take over its partitions."""
 
 
 class TopicPartitions(Message, frozen=True):
@@ -20,7 +20,7 @@ class TopicPartitions(Message, frozen=True):
 
 
 class ConsumerGroupHeartbeatRequest(Message, frozen=True):
-    """A field that is null, or -1, has not changed since the member's last heartbeat."""
+    """A member's heartbeat. A field that is null, or a timeout of -1, has not changed since the last heartbeat."""
 
     wire_versions: ClassVar = VERSIONS
 

@@ -31,7 +31,7 @@ class AclCreationResult(Message, frozen=True):
 
 
 class CreateAclsResponse(Message, frozen=True):
-    """One result for each creation, in their order."""
+    """The answer, which has one result for each of the request's `creations`, in the same order."""
 
     wire_versions: ClassVar = VERSIONS
 

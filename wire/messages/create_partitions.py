@@ -1,4 +1,4 @@
-"""CreatePartitions: more partitions for a topic; `count` is the new total."""
+"""CreatePartitions: add partitions to topics. `count` is a topic's new total number of partitions."""
 
 from typing import ClassVar
 

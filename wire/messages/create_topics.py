@@ -1,4 +1,7 @@
-"""CreateTopics: from version 4 on -1 partitions or replicas means the broker's default (KIP-464)."""
+"""CreateTopics: create topics.
+
+From version 4 on, -1 as the number of partitions or as the replication factor means the broker's default (KIP-464).
+"""
 
 from typing import Annotated, ClassVar
 from uuid import UUID
@@ -44,7 +47,7 @@ class CreatableTopicConfigs(Message, frozen=True):
 
 
 class CreatableTopicResult(Message, frozen=True):
-    """`topic_config_error_code` says why `configs` is null."""
+    """The result for one topic. If `configs` is null, `topic_config_error_code` gives the reason."""
 
     name: str = ""
     topic_id: Annotated[UUID, since(7)] = NO_UUID

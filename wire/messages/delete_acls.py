@@ -10,7 +10,7 @@ VERSIONS = Versions(1, 3, flexible_from=2)
 
 
 class DeleteAclsFilter(Message, frozen=True):
-    """A null name, principal or host matches any."""
+    """Selects the ACLs to delete. A null resource name, principal or host matches every value."""
 
     resource_type_filter: Int8 = 0
     resource_name_filter: str | None = ""
@@ -46,7 +46,7 @@ class DeleteAclsFilterResult(Message, frozen=True):
 
 
 class DeleteAclsResponse(Message, frozen=True):
-    """One result for each filter, in their order."""
+    """The answer, which has one result for each of the request's `filters`, in the same order."""
 
     wire_versions: ClassVar = VERSIONS
 

@@ -1,4 +1,4 @@
-"""DeleteRecords: moves the beginning of partitions forward; offset -1 means the high watermark (KIP-107)."""
+"""DeleteRecords: delete a partition's records below an offset. The offset -1 means the high watermark (KIP-107)."""
 
 from typing import ClassVar
 

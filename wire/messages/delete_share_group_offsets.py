@@ -1,4 +1,4 @@
-"""DeleteShareGroupOffsets: let a share group without members forget topics (KIP-932)."""
+"""DeleteShareGroupOffsets: delete a share group's offsets of some topics. The group must have no members (KIP-932)."""
 
 from typing import ClassVar
 from uuid import UUID

@@ -1,4 +1,4 @@
-"""DeleteTopics: by name, from version 6 on by name or id."""
+"""DeleteTopics: delete topics by their names, or from version 6 on by their names or ids."""
 
 from typing import Annotated, ClassVar
 from uuid import UUID
@@ -10,7 +10,7 @@ VERSIONS = Versions(1, 6, flexible_from=4)
 
 
 class DeleteTopicState(Message, frozen=True):
-    """By `name`, or with a null name by `topic_id`."""
+    """A topic to delete. It is identified by `name`, or by `topic_id` if `name` is null."""
 
     name: str | None = None
     topic_id: UUID = NO_UUID

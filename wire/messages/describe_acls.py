@@ -1,4 +1,4 @@
-"""DescribeAcls: which access control lists match a filter."""
+"""DescribeAcls: list the access control lists (ACLs) that match a filter."""
 
 from typing import ClassVar
 
@@ -11,7 +11,7 @@ LITERAL = 3
 
 
 class DescribeAclsRequest(Message, frozen=True):
-    """A null name, principal or host matches any."""
+    """The filter that selects the ACLs to list. A null resource name, principal or host matches every value."""
 
     wire_versions: ClassVar = VERSIONS
 

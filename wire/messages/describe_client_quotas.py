@@ -10,7 +10,7 @@ VERSIONS = Versions(0, 1, flexible_from=1)
 EXACT = 0
 DEFAULT = 1
 SPECIFIED = 2
-"""Any name, and the default."""
+"""The `match_type` that matches every name of an entity type, and the default entity too."""
 
 
 class QuotaFilterComponent(Message, frozen=True):
@@ -20,7 +20,10 @@ class QuotaFilterComponent(Message, frozen=True):
 
 
 class DescribeClientQuotasRequest(Message, frozen=True):
-    """`strict`: entities have no other types than those of the components."""
+    """The filter that selects the entities whose quotas are listed.
+
+    With `strict`, an entity matches only if it has no entity types besides those in `components`.
+    """
 
     wire_versions: ClassVar = VERSIONS
 
@@ -29,7 +32,7 @@ class DescribeClientQuotasRequest(Message, frozen=True):
 
 
 class DescribedQuotaEntity(Message, frozen=True):
-    """A null name is the default."""
+    """One part of the entity that has a quota, such as a user. A null name means the default for that type."""
 
     entity_type: str = ""
     entity_name: str | None = ""

@@ -9,7 +9,7 @@ VERSIONS = Versions(1, 4, flexible_from=4)
 
 
 class DescribeConfigsResource(Message, frozen=True):
-    """Null `configuration_keys` ask for all."""
+    """A resource whose settings the client wants. If `configuration_keys` is null, the client wants all settings."""
 
     resource_type: Int8 = 0
     resource_name: str = ""

@@ -1,4 +1,4 @@
-"""DescribeGroups: classic groups with their members."""
+"""DescribeGroups: describe classic groups and their members."""
 
 from typing import Annotated, ClassVar
 
@@ -17,7 +17,7 @@ class DescribeGroupsRequest(Message, frozen=True):
 
 
 class DescribedGroupMember(Message, frozen=True):
-    """Metadata and assignment are given for a stable group only."""
+    """One member of a group. `member_metadata` and `member_assignment` are filled only while the group is stable."""
 
     member_id: str = ""
     group_instance_id: Annotated[str | None, since(4)] = None
@@ -28,7 +28,10 @@ class DescribedGroupMember(Message, frozen=True):
 
 
 class DescribedGroup(Message, frozen=True):
-    """An unknown group is Dead, from version 6 on GROUP_ID_NOT_FOUND (KIP-1043)."""
+    """The description of one group.
+
+    An unknown group is reported with the state Dead, or from version 6 on with the error GROUP_ID_NOT_FOUND (KIP-1043).
+    """
 
     error_code: Int16 = 0
     error_message: Annotated[str | None, since(6)] = None

@@ -14,7 +14,7 @@ class DescribableLogDirTopic(Message, frozen=True):
 
 
 class DescribeLogDirsRequest(Message, frozen=True):
-    """Null `topics` ask for all."""
+    """Names the partitions whose replicas the client wants described. If `topics` is null, the client wants all."""
 
     wire_versions: ClassVar = VERSIONS
 

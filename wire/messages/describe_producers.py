@@ -20,7 +20,10 @@ class DescribeProducersRequest(Message, frozen=True):
 
 
 class ActiveProducer(Message, frozen=True):
-    """Kafka's schema calls it ProducerState. `current_txn_start_offset` -1: no transaction is open."""
+    """The state of one producer in a partition. Kafka's schema calls this struct ProducerState.
+
+    `current_txn_start_offset` is -1 if the producer has no open transaction.
+    """
 
     producer_id: Int64 = 0
     producer_epoch: Int32 = 0

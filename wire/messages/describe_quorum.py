@@ -1,6 +1,7 @@
-"""DescribeQuorum: the leader of the metadata quorum and the log end of each member (KIP-595).
+"""DescribeQuorum: report the leader of the metadata quorum, and the log end offset of each member (KIP-595).
 
-Offsets are those after the last record; times are the leader's wall clock, -1 if unknown (KIP-836).
+A log end offset is the offset after the last record. Times are from the leader's wall clock, and are -1 if they are
+unknown (KIP-836).
 """
 
 from typing import Annotated, ClassVar
@@ -22,7 +23,7 @@ class QuorumTopic(Message, frozen=True):
 
 
 class DescribeQuorumRequest(Message, frozen=True):
-    """The metadata topic and its only partition."""
+    """Asks for the state of the quorum. `topics` names the metadata topic and its only partition."""
 
     wire_versions: ClassVar = VERSIONS
 

@@ -15,7 +15,7 @@ class RequestTopic(Message, frozen=True):
 
 
 class RequestGroup(Message, frozen=True):
-    """`topics` null: all that the group has offsets of."""
+    """A share group whose offsets the client wants. Null `topics` means all topics for which the group has offsets."""
 
     group_id: str = ""
     topics: list[RequestTopic] | None = empty()

@@ -11,7 +11,7 @@ VERSIONS = Versions(0, 0, flexible_from=0)
 
 
 class Cursor(Message, frozen=True):
-    """The first partition of the page."""
+    """The topic and partition at which a page of the answer begins."""
 
     topic_name: str = ""
     partition_index: Int32 = 0
@@ -30,7 +30,10 @@ class DescribeTopicPartitionsRequest(Message, frozen=True):
 
 
 class DescribeTopicPartitionsResponsePartition(Message, frozen=True):
-    """Kafka's own tools fail on null `eligible_leader_replicas`: a broker answers an empty list."""
+    """The leader and the replicas of one partition.
+
+    A broker sends an empty list instead of null as `eligible_leader_replicas`, because Kafka's own tools fail on null.
+    """
 
     error_code: Int16 = 0
     partition_index: Int32 = 0

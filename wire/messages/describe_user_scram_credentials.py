@@ -1,4 +1,4 @@
-"""DescribeUserScramCredentials: the mechanisms of users, without the credentials themselves (KIP-554)."""
+"""DescribeUserScramCredentials: list the SCRAM mechanisms that users have, but not their credentials (KIP-554)."""
 
 from typing import ClassVar
 
@@ -15,7 +15,7 @@ class UserName(Message, frozen=True):
 
 
 class DescribeUserScramCredentialsRequest(Message, frozen=True):
-    """Without users: all."""
+    """Names the users to describe. If `users` is null or empty, all users are described."""
 
     wire_versions: ClassVar = VERSIONS
 

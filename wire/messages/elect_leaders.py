@@ -1,4 +1,7 @@
-"""ElectLeaders: the preferred leader, or an unclean one (KIP-460). Null partitions mean all."""
+"""ElectLeaders: elect the preferred leader of partitions, or hold an unclean election (KIP-460).
+
+If `topic_partitions` is null, the request is for all partitions.
+"""
 
 from typing import Annotated, ClassVar, Final
 

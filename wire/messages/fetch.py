@@ -1,6 +1,6 @@
 """Fetch: read record batches, as a consumer or as a follower.
 
-A follower sends its id in `replica_state`, before version 15 in `replica_id`.
+A follower sends its broker id in `replica_state` from version 15 on, and in `replica_id` in earlier versions.
 """
 
 from typing import Annotated, ClassVar, Final
@@ -35,9 +35,11 @@ class ReplicaState(Message, frozen=True):
 
 
 class FetchPartition(Message, frozen=True):
-    """`log_start_offset` is the follower's; `last_fetched_epoch` is -1 if it has no record (KIP-320).
+    """One partition to fetch, and the offset to fetch from.
 
-    `high_watermark` is the follower's, so that the leader answers at once if it has a newer one (KIP-1166).
+    A follower also describes its own log. `log_start_offset` is where that log starts, and `last_fetched_epoch` is the
+    leader epoch of its last record, or -1 if it has no record (KIP-320). `high_watermark` is the follower's high
+    watermark, so that the leader can answer at once if it has a newer one (KIP-1166).
     """
 
     partition: Int32 = 0
@@ -82,7 +84,7 @@ class FetchRequest(Message, frozen=True):
 
 
 class EpochEndOffset(Message, frozen=True):
-    """The end of the follower's last epoch in the leader's log, to which it truncates (KIP-595)."""
+    """Where the follower's last epoch ends in the leader's log. The follower truncates to this offset (KIP-595)."""
 
     epoch: Int32 = -1
     end_offset: Int64 = -1
@@ -99,7 +101,10 @@ class AbortedTransaction(Message, frozen=True):
 
 
 class PartitionData(Message, frozen=True):
-    """`records` is sent from one buffer or from a list of them, and arrives as one memoryview."""
+    """The fetched records and the offsets of one partition.
+
+    The sender may give `records` as one buffer or as a list of buffers. The receiver always gets one memoryview.
+    """
 
     partition_index: Int32 = 0
     error_code: Int16 = 0

@@ -1,4 +1,7 @@
-"""FindCoordinator: the broker that coordinates a group or a transactional id; many from version 4 on (KIP-699)."""
+"""FindCoordinator: find the broker that coordinates a group or a transactional id.
+
+From version 4 on, one request can ask for several groups or ids (KIP-699).
+"""
 
 from typing import Annotated, ClassVar, Final
 

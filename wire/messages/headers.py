@@ -6,7 +6,10 @@ from wire.schema import LEGACY, Int16, Int32, Message, Versions
 
 
 class RequestHeader(Message, frozen=True):
-    """Version 2, the flexible one, keeps client_id as an int16 string: an old server must be able to read it."""
+    """The header at the start of every request.
+
+    Even the flexible version 2 encodes `client_id` with an int16 length, so that an old server can read the header.
+    """
 
     wire_versions: ClassVar = Versions(1, 2, flexible_from=2)
 

@@ -7,7 +7,7 @@ from wire.schema import Int8, Int16, Int32, Message, Versions, empty
 
 VERSIONS = Versions(0, 1, flexible_from=1)
 
-# The `config_operation`s; the last two for settings that are lists.
+# The values of `config_operation`. APPEND and SUBTRACT are only for settings that are lists.
 SET: Final = 0
 DELETE: Final = 1
 APPEND: Final = 2

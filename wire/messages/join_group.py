@@ -17,7 +17,7 @@ class JoinGroupRequestProtocol(Message, frozen=True):
 
 
 class JoinGroupRequest(Message, frozen=True):
-    """In version 0 `session_timeout_ms` is the rebalance timeout too."""
+    """A member's request to join a group. In version 0, `session_timeout_ms` also serves as the rebalance timeout."""
 
     wire_versions: ClassVar = VERSIONS
 
@@ -38,7 +38,7 @@ class JoinGroupResponseMember(Message, frozen=True):
 
 
 class JoinGroupResponse(Message, frozen=True):
-    """`members` is filled for the leader only."""
+    """Gives a member the group's new generation. Only the answer to the group's leader has `members` filled."""
 
     wire_versions: ClassVar = VERSIONS
 

@@ -1,4 +1,7 @@
-"""The new leader in answers with NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH (KIP-951)."""
+"""The structs that name a partition's new leader in an answer (KIP-951).
+
+A broker sends them with the errors NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH.
+"""
 
 from wire.schema import Int32, Message
 

@@ -1,4 +1,7 @@
-"""LeaveGroup: members leave a classic group; one up to version 2, many from version 3 on (KIP-345)."""
+"""LeaveGroup: remove members from a classic group.
+
+Up to version 2 a request names one member, and from version 3 on it can name several (KIP-345).
+"""
 
 from typing import Annotated, ClassVar
 

@@ -1,4 +1,4 @@
-"""ListConfigResources: the resources with settings; version 0 lists client metrics only (KIP-1142)."""
+"""ListConfigResources: list the resources that have settings. Version 0 lists only client metrics (KIP-1142)."""
 
 from typing import Annotated, ClassVar
 
@@ -10,7 +10,7 @@ VERSIONS = Versions(0, 1, flexible_from=0)
 
 
 class ListConfigResourcesRequest(Message, frozen=True):
-    """An empty list means all types."""
+    """Names the types of resources to list. If `resource_types` is empty, all types are listed."""
 
     wire_versions: ClassVar = VERSIONS
 

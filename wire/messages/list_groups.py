@@ -1,4 +1,4 @@
-"""ListGroups: the groups that a broker coordinates, by state (KIP-518) and type (KIP-848) where asked."""
+"""ListGroups: list the groups that a broker coordinates, optionally filtered by state (KIP-518) and type (KIP-848)."""
 
 from typing import Annotated, ClassVar
 
@@ -9,7 +9,7 @@ VERSIONS = Versions(0, 5, flexible_from=3)
 
 
 class ListGroupsRequest(Message, frozen=True):
-    """An empty filter matches all groups."""
+    """The filters that select the groups to list. An empty filter matches all groups."""
 
     wire_versions: ClassVar = VERSIONS
 

@@ -1,4 +1,4 @@
-"""ListOffsets: the offset of a timestamp, of the earliest, the latest or the newest record."""
+"""ListOffsets: look up a partition's offset for a timestamp, or a special offset such as its start or its end."""
 
 from typing import Annotated, ClassVar, Final
 

@@ -1,4 +1,4 @@
-"""ListPartitionReassignments: the reassignments in progress (KIP-455). Null topics mean all."""
+"""ListPartitionReassignments: list the reassignments in progress (KIP-455). Null `topics` means all topics."""
 
 from typing import ClassVar
 

@@ -1,6 +1,7 @@
-"""Metadata: the brokers, the topics and the leader of each partition.
+"""Metadata: list the brokers, the topics and the leader of each partition.
 
-Null `topics` mean all topics, an empty list none; in version 0, which has no null, an empty list means all.
+If a request's `topics` is null, it asks for all topics. An empty list asks for no topics, except in version 0, which
+has no null and uses the empty list for all topics.
 """
 
 from typing import Annotated, ClassVar, Final
@@ -11,11 +12,11 @@ from wire.schema import NO_UUID, Int16, Int32, Message, Versions, between, empty
 
 VERSIONS = Versions(0, 13, flexible_from=9)
 
-OPERATIONS_NOT_REQUESTED: Final = -(1 << 31)  # the request did not include them
+OPERATIONS_NOT_REQUESTED: Final = -(1 << 31)  # in place of authorized operations that the client did not ask for
 
 
 class MetadataRequestTopic(Message, frozen=True):
-    """By its id, with a null name, from version 12 on."""
+    """A topic that the client asks about. From version 12 on, it can be given by `topic_id`, with a null name."""
 
     topic_id: Annotated[UUID, since(10)] = NO_UUID
     name: Annotated[str | None, nullable(since=10)] = ""

@@ -1,4 +1,4 @@
-"""OffsetCommit: how far a group has read, per partition; by topic id from version 10 on."""
+"""OffsetCommit: store how far a group has read in each partition. From version 10 on, topics are given by their ids."""
 
 from typing import Annotated, ClassVar
 from uuid import UUID
@@ -23,7 +23,11 @@ class OffsetCommitRequestTopic(Message, frozen=True):
 
 
 class OffsetCommitRequest(Message, frozen=True, gc=True, weakref=True):
-    """Without a member, generation -1: a consumer that assigns its partitions itself."""
+    """The offsets that a consumer commits for its group.
+
+    A consumer that assigns its partitions itself is not a member, and sends no member id and the generation -1. The
+    class allows weak references, because api/kafka/order/request_order.py keeps one to an unanswered request.
+    """
 
     wire_versions: ClassVar = VERSIONS
 

@@ -1,7 +1,7 @@
-"""OffsetFetch: the committed offsets of groups.
+"""OffsetFetch: read the committed offsets of groups.
 
-One group up to version 7, many from version 8 on (KIP-709), topics by id from version 10 on.
-Null topics ask for all.
+Up to version 7 a request names one group, and from version 8 on it can name several (KIP-709). From version 10 on,
+topics are given by their ids. If `topics` is null, the request asks for all topics.
 """
 
 from typing import Annotated, ClassVar

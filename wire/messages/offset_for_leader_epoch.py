@@ -1,4 +1,4 @@
-"""OffsetForLeaderEpoch: the end offset of a leader epoch, for truncation (KIP-101, KIP-320)."""
+"""OffsetForLeaderEpoch: find where a leader epoch ends, so that a reader can detect a truncation (KIP-101, KIP-320)."""
 
 from typing import Annotated, ClassVar
 
@@ -20,7 +20,10 @@ class OffsetForLeaderTopic(Message, frozen=True):
 
 
 class OffsetForLeaderEpochRequest(Message, frozen=True):
-    """`replica_id` is -1 for a consumer and -2 for a debugger, which may read beyond the high watermark."""
+    """Asks for the end offset of one leader epoch in each partition.
+
+    `replica_id` is -1 for a consumer. It is -2 for a debugging client, which may see offsets beyond the high watermark.
+    """
 
     wire_versions: ClassVar = VERSIONS
 
@@ -29,7 +32,10 @@ class OffsetForLeaderEpochRequest(Message, frozen=True):
 
 
 class OffsetForLeaderPartitionResult(Message, frozen=True):
-    """Kafka's schema calls it EpochEndOffset, as it does a smaller struct of Fetch."""
+    """The end offset of the requested leader epoch in one partition.
+
+    Kafka's schema calls this struct EpochEndOffset, which is also the name of a smaller struct in Fetch.
+    """
 
     error_code: Int16 = 0
     partition: Int32 = 0

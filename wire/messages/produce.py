@@ -1,7 +1,7 @@
 """Produce: append record batches.
 
-Versions 0 to 2 are declared so that they can be answered UNSUPPORTED_VERSION; librdkafka compresses only where
-version 0 is advertised (KAFKA-18659).
+Versions 0 to 2 are declared only so that they can be answered with UNSUPPORTED_VERSION. They are advertised because
+librdkafka compresses only if the broker advertises version 0 (KAFKA-18659).
 """
 
 from typing import Annotated, ClassVar
@@ -20,7 +20,7 @@ class PartitionProduceData(Message, frozen=True):
 
 
 class TopicProduceData(Message, frozen=True):
-    """Named up to version 12, by its id from 13 on (KIP-516)."""
+    """The records for one topic. Up to version 12 the topic is given by its name, and later by its id (KIP-516)."""
 
     name: Annotated[str, until(12)] = ""
     topic_id: Annotated[UUID, since(13)] = NO_UUID
@@ -28,7 +28,11 @@ class TopicProduceData(Message, frozen=True):
 
 
 class ProduceRequest(Message, frozen=True, gc=True, weakref=True):
-    """`acks`: 0 asks for no response, 1 for the leader, -1 for all in-sync replicas."""
+    """A producer's request to append record batches.
+
+    `acks` is 0 for no response, 1 to wait for the leader, and -1 to wait for all in-sync replicas. The class allows
+    weak references, because api/kafka/order/request_order.py keeps one to an unanswered request.
+    """
 
     wire_versions: ClassVar = VERSIONS
 

@@ -1,6 +1,6 @@
-"""SaslAuthenticate: one message of a login, and its answer.
+"""SaslAuthenticate: exchange one message of a SASL login.
 
-From version 1 on the last answer says for how long the login holds (KIP-368).
+From version 1 on, the last answer of a login says how long the login stays valid (KIP-368).
 """
 
 from typing import Annotated, ClassVar
@@ -24,7 +24,7 @@ class SaslAuthenticateResponse(Message, frozen=True):
     error_message: str | None = ""
     auth_bytes: bytes = b""
     session_lifetime_ms: Annotated[Int64, since(1)] = 0
-    """0: without end."""
+    """The time after which the client must log in again, or 0 if the login never expires."""
 
 
 SASL_AUTHENTICATE = Api(ApiKey.SASL_AUTHENTICATE, SaslAuthenticateRequest, SaslAuthenticateResponse)

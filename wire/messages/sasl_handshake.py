@@ -1,6 +1,7 @@
 """SaslHandshake: choose the mechanism of a login.
 
-After version 0 the client sends bare tokens with a length prefix; after version 1 it sends SaslAuthenticate requests.
+After a handshake of version 0, the client sends bare SASL tokens with a length prefix. After a handshake of version 1,
+it sends SaslAuthenticate requests.
 """
 
 from typing import ClassVar

@@ -11,7 +11,11 @@ VERSIONS = Versions(1, 2, flexible_from=0)
 
 
 class AcknowledgementBatch(Message, frozen=True):
-    """One type for all offsets, or one for each: 0 gap, 1 accept, 2 release, 3 reject, 4 renew."""
+    """Acknowledges the records from `first_offset` to `last_offset`.
+
+    `acknowledge_types` has either one type for all these offsets, or one type for each offset. The types are 0 (gap), 1
+    (accept), 2 (release), 3 (reject) and 4 (renew).
+    """
 
     first_offset: Int64 = 0
     last_offset: Int64 = 0

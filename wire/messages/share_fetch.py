@@ -17,7 +17,11 @@ class ForgottenTopic(Message, frozen=True):
 
 
 class ShareFetchRequest(Message, frozen=True):
-    """`topics` are added to the session, each partition with its acknowledgements."""
+    """A member's request for records.
+
+    The partitions in `topics` are added to the share session. Each of them can carry acknowledgements of records that
+    the member has acquired earlier.
+    """
 
     wire_versions: ClassVar = VERSIONS
 

@@ -1,4 +1,4 @@
-"""ShareGroupDescribe: share groups with their members (KIP-932)."""
+"""ShareGroupDescribe: describe share groups and their members (KIP-932)."""
 
 from typing import ClassVar
 from uuid import UUID

@@ -10,7 +10,10 @@ VERSIONS = Versions(1, 1, flexible_from=0)
 
 
 class ShareGroupHeartbeatRequest(Message, frozen=True):
-    """`member_epoch` 0 joins and -1 leaves. A field that is null has not changed."""
+    """A member's heartbeat, in which `member_epoch` is 0 to join the group and -1 to leave it.
+
+    A field that is null has not changed since the member's last heartbeat.
+    """
 
     wire_versions: ClassVar = VERSIONS
 

@@ -1,4 +1,4 @@
-"""TxnOffsetCommit: offsets of a group that take effect when their transaction commits (KIP-98, KIP-447)."""
+"""TxnOffsetCommit: commit a group's offsets in a transaction. They take effect when it commits (KIP-98, KIP-447)."""
 
 from typing import Annotated, ClassVar
 from uuid import UUID

@@ -9,7 +9,10 @@ VERSIONS = Versions(0, 2, flexible_from=0)
 
 
 class FeatureUpdateKey(Message, frozen=True):
-    """`upgrade_type`: 1 upgrade, 2 downgrade without data loss, 3 downgrade with data loss."""
+    """The new level for one feature.
+
+    `upgrade_type` is 1 for an upgrade, 2 for a downgrade without data loss, and 3 for a downgrade that may lose data.
+    """
 
     feature: str = ""
     max_version_level: Int16 = 0
