@@ -5,6 +5,7 @@ each node would be the largest part of a node's start.
 """
 
 import inspect
+from contextlib import AbstractContextManager
 from unittest.mock import patch
 
 from api.http.routing import dispatch
@@ -30,6 +31,6 @@ def _shared_router(app, routes):
     return router
 
 
-def installed():
+def installed() -> AbstractContextManager[object]:
     """Return a context manager within which nodes share their routers."""
     return patch.object(dispatch, "new_router", _shared_router)
