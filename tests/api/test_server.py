@@ -229,6 +229,8 @@ def test_another_nodes_directory_is_refused(node: NodeProcess) -> None:
     assert "belongs to node 1" in line
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_s16_a_voter_that_lost_its_journal_does_not_form_the_cluster_again(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
     node.stop()
@@ -240,6 +242,8 @@ def test_s16_a_voter_that_lost_its_journal_does_not_form_the_cluster_again(node:
     assert (2, line) == node.refused("--format-directory"), "a second cluster under the first one's data is no way out"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_new_cluster_never_begins_on_the_records_of_another(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
     node.stop()

@@ -78,6 +78,8 @@ def test_a_command_that_forgets_to_escape_a_name_cannot_command_the_terminal(enc
     assert b"\x1b[1m" + escaped + b"\x1b[0m\n" + "a\x1b]0;title\x07\r\x9b\n".encode() == ended.stdout
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_person_is_asked_before_topics_are_deleted(terminal, cluster):
     for name in "ab":
         cluster.add_topic(name, 2)
@@ -129,6 +131,8 @@ def test_no_progress_is_shown_where_a_person_is_typing(terminal, cluster):
     assert "Wrote 3 records" in screen
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_tables_fit_the_terminal_and_are_whole_without_one(terminal, kraft, cluster):
     topic = "payments.events.v1"
     cluster.replication.place(topic, (1, 2, 3), (2, 3, 1), min_in_sync_replicas=2)

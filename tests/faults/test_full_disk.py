@@ -103,6 +103,8 @@ def test_retention_frees_space_on_a_full_disk(cluster: Cluster):
         assert [] == check([*history, *finals], deleted_to=deleted_to)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_kill_9_on_a_full_disk_loses_nothing_acknowledged(cluster: Cluster):
     history: list[Operation] = []
     node = cluster[1]

@@ -25,6 +25,8 @@ def begin(form: Form, chance: random.Random) -> tuple[Cluster, ReplicatedWorkloa
     return cluster, made_topic(cluster, chance)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_death_of_a_leader_loses_nothing_and_duplicates_nothing(form: Form, chance: random.Random):
     cluster, workload = begin(form, chance)
     workload.start(producers=1)

@@ -33,6 +33,8 @@ def test_no_flipped_bit_and_no_missing_end_goes_unnoticed():
                 parse_checkpoint(bytes(flipped))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("name", ["recovery-point", "log-start", "replication"])
 def test_s18_a_bit_flipped_in_a_checkpoint_cuts_and_hides_nothing(name):
     path = f"data/{name}-offset-checkpoint"

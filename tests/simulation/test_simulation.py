@@ -149,7 +149,8 @@ def test_no_promise_is_broken_in_many_more_runs(first: int, record_property: Rec
     explore(range(first, min(first + SEEDS_AT_A_TIME, LONG_SEEDS)), record_property)
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(one, marks=pytest.mark.long) for one in range(1, CLOCK_SEEDS))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [pytest.param(0, marks=pytest.mark.ci), *range(1, CLOCK_SEEDS)])
 def test_wall_clocks_decide_nothing_about_brokers_and_leaders(seed: int) -> None:
     ran = run(seed, kind=CLOCKS)
     assert ran.found is None, f"{ran.found} (again: {command(ran, frozenset())})"

@@ -137,6 +137,8 @@ def test_nothing_is_left_of_a_paused_node_whose_holder_is_killed(project, monkey
             os.kill(int(pid), signal.SIGKILL)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_node_that_crashes_costs_one_test_and_an_ended_cluster_none_of_the_others(project):
     (project / "test_crash.py").write_text(
         "import os, signal\n"

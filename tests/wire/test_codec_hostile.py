@@ -79,6 +79,8 @@ def test_a_frame_that_ends_early_is_refused_at_every_byte(api, cls, seed):
         assert [] == [size for size in range(len(data)) if is_decoded(cls, data[:size], version)]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @NAMED_MESSAGES
 @given(seed=SEEDS)
 @settings(max_examples=1, deadline=None)
@@ -140,6 +142,8 @@ def smallest(kind):
     return {"Text": "", "Fixed": 100}[type(kind).__name__]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @NAMED_MESSAGES
 def test_a_frame_full_of_empty_elements_takes_a_small_multiple_of_itself(api, cls):
     for version in {api.versions[0], api.versions[-1]}:

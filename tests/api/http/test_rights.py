@@ -191,6 +191,8 @@ async def test_an_anonymous_client_finds_what_everybody_may_see(world, route):
     assert all(shown_by(need) in str(answer.body) for need in route.needs), answer
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @every_route
 @pytest.mark.parametrize("user", ["alice", "unknown"])
 async def test_a_wrong_password_is_refused(world, route, user):
@@ -237,6 +239,8 @@ async def test_just_the_rights_that_it_needs_are_enough(world, route, monkeypatc
     assert [] == refusals
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @every_route
 async def test_each_right_that_is_denied_is_missed(world, route):
     await world.restore(route)
@@ -256,6 +260,8 @@ async def test_a_right_on_the_cluster_may_stand_for_one_on_the_resource(world, r
             assert not is_without(await world.ask(route, ALICE), need)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @every_route
 async def test_a_super_user_may_do_everything(world, route):
     await world.restore(route)
