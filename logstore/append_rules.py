@@ -1,9 +1,11 @@
-"""Validate what a leader appends for a producer: whole intact batches whose records fit the topic.
+"""Validate what a leader appends for a producer: the batches must be whole and intact, and fit the topic's rules.
 
-Source: Kafka's LogValidator. In a compacted topic every record needs a key. With producers' timestamps, each one must
-be at most `message.timestamp.after.max.ms` ahead of the broker's clock and `message.timestamp.before.max.ms` behind it.
-Single records are decoded only if the topic's settings or the caller require it. A refusal names the invalid records
-(`InvalidRecordsError`). No I/O, so a thread can check a large buffer.
+In a compacted topic every record needs a key. If the topic keeps the producers' timestamps, each timestamp must be at
+most `message.timestamp.after.max.ms` ahead of the broker's clock, and at most `message.timestamp.before.max.ms` behind
+it. A refusal names the invalid records (`InvalidRecordsError`). Source: Kafka's LogValidator.
+
+Single records are decoded only if the topic's settings or the caller require it. The module does no I/O and uses no
+log, so another thread can check a large buffer.
 """
 
 from __future__ import annotations
@@ -25,18 +27,24 @@ if TYPE_CHECKING:
 
 LOG_APPEND_TIME: Final = TimestampType.LOG_APPEND_TIME
 RECORDS_NAMED_MAX: Final = 10_000
-"""librdkafka's default for the records of one batch; a batch may have fifty times as many."""
+"""The most invalid records that one refusal lists.
+
+This is librdkafka's default limit for the records of one batch. A batch may have fifty times as many.
+"""
 
 _WITHOUT_KEY: Final = "the record has no key, and the topic is compacted: give it a key"
 
 
 class CheckedBatches(NamedTuple):
-    """All batches of a buffer, in order."""
+    """The result of `check_append`: all batches of a buffer in order, and any reason to refuse their records."""
 
     batches: list[RecordBatch]
     fault: RefusedError | None
-    """Why the records are refused. It does not apply to batches that are in the log already: that producer only missed
-    an answer (S15)."""
+    """Why the records must be refused, or None if they are valid.
+
+    The caller must not raise the fault if the batches are in the log already. Their producer has only missed an answer,
+    and a refusal would say that they were never written (S15).
+    """
 
 
 def check_append(
@@ -47,9 +55,11 @@ def check_append(
     reads_all: bool = False,
     rest: Callable[[], object] = lambda: None,
 ) -> CheckedBatches:
-    """Validate the batches of a buffer; raises RefusedError as `check_batches`. `now_ms`: the broker's wall clock.
+    """Split a producer's buffer into batches, and check them against the topic's settings.
 
-    `reads_all`: check also that consumers can read every record. `rest`: see `check_records`.
+    A malformed or too large batch raises the RefusedError of `check_batches`. A fault in the records is not raised, but
+    returned in the result. `now_ms` is the broker's wall clock. With `reads_all`, `check_records` also checks that
+    consumers can decode every record, and calls `rest` in between.
     """
     batches = check_batches(buffer, max_batch_bytes=config.max_message_bytes)
     try:
@@ -66,7 +76,7 @@ def check_append(
 
 
 def check_records_of(batches: list[RecordBatch], rest: Callable[[], object]) -> None:
-    """Call `check_records` for each batch; record indexes count through all batches."""
+    """Call `check_records` for each batch. A refusal numbers the records across all batches."""
     first_index = 0
     for batch in batches:
         check_records(batch, first_index=first_index, rest=rest)
@@ -74,7 +84,7 @@ def check_records_of(batches: list[RecordBatch], rest: Callable[[], object]) -> 
 
 
 def _keyless_indexes(batches: list[RecordBatch]) -> list[int]:
-    """The indexes of records without a key, counted through all batches."""
+    """Return the indexes of the records without a key, numbered across all batches."""
     indexes: list[int] = []
     first_index = 0
     for batch in batches:
@@ -93,7 +103,11 @@ def _keyless_error(keyless: list[int], count: int) -> InvalidRecordsError:
 
 
 def _check_timestamps(batches: list[RecordBatch], config: LogConfig, now_ms: int, keyless: list[int]) -> None:
-    """Check each record's timestamp if a batch has one in the future, or if the topic limits old ones."""
+    """Raise INVALID_TIMESTAMP if a record's timestamp is outside the topic's limits.
+
+    The records are decoded only if a batch header has a timestamp beyond the limit, or if the topic limits old
+    timestamps, which a header does not show.
+    """
     latest_ms = now_ms + config.message_timestamp_after_max_ms
     newest_ms = batches[0].max_timestamp if len(batches) == 1 else max([batch.max_timestamp for batch in batches])
     if newest_ms > latest_ms or config.message_timestamp_before_max_ms < FOREVER_MS:
@@ -101,7 +115,10 @@ def _check_timestamps(batches: list[RecordBatch], config: LogConfig, now_ms: int
 
 
 def _check_each_timestamp(batches: list[RecordBatch], config: LogConfig, now_ms: int, keyless: list[int]) -> None:
-    """Refuse records whose timestamp is out of range; the refusal names the `keyless` ones too, as in Kafka."""
+    """Decode all records, and raise INVALID_TIMESTAMP if a timestamp is out of range.
+
+    As in Kafka, that refusal also lists the records without a key, whose indexes are in `keyless`.
+    """
     ahead_max_ms, behind_max_ms = config.message_timestamp_after_max_ms, config.message_timestamp_before_max_ms
     times = [time for batch in batches for time in record_timestamps(batch)]
     without_key = set(keyless)

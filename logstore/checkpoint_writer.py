@@ -1,8 +1,11 @@
-"""Write the checkpoints of a log directory, now or in the background.
+"""Write the checkpoints of a log directory, either at once or in the background.
 
-The order makes a checkpoint true: indexes are flushed and leader epochs are durable before recovery points move past
-their data. Producer snapshots are written first; they are valid at any time. Invariant: one writer at a time. A write
-on the owner's thread waits for the one in the background, so an older checkpoint never replaces a newer one.
+The order of the writes keeps a checkpoint true after a crash. Indexes are flushed and leader epochs are made durable
+before the recovery points move past their data. Producer snapshots are written first, because they are valid at any
+time.
+
+Invariant: there is one writer at a time. A write on the node's loop waits for the write in the background, so an older
+checkpoint never replaces a newer one.
 """
 
 from __future__ import annotations
@@ -31,11 +34,14 @@ if TYPE_CHECKING:
     from logstore.storage import Storage
 
 FILES = (RECOVERY_POINT_FILE, LOG_START_FILE, HIGH_WATERMARK_FILE, CLEANER_FILE)
-"""In the order of writing: the clean end of a log must not exceed its high watermark."""
+"""The checkpoint files, in the order in which they are written.
+
+The cleaner's file comes last, because a log's clean end on the disk must not exceed its high watermark there.
+"""
 
 
 class _Checkpoint:
-    """The files to write, captured at one moment; `write` may run in any thread."""
+    """The content of one checkpoint, captured at one moment on the node's loop, so that any thread can `write` it."""
 
     __slots__ = (
         "compacted_logs",
@@ -75,7 +81,7 @@ class _Checkpoint:
         except FileNotFoundError:
             if path.endswith(FILES):
                 raise
-            # the topic was deleted, with its folder
+            # A partition's own file can be skipped, because its folder is missing only if the topic was deleted.
 
 
 def _flush_indexes(log: PartitionLog) -> None:
@@ -85,7 +91,10 @@ def _flush_indexes(log: PartitionLog) -> None:
 
 
 class CheckpointWriter:
-    """Used on the owner's thread."""
+    """Writes the checkpoint files of one log directory, with the logs' leader epochs and producer snapshots.
+
+    Only the node's loop calls its methods.
+    """
 
     def __init__(
         self,
@@ -100,13 +109,13 @@ class CheckpointWriter:
         self._submit = submit
         self._post = post
         self.keys: frozenset[PartitionKey] = frozenset()
-        """The partitions that the files may contain, including deleted ones."""
+        """The partitions that may have a line in the checkpoint files, including partitions that were deleted since."""
         self._written: dict[str, bytes] = {}
         self._running: _Checkpoint | None = None
         self._is_due = False
 
     def finish(self) -> None:
-        """Wait until the checkpoint in the background is on disk."""
+        """Wait for the checkpoint that is being written in the background, if there is one, and apply its result."""
         running = self._running
         if running is not None:
             if running.job is not None:
@@ -122,7 +131,7 @@ class CheckpointWriter:
             raise checkpoint.error
 
     def write_in_background(self) -> None:
-        """Write a checkpoint in the background; if one is being written, another one follows it."""
+        """Write a checkpoint in another thread. If one is being written already, write the next one after it."""
         if self._running is not None:
             self._is_due = True
             return
@@ -136,7 +145,10 @@ class CheckpointWriter:
             checkpoint.job = self._submit(partial(self._run, checkpoint))
 
     def prepare(self, keys: Iterable[PartitionKey]) -> None:
-        """Do the costly part of the next checkpoint for these logs, if they still exist."""
+        """Flush the indexes of these logs in advance, which is the costly part of capturing the next checkpoint.
+
+        Logs that were deleted meanwhile are skipped.
+        """
         try:
             for key in keys:
                 if (log := self._logs.get(key)) is not None:
@@ -156,7 +168,11 @@ class CheckpointWriter:
                 self.write_in_background()
 
     def _finish(self, checkpoint: _Checkpoint) -> None:
-        """Apply the result. Without space or descriptors the older files stay valid; other errors mean offline."""
+        """Apply the result of a checkpoint that was written in the background.
+
+        A lack of space or descriptors is ignored, because the older files stay valid. Any other error takes the
+        directory offline.
+        """
         self._running = None
         if self._apply_result(checkpoint):
             return
@@ -164,6 +180,7 @@ class CheckpointWriter:
             self._disk.fail(checkpoint.error)
 
     def _apply_result(self, checkpoint: _Checkpoint) -> bool:
+        """Update the logs after a checkpoint, and return whether it was written. After an error, all is due again."""
         if checkpoint.error is None:
             self.keys = checkpoint.keys
             self._written.update({path: data for path, data in checkpoint.files.items() if path in self._paths()})

@@ -1,12 +1,16 @@
 """Group commit: the `Flusher` of a log directory syncs many appends with few fdatasyncs.
 
-It decides when a log is synced, and how many syncs run at once. A log has at most one running sync; appends during it
-wait for the next one. `submit` runs a callable in a thread, `post` runs one on the owner's thread. Only `Sync.run` runs
-in a thread, and it uses the storage only. A wake-up of a thread costs more than an append. So while there are several
-appends for each sync, the next sync begins after those at hand (`defer`); a lone append is synced at once.
-A thread needs about as long for a few new bytes as for many, and a round over many partitions has a few in each of many
-files. So if the system has a `SyncQueue`, that gets the small syncs and runs them all at once.
-After a failed sync (S19) the directory is offline: nothing is retried, and no offset becomes durable.
+The flusher decides when a log is synced, and how many syncs run at once. A log has at most one running sync, and the
+appends during that sync wait for the next one. Only the I/O of a sync runs in another thread, and it uses only the
+storage.
+
+Waking a thread costs more than an append. So while there are several appends for each sync, the next sync is deferred
+until the node's loop has handled the appends that are ready (`defer`). A lone append is synced at once.
+
+A thread needs about as long to sync a few bytes as to sync many, and a write to many partitions leaves a few bytes in
+each of many files. So if the system has a `SyncQueue`, the small syncs go to that queue, which runs them all at once.
+
+After a failed sync the directory is offline (S19): nothing is retried, and no offset becomes durable.
 """
 
 from __future__ import annotations
@@ -23,7 +27,10 @@ if TYPE_CHECKING:
 
 SYNCS_PER_JOB_MAX: Final = 16
 POST_EVERY_MS: Final = 2
-"""A job posts its results after syncing for so long: a wake-up of the owner costs more than a quick sync."""
+"""How long a thread syncs before it posts the results so far to the node's loop.
+
+It does not post each result at once, because waking the loop costs more than a quick sync.
+"""
 
 
 class Job(Protocol):
@@ -33,7 +40,7 @@ class Job(Protocol):
 
 
 class Sync(Protocol):
-    """The unsynced part of one log at one moment."""
+    """One sync of one log, which covers what was unsynced at one moment. `LogSync` implements it."""
 
     @property
     def log(self) -> SyncedLog: ...
@@ -43,52 +50,55 @@ class Sync(Protocol):
 
     @property
     def lacked_descriptors(self) -> bool:
-        """Whether the sync can be repeated, since no fsync failed."""
+        """Whether the sync stopped for lack of file descriptors. It may then be repeated, as no fsync has failed."""
         ...
 
     def start_writeback(self) -> None:
-        """Let the disk begin with the files, in any thread."""
+        """Start writing the files to the disk without waiting, so that `run` waits less. Any thread may call this."""
         ...
 
     def run(self) -> None:
-        """Sync the files, in any thread."""
+        """Sync the files, and store a failure in `error` instead of raising it. Any thread may call this."""
         ...
 
     @property
     def handle(self) -> int:
-        """The only file of a small sync."""
+        """The handle of the one file to sync. Only a small sync has it (see `SyncedLog.is_sync_small`)."""
         ...
 
     def end(self, error_number: int) -> None:
-        """Take the result of a small sync that a `SyncQueue` has run in place of `run`; 0 means success."""
+        """Store the result of the fdatasync that a `SyncQueue` has run instead of `run`: an errno, or 0 for success."""
         ...
 
 
 class SyncQueue(Protocol):
-    """Runs the fdatasyncs of many files at the same time; used on the owner's thread."""
+    """A queue in the kernel that runs the fdatasyncs of many files at the same time. Only the node's loop uses it."""
 
     on_results: Callable[[], None]
-    """Set by the flusher, and called on the owner's thread when syncs have ended."""
+    """The callback that the queue calls on the node's loop when syncs have ended. The flusher sets it."""
 
     def free_places(self) -> int: ...
 
     def begin(self, handles: list[int]) -> int:
-        """Begin to sync these files, and return how many of the first ones were accepted."""
+        """Begin to sync these files, and return how many were accepted, counted from the start of the list."""
         ...
 
     def take_results(self, *, waits: bool) -> list[tuple[int, int]]:
-        """Return the handle and the errno, or 0, of each sync that has ended. `waits`: block until there is one."""
+        """Return (handle, errno) for each sync that has ended, with an errno of 0 for success.
+
+        With `waits`, block until at least one sync has ended.
+        """
         ...
 
 
 class SyncedLog(Protocol):
-    """What the flusher needs from a log, on the owner's thread."""
+    """What the flusher needs from a log. The flusher calls these methods on the node's loop."""
 
     @property
     def config(self) -> LogConfig: ...
 
     def is_sync_small(self) -> bool:
-        """Whether the next sync would be one fdatasync of a few bytes, and nothing else."""
+        """Return whether the next sync would be one fdatasync of few bytes, so that a `SyncQueue` can run it."""
         ...
 
     def begin_sync(self) -> Sync | None:
@@ -101,7 +111,7 @@ class SyncedLog(Protocol):
 
 
 class Flusher:
-    """All syncs of one log directory; used on the owner's thread only."""
+    """Schedules all syncs of one log directory, and applies their results. Only the node's loop calls its methods."""
 
     def __init__(
         self,
@@ -115,11 +125,14 @@ class Flusher:
         on_synced: Callable[[float], None] = lambda _: None,
         queue: SyncQueue | None = None,
     ) -> None:
-        """`submit`: e.g. `executor.submit`; `post`: e.g. `loop.call_soon_threadsafe`; `now_ms`: a monotonic clock.
+        """Take the functions through which the flusher reaches threads, the node's loop and the clock.
 
-        `defer` runs a callable on the owner's thread as soon as that has done what it is at, e.g. `loop.call_soon`.
-        `on_failure` is called once, on the owner's thread, when the directory fails; `on_synced` there for each sync,
-        with the milliseconds that it took.
+        - `submit` runs a callable in another thread, like `executor.submit`.
+        - `post` runs a callable on the node's loop and may be called by any thread, like `loop.call_soon_threadsafe`.
+        - `defer` runs a callable on the node's loop after the work that is ready there, like `loop.call_soon`.
+        - `now_ms` is a monotonic clock.
+        - `on_failure` is called once, on the node's loop, when the directory fails.
+        - `on_synced` is called on the node's loop for each sync, with the milliseconds that the sync took.
         """
         self.submit = submit
         self.post = post
@@ -128,18 +141,22 @@ class Flusher:
         self.on_job_ended: Callable[[], None] | None = None
         self._defer = defer
         self._requests = 0
-        """Since syncs began last."""
+        """The number of requests since syncs were last started."""
         self._has_several = False
-        """Whether there were several requests between the last two times."""
+        """Whether the last start of syncs served several requests, or found the queue busy.
+
+        If so, the next start is deferred, so that it covers more appends.
+        """
         self._starts_soon = False
         self._results: deque[Callable[[], None]] = deque()
-        """Of threads, for the owner's."""
+        """The results of ended syncs and jobs, as callables that the node's loop has yet to run."""
         self._takes_results_soon = False
         self._on_failure = on_failure
         self._now_ms = now_ms
         self._on_synced = on_synced
         self._idle_workers = parallel_syncs
         self._waiting: dict[SyncedLog, None] = {}
+        """The logs that wait for a thread, as an ordered set."""
         self._running: dict[SyncedLog, Sync] = {}
         self._requested_again: set[SyncedLog] = set()
         self._at_next_tick: set[SyncedLog] = set()
@@ -147,18 +164,22 @@ class Flusher:
         self._jobs: list[_SyncJob] = []
         self._queue = queue
         self._uses_queue = False
-        """Each tick sets this. So recovery, which runs in another thread, never uses the queue, and a queue that has
-        refused a sync is left alone for a while."""
+        """Whether new requests go to the `SyncQueue`.
+
+        Only `tick` switches this on. So recovery, which runs in another thread before the first tick, never uses the
+        queue, and a queue that has refused a sync is left alone until the next tick.
+        """
         self._waiting_for_queue: dict[SyncedLog, None] = {}
         self._in_queue: dict[int, tuple[Sync, float]] = {}
-        """By handle, the oldest first: each sync that the queue runs, and when it began."""
+        """Each sync that the queue is running, and the time when it began, by file handle and oldest first."""
         if queue is not None:
             queue.on_results = self._take_from_queue
 
     def request(self, log: SyncedLog) -> None:
-        """Sync soon what this log has appended so far; then `log.durable_end_offset` moves."""
+        """Have everything that this log has appended so far synced soon. The log's `finish_sync` gets the result."""
         self._requests += 1
         if log in self._running:
+            # The running sync does not cover the latest append, so another sync must follow it.
             self._requested_again.add(log)
             return
         if self._uses_queue and log not in self._waiting:
@@ -176,7 +197,7 @@ class Flusher:
             self._start_jobs()
 
     def request_by_timer(self, log: SyncedLog) -> None:
-        """Sync this log when its `flush_ms` has passed (see `tick`)."""
+        """Have this log synced once its `flush_ms` has passed, counted from the next `tick`."""
         self._unsynced_since.setdefault(log, None)
 
     def request_at_next_tick(self, log: SyncedLog) -> None:
@@ -197,7 +218,7 @@ class Flusher:
                 self.request(log)
 
     def unfinished_ms(self) -> float | None:
-        """How long the oldest sync that has not returned has taken so far; None if there is no such sync."""
+        """Return how long the oldest running sync has taken so far, or None if no sync is running."""
         began_ms = [job.began_ms for job in self._jobs if len(job.took_ms) < len(job.syncs)]
         began_ms += [queued_ms for _, queued_ms in self._in_queue.values()]
         return self._now_ms() - min(began_ms) if began_ms else None
@@ -239,6 +260,7 @@ class Flusher:
         if self._waiting_for_queue and self.failure is None:
             self._fill_queue()
         while self._idle_workers > 0 and self._waiting and self.failure is None:
+            # Divide the waiting logs evenly among the idle threads, rounding up.
             share = min(-(-len(self._waiting) // self._idle_workers), SYNCS_PER_JOB_MAX)
             syncs = [sync for log in list(islice(self._waiting, share)) if (sync := self._begin(log)) is not None]
             if syncs:
@@ -276,7 +298,8 @@ class Flusher:
             self._uses_queue = False
             self._waiting.update(waiting)
             waiting.clear()
-            self._start_job(syncs[begun_count:])  # they have begun, so they can't wait for an idle worker
+            # These syncs have pinned their files and count as running, so they can't wait for an idle worker.
+            self._start_job(syncs[begun_count:])
 
     def _take_from_queue(self, *, waits: bool = False) -> None:
         assert self._queue is not None
@@ -298,24 +321,30 @@ class Flusher:
         return sync
 
     def _post_result(self, result: Callable[[], None]) -> None:
-        """Run `result` on the owner's thread; called in any."""
+        """Have the node's loop run `result`. Any thread may call this, and results that wait together wake it once."""
         self._results.append(result)
         if not self._takes_results_soon:
             self._takes_results_soon = True
             self.post(self._take_results)
 
     def _take_results(self) -> None:
-        self._takes_results_soon = False  # first: what a thread adds from now on is taken here, or posted again
+        # Clear the flag first, so that a result which a thread adds from here on is either taken below or posted again.
+        self._takes_results_soon = False
         try:
             while self._results:
                 self._results.popleft()()
         finally:
-            if self._results:  # after a failure the others still count (L1)
+            # If a result has raised an exception, the remaining results must still be applied (L1).
+            if self._results:
                 self._takes_results_soon = True
                 self.post(self._take_results)
 
     def _sync_ended(self, sync: Sync) -> None:
-        """Apply the result of a sync, once, whether `post` or `drain` called this."""
+        """Apply the result of a sync to its log, and request the next sync if the log has appended meanwhile.
+
+        A second call for the same sync does nothing, because a posted result, the end of its job and `drain` may each
+        report it.
+        """
         log = sync.log
         if self._running.get(log) is not sync:
             return
@@ -359,9 +388,13 @@ class _SyncJob:
     ) -> None:
         self.syncs = syncs
         self.took_ms: list[float] = []
-        """For each sync that has run."""
+        """The duration of each sync that has run so far."""
         self.began_ms = now_ms()
-        """When the current sync began. The first one includes the wait for a thread, as its writers do."""
+        """The time when the current sync began.
+
+        The first sync counts from the creation of the job, because its writers also wait while the job waits for a
+        thread.
+        """
         self.pending: Job | None = None
         self._now_ms = now_ms
         self._post = post
@@ -369,7 +402,10 @@ class _SyncJob:
         self._job_ended = job_ended
 
     def run(self) -> None:
-        """Run the syncs, in a thread. The disk gets the pages of all at once, so the later ones wait for little."""
+        """Run the syncs one after the other in this thread, and post their results. Stop at a failed sync.
+
+        The write-back of all files starts first, so that the later syncs have little left to wait for.
+        """
         if len(self.syncs) > 1:
             for sync in self.syncs:
                 sync.start_writeback()
@@ -383,6 +419,7 @@ class _SyncJob:
                 posted = count
         else:
             self._run(self.syncs[-1])
+        # `_job_ended` reports the last sync that has run.
         self._post_results(self.syncs[posted : len(self.took_ms) - 1])
         self._post(partial(self._job_ended, self))
 

@@ -1,7 +1,8 @@
-"""Inspect log directories without changing them: no lock, with or without a running node.
+"""Inspect log directories for `kraft log dirs|verify|dump|export`.
 
-For `kraft log dirs|verify|dump|export`. Each finding has a place, a message and a severity. While a node is writing, an
-unfinished batch at the end is reported as a torn tail, which is no damage.
+The functions change nothing and take no lock, so they work whether or not a node is running. Each finding has a place,
+a message and a severity. If a node is writing, its unfinished last batch may be reported as a torn write, which is only
+a note and not damage.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ class Severity(StrEnum):
 
 
 class FolderState(StrEnum):
-    """Whether a folder is a replica, or holds what the node took out of one (S21)."""
+    """Whether a partition folder is a live replica, or holds records that the node took out of a log (S21)."""
 
     LIVE = "live"
     SET_ASIDE = "set-aside"
@@ -57,7 +58,7 @@ _STATES_BY_FOLDER: Final = {SET_ASIDE: FolderState.SET_ASIDE, CUT_TAILS: FolderS
 
 
 class Finding(NamedTuple):
-    """A finding of `verify`: `position` in the file `path`, and the offset there (-1: unknown)."""
+    """One problem that `verify_log` has found, at the byte `position` of the file `path`. `offset` is -1 if unknown."""
 
     severity: Severity
     path: str
@@ -67,7 +68,7 @@ class Finding(NamedTuple):
 
 
 class InspectedBatch(NamedTuple):
-    """A batch, or damaged bytes: then `batch` is None and `reason` says why."""
+    """One batch of a segment file, or one damaged range. For a damaged range `batch` is None, and `reason` says why."""
 
     path: str
     position: int
@@ -77,7 +78,7 @@ class InspectedBatch(NamedTuple):
 
 
 class InspectedLog(NamedTuple):
-    """A partition folder according to its names, sizes and checkpoints; unknown offsets are -1."""
+    """A summary of one partition folder, from its file names, file sizes and checkpoints. Unknown offsets are -1."""
 
     directory: str
     folder: str
@@ -92,12 +93,12 @@ class InspectedLog(NamedTuple):
     high_watermark: int
     is_damaged: bool
     may_have_holes: bool
-    """The log is or was compacted, so offsets may be missing between batches."""
+    """Whether offsets may be missing between batches, because the log is or may have been compacted."""
     state: FolderState
 
 
 class VerifiedLog(NamedTuple):
-    """The counts and findings of one partition."""
+    """The result of `verify_log` for one partition: the numbers of intact batches and records, and the findings."""
 
     log: InspectedLog
     batches: int
@@ -132,7 +133,7 @@ class _SegmentFile:
 
 
 def segment_base_offset(path: str) -> int:
-    """The offset in a segment file's name; raises ValueError for other names."""
+    """Return the base offset in a segment file's name. Raise ValueError for any other name."""
     name = path.rpartition("/")[2]
     if not is_segment_name(name):
         raise ValueError(f"not a segment file (20 digits and {LOG_SUFFIX}): {path}")
@@ -140,16 +141,16 @@ def segment_base_offset(path: str) -> int:
 
 
 def segment_paths(storage: Storage, folder: str) -> list[str]:
-    """The segment files of a partition folder in order."""
+    """Return the paths of the segment files in a partition folder, in the order of their offsets."""
     return [f"{folder}/{name}" for name in sorted(storage.list_directory(folder)) if is_segment_name(name)]
 
 
 def iterate_segment(
     storage: Storage, path: str, *, from_offset: int = 0, may_have_holes: bool = True
 ) -> Iterator[InspectedBatch]:
-    """Yield every batch of a segment file, with its CRC checked, and every damaged range.
+    """Yield each batch of a segment file that ends after `from_offset`, with its CRC checked, and each damaged range.
 
-    `may_have_holes` false: the topic was never compacted, so missing offsets are damage.
+    If `may_have_holes` is false, the topic was never compacted, so missing offsets count as damage.
     """
     with _SegmentFile(storage, path) as segment:
         position, expected = 0, segment_base_offset(path)
@@ -175,12 +176,18 @@ def iterate_folder(storage: Storage, folder: str, *, from_offset: int = 0) -> It
 
 
 def state_of(directory: str) -> FolderState:
-    """The state of the partition folders in a log directory, or in one of its places of `set_aside.py`."""
+    """Return the state of the partition folders in `directory`, judging by its path.
+
+    The folders are live, unless `directory` is a folder under `set-aside/` or `cut-tails/`.
+    """
     return _STATES_BY_FOLDER.get(directory.rpartition("/")[0].rpartition("/")[2], FolderState.LIVE)
 
 
 def list_all_logs(storage: Storage, directory: str) -> list[InspectedLog]:
-    """`list_logs` with what is set aside and the cut tails; `directory` may also be a folder that holds these."""
+    """List the partition folders of a log directory, including those under `set-aside/` and `cut-tails/`.
+
+    `directory` may also be `set-aside` or `cut-tails` itself, or a folder in one of them.
+    """
     parent, _, name = directory.rpartition("/")
     own = places(storage, parent) if name in _STATES_BY_FOLDER else []
     paths = [place.path for place in (*own, *places(storage, directory)) if place.path.startswith(f"{directory}/")]
@@ -235,7 +242,10 @@ def _read_checkpoint(storage: Storage, path: str) -> dict[PartitionKey, tuple[in
 
 
 def _compacted_logs(storage: Storage, directory: str) -> dict[PartitionKey, tuple[int, ...]] | None:
-    """The logs that are or were compacted; None if the file is damaged."""
+    """Return the entries of the cleaner's checkpoint, which lists the logs that are or were compacted.
+
+    Return None if the file is damaged.
+    """
     try:
         return read_offsets(storage, f"{directory}/{CLEANER_FILE}")
     except CheckpointError:
@@ -243,7 +253,10 @@ def _compacted_logs(storage: Storage, directory: str) -> dict[PartitionKey, tupl
 
 
 def _log_end(storage: Storage, paths: list[str], sizes: list[int], point: tuple[int, ...]) -> int:
-    """The recovery point if the last segment ends there, else the end of the last intact batch."""
+    """Return the log's end offset, by scanning its last segment up to the first broken batch.
+
+    The scan begins at the recovery point `point` if that is in the last segment.
+    """
     if not paths:
         return point[0] if point else 0
     base_offset = segment_base_offset(paths[-1])
@@ -327,7 +340,10 @@ class _TransactionCheck:
         return []
 
     def verify_index(self, storage: Storage, path: str) -> list[Finding]:
-        """Check the index of the segment that was added last; a missing or lagging one is no finding."""
+        """Compare the abort index of the segment at `path` with the aborts that `add` has seen since the last call.
+
+        An index that is missing or not up to date is not a finding, because the node completes it from the log.
+        """
         aborts, self._aborts = self._aborts, []
         index = AbortIndex(storage, path.removesuffix(LOG_SUFFIX), segment_base_offset(path))
         try:
@@ -343,7 +359,7 @@ class _TransactionCheck:
 
 
 def _classify(log: InspectedLog, found: InspectedBatch, offset: int, *, is_last: bool, storage: Storage) -> Finding:
-    """Classify damaged bytes as torn tail or damage, as recovery does (S18)."""
+    """Return the finding for broken bytes: a note for a torn write, and damage otherwise, as recovery decides (S18)."""
     status = storage.status(found.path)
     reaches_end = is_last and status is not None and found.position + found.size_bytes >= status.size_bytes
     if reaches_end and offset >= log.recovery_point:
@@ -355,9 +371,9 @@ def _classify(log: InspectedLog, found: InspectedBatch, offset: int, *, is_last:
 
 
 def _verify_indexes(storage: Storage, path: str, positions: dict[int, tuple[int, int]]) -> Iterator[Finding]:
-    """Compare the indexes with the log; errors are notes, since indexes are rebuilt.
+    """Check a segment's offset and time indexes. A wrong index is only a note, because the node rebuilds it.
 
-    `positions`: the first and last offset of the batch at each position.
+    `positions` maps the position of each batch to the batch's first and last offset.
     """
     stem, base_offset = path.removesuffix(LOG_SUFFIX), segment_base_offset(path)
     offset_index, time_index = OffsetIndex(storage, stem), TimeIndex(storage, stem)
@@ -372,6 +388,6 @@ def _verify_indexes(storage: Storage, path: str, positions: dict[int, tuple[int,
 
 
 def verify_directory(storage: Storage, directory: str) -> Iterator[VerifiedLog]:
-    """`verify_log` for every partition of a log directory."""
+    """Yield the result of `verify_log` for every partition of a log directory."""
     for log in list_logs(storage, directory):
         yield verify_log(storage, log)

@@ -1,4 +1,4 @@
-"""What a partition log returns: results of appends and reads, open transactions, and errors with readable offsets."""
+"""The results and errors of a partition log's appends and reads."""
 
 from typing import Final, NamedTuple
 
@@ -6,10 +6,12 @@ from wire.errors import ErrorCode, RefusedError
 
 
 class AppendResult(NamedTuple):
-    """The offsets of an append. `timestamp_ms` is the append time under LogAppendTime, else -1, as in Kafka.
+    """The offsets that an append has assigned.
 
-    `is_duplicate`: an idempotent producer sent these batches again (S13). Nothing was written, `size_bytes` is 0, and
-    offsets and time are those of the first append.
+    `timestamp_ms` is the time of the append if the topic uses LogAppendTime, and otherwise -1, as in Kafka.
+
+    `is_duplicate` means that an idempotent producer has sent these batches before (S13). Nothing was written then,
+    `size_bytes` is 0, and the offsets and the time are those of the first append.
     """
 
     base_offset: int
@@ -20,13 +22,14 @@ class AppendResult(NamedTuple):
 
 
 ALL_OFFSETS: Final = 1 << 61
-"""As `max_offsets` of a read: only its bytes limit it."""
+"""The value of a read's `max_offsets` that means no limit on the number of offsets."""
 
 
 class LogSlice(NamedTuple):
-    """Whole batches as stored; empty if there is no record between the offset and the upper bound.
+    """The result of a read: whole batches, as they are stored.
 
-    The first batch may begin below the requested offset. The next read starts at `next_offset`.
+    `data` is empty if there is no record between the requested offset and the read's upper bound. The first batch may
+    begin below the requested offset. The next read starts at `next_offset`.
     """
 
     data: bytes | memoryview
@@ -35,7 +38,7 @@ class LogSlice(NamedTuple):
 
 
 class TimestampOffset(NamedTuple):
-    """The first record at or after a timestamp (ListOffsets)."""
+    """The result of a search by time (ListOffsets): the first record whose timestamp is at least the given time."""
 
     offset: int
     timestamp_ms: int
@@ -43,20 +46,23 @@ class TimestampOffset(NamedTuple):
 
 
 class OpenTransaction(NamedTuple):
-    """A transaction without a marker in this log. `first_offset` may be below the log start."""
+    """A transaction that has no commit or abort marker in this log yet. `first_offset` may be below the log start."""
 
     producer_id: int
     producer_epoch: int
     first_offset: int
     coordinator_epoch: int
-    """Of the producer's last marker; -1 if there is none."""
+    """The coordinator epoch of the producer's last marker, or -1 if the producer has no marker in this log."""
     last_timestamp_ms: int
     open_ms: int
-    """For how long it has been open, by the monotonic clock (S20) and to a second; a restart begins at 0."""
+    """How long the transaction has been open, by the monotonic clock (S20).
+
+    The value is exact to about a second, and begins at 0 again when the node restarts.
+    """
 
 
 class OffsetOutOfRangeError(RefusedError):
-    """OFFSET_OUT_OF_RANGE; the readable offsets are [earliest, latest)."""
+    """The refusal OFFSET_OUT_OF_RANGE, for an offset outside the log. The readable offsets are [earliest, latest)."""
 
     def __init__(self, offset: int, *, earliest: int, latest: int) -> None:
         super().__init__(
@@ -69,7 +75,10 @@ class OffsetOutOfRangeError(RefusedError):
 
 
 class DamagedRangeError(RefusedError):
-    """CORRUPT_MESSAGE: the offsets [offset, next_offset) are lost (S18); the next read can start at `next_offset`."""
+    """The refusal CORRUPT_MESSAGE, for a read of offsets that are damaged on the disk (S18).
+
+    The offsets [offset, next_offset) are lost. The next read can start at `next_offset`.
+    """
 
     def __init__(self, log_name: str, *, offset: int, next_offset: int) -> None:
         super().__init__(

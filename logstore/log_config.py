@@ -1,6 +1,7 @@
-"""The settings of a partition log: `LogConfig`, one immutable value per topic, shared by its partitions.
+"""The settings of a partition log. All partitions of a topic share one immutable `LogConfig`.
 
-Fields are declared with their defaults; values are validated where topic settings are accepted (metadata).
+This module declares the fields and their defaults. It does not validate values, because the package `metadata` does
+that when it accepts a topic's settings.
 """
 
 import dataclasses
@@ -12,11 +13,12 @@ from typing import Any, Final, NamedTuple
 
 FOREVER_MS: Final = 2**63 - 1
 AS_TOTAL: Final = -2
+"""The value of a `local.retention.*` setting that means "the same as the topic's total retention"."""
 TIERED_SEGMENT_BYTES_MIN: Final = 16 << 20
 
 
 class Retention(NamedTuple):
-    """Limits of age and size; -1 is none."""
+    """The greatest age and the greatest size up to which a log keeps records. -1 means no limit."""
 
     age_ms: int
     size_bytes: int
@@ -32,65 +34,93 @@ class TimestampType(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class LogConfig:
-    """Settings of one topic's logs; names are Kafka's topic keys with the dots turned into underscores."""
+    """The settings of one topic's logs. A field's name is Kafka's topic key, with underscores for the dots.
+
+    All defaults are Kafka's, except that of `flush_messages`.
+    """
 
     segment_bytes: int = 1 << 30
-    """Kafka's default: few files, and retention by size is still finer than most disks need."""
+    """The size at which a log starts a new segment.
+
+    Kafka's default makes few files, and retention by size is still finer than most disks need.
+    """
     segment_ms: int = 7 * 24 * 3_600_000
-    """Kafka's default: an idle topic's old data still becomes deletable within a week."""
+    """The age at which a log starts a new segment, so that a quiet topic's old records become deletable too."""
     segment_index_bytes: int = 10 << 20
-    """Kafka's default: 1.3 million entries; the log rolls when the index is full."""
+    """The size of the offset index at which a log starts a new segment. The default holds 1.3 million entries."""
     retention_ms: int = 7 * 24 * 3_600_000
-    """Kafka's default; -1 keeps data for ever."""
+    """The age at which retention deletes records. -1 keeps them for ever."""
     retention_bytes: int = -1
-    """Kafka's default: only the age counts."""
+    """The size of a log above which retention deletes the oldest records. -1 means that only the age counts."""
     index_interval_bytes: int = 4096
-    """Kafka's default: a lookup reads at most a page or one batch; the index takes 0.2% of the data's size."""
+    """The bytes of a segment between two index entries.
+
+    With the default, a lookup reads at most a page or one batch, and the index takes 0.2% of the data's size.
+    """
     max_message_bytes: int = 1_048_588
-    """Kafka's default: one MiB and the batch overhead of old formats."""
+    """The size of the largest batch that a producer may send. The default is 1 MiB plus the overhead of old formats."""
     flush_messages: int = 1
-    """Kafka never syncs by default; here every acknowledged acks=all batch is synced."""
+    """The number of unsynced records at which a log is synced.
+
+    Kafka never syncs by default. Kraft's default of 1 syncs every batch before it is acknowledged with acks=all.
+    """
     flush_ms: int = FOREVER_MS
-    """Kafka's default; without effect while flush_messages is 1."""
+    """The time after which unsynced records are synced. It has no effect while `flush_messages` is 1."""
     cleanup_policy: str = "delete"
-    """Kafka's default."""
+    """How old records are removed: "delete" (retention), "compact", or both."""
     delete_retention_ms: int = 24 * 3_600_000
-    """Kafka's default: consumers that read from the beginning have a day to see a deletion."""
+    """How long compaction keeps a tombstone, so that a consumer that reads from the beginning sees the deletion."""
     min_cleanable_dirty_ratio: float = 0.5
-    """Kafka's default: at most half of a log is superseded. A lower value saves disk space and costs more copying."""
+    """The share of bytes that are not compacted yet, above which a log is compacted.
+
+    With the default, at most half of a log is superseded. A lower value saves disk space and costs more copying.
+    """
     min_compaction_lag_ms: int = 0
-    """Kafka's default: only the active segment keeps every record."""
+    """The age below which a record is not compacted. With 0, only the active segment keeps every record."""
     max_compaction_lag_ms: int = FOREVER_MS
-    """Kafka's default: the dirty ratio alone decides."""
+    """The age of a record at which its log is compacted whatever the dirty ratio is. By default the ratio decides."""
     message_timestamp_after_max_ms: int = 3_600_000
-    """Kafka's default since 4.0. Retention goes by the newest timestamp, so one in the future would prevent it."""
+    """How far a record's timestamp may be ahead of the broker's clock. The default is Kafka's since 4.0.
+
+    There is a limit because retention goes by a segment's newest timestamp, so a future timestamp would prevent it.
+    """
     message_timestamp_before_max_ms: int = FOREVER_MS
-    """Kafka's default: old data can be imported with its own timestamps."""
+    """How far a record's timestamp may be behind the broker's clock. By default old data can keep its timestamps."""
     message_timestamp_type: TimestampType = TimestampType.CREATE_TIME
-    """Kafka's default: the producers' timestamps stay."""
+    """Whether records keep their producers' timestamps (the default), or get the time of the append."""
     mirror_source: str = ""
-    """Set while the log is written as a copy of another one, with that one's offsets and holes."""
+    """The name of the source while the topic is written as a copy of another log, and "" for an ordinary topic.
+
+    Such a copy keeps the offsets and holes of its source.
+    """
     remote_storage_enable: bool = False
-    """Kafka's default: no copy in a store."""
+    """Whether the topic's records are copied to the store of tiered storage."""
     remote_log_copy_disable: bool = False
-    """Kafka's default."""
+    """Whether uploads to the store are switched off. The local retention then deletes nothing."""
     local_retention_ms: int = AS_TOTAL
-    """Kafka's default: the disk keeps what the store keeps."""
+    """The age at which uploaded records leave the disk. By default the disk keeps them as long as the store does."""
     local_retention_bytes: int = AS_TOTAL
-    """Kafka's default."""
+    """The size of a log above which uploaded records leave the disk. By default only the total retention applies."""
 
     # Derived values, computed once, since every append needs them.
 
     compacts: bool = field(init=False)
     """Whether only the last record of each key is kept."""
     is_tiered: bool = field(init=False)
-    """Whether older records may be only in the store. A compacted log is copied, and stays whole."""
+    """Whether older records may be only in the store. A compacted log is uploaded too, but stays whole on the disk."""
     roll_bytes: int = field(init=False)
-    """The size at which a segment is full; smaller than `segment_bytes` if the local retention needs that."""
+    """The size at which a segment is full.
+
+    It is `segment_bytes`, or less for a tiered log with a small `local_retention_bytes`, because retention frees whole
+    segments.
+    """
     roll_ms: int = field(init=False)
-    """The age at which a segment is full; at most the maximum compaction lag (KIP-354)."""
+    """The age at which a segment is full.
+
+    For a compacted log it is at most `max_compaction_lag_ms`, because the active segment is never compacted (KIP-354).
+    """
     reads_records: bool = field(init=False)
-    """Whether every append to the topic decodes its records."""
+    """Whether every append must decode its records, in order to check their keys or timestamps."""
 
     def __post_init__(self) -> None:
         compacts = "compact" in self.cleanup_policy
@@ -118,21 +148,25 @@ class LogConfig:
 
     @property
     def own_retention(self) -> Retention:
-        """What a log applies by itself: nothing if it is tiered (R1)."""
+        """The retention that a log applies by itself.
+
+        A tiered log applies none, because it may delete a record only when the store has it (R1).
+        """
         return KEEP_ALL if self.is_tiered else self.total_retention
 
     @property
     def local_retention(self) -> Retention:
-        """What a tiered log keeps of the records that the store has."""
+        """The limits up to which a tiered log keeps uploaded records on the disk."""
         if self.remote_log_copy_disable:
             return KEEP_ALL
         return Retention(max(self.local_retention_ms, -1), max(self.local_retention_bytes, -1))
 
     @staticmethod
     def from_topic_configs(configs: Mapping[str, str], defaults: "LogConfig | None" = None) -> "LogConfig":
-        """Return `defaults` with a topic's settings by Kafka's keys (`segment.bytes`); other keys are ignored.
+        """Return `defaults`, overridden by a topic's settings.
 
-        Equal settings give the same object, so that thousands of partitions share one.
+        `configs` has Kafka's keys, such as `segment.bytes`. Keys that are not settings of a log are ignored. Equal
+        settings give the same object, so that thousands of partitions can share it.
         """
         known = tuple(sorted((key, text) for key, text in configs.items() if key in _PARSERS))
         return _overlay(defaults if defaults is not None else LogConfig(), known)

@@ -1,9 +1,11 @@
-"""One entry of `log.dirs`: its lock, logs and checkpoints.
+"""One entry of `log.dirs`: its lock, its logs and its checkpoints.
 
-It opens all logs, of which recovery reads only what follows the recovery point, creates and deletes partition folders,
-and writes checkpoints: on `checkpoint()`, before data is deleted, and after `CHECKPOINT_BYTES` were appended, so that a
-restart scans little. A directory that another process uses is refused with KAFKA_STORAGE_ERROR. After a disk error
-(`failure`) it only serves reads (S19).
+A `LogDirectory` opens and recovers all its logs, and creates and deletes partition folders. Recovery reads only what
+follows a log's recovery point. The directory writes checkpoints when `checkpoint()` is called, before data is deleted,
+and after `CHECKPOINT_BYTES` were appended, so that a restart has little to scan.
+
+A directory that another process uses is refused with KAFKA_STORAGE_ERROR. After a disk error (`failure`), the directory
+serves only reads (S19).
 """
 
 import contextlib
@@ -52,7 +54,7 @@ CHECKPOINT_BYTES: Final = 128 << 20
 
 
 class LogDirectory:
-    """All logs of one disk."""
+    """One log directory with all its partition logs. Call `open` first and `close` at the end."""
 
     def __init__(
         self,
@@ -67,9 +69,12 @@ class LogDirectory:
         checkpoint_bytes: int = CHECKPOINT_BYTES,
         producer_id_expiration_ms: int = EXPIRATION_MS,
     ) -> None:
-        """`open_files_max`: the open segment files of all logs, half of the usual limit of 1,024 descriptors.
+        """Set the directory up without touching the disk.
 
-        `checkpoint_bytes`: write checkpoints after this many appended bytes. `coordinator_topics` may use the reserve.
+        - `reserved_bytes` is the free space that appends must leave. Only `coordinator_topics` may use a part of it.
+        - `open_files_max` limits the open segment files of all logs. The default is half of the usual limit of 1,024
+          descriptors.
+        - `checkpoint_bytes` is the number of appended bytes after which the checkpoints are written.
         """
         self.path = path = path.rstrip("/") or "/"
         self.defaults = defaults if defaults is not None else LogConfig()
@@ -113,7 +118,10 @@ class LogDirectory:
 
     @property
     def recovery_points_path(self) -> str:
-        """The file that says how far each log was synced. Without it, a start reads all logs as they are."""
+        """The path of the file that says how far each log was synced.
+
+        If the file is missing, a start scans all logs from their beginning and accepts their ends as they are.
+        """
         return f"{self.path}/{RECOVERY_POINT_FILE}"
 
     @property
@@ -126,7 +134,7 @@ class LogDirectory:
         return self._storage.free_bytes(self.path)
 
     def shortage(self) -> Shortage | None:
-        """None unless the disk is full; raises OSError."""
+        """Return a `Shortage` if the disk is full, and otherwise None. Raises OSError."""
         return self._disk.shortage()
 
     # ---- opening
@@ -168,6 +176,7 @@ class LogDirectory:
                 tail_may_be_torn=tail_may_be_torn,
                 log_start_offset=start_offsets.get(key, 0),
                 high_watermark=high_watermarks.get(key, 0),
+                # If the cleaner's file is lost, any log may have been compacted, so all logs must allow holes.
                 clean_end_offset=0 if clean_ends is None else clean_ends.get(key),
             )
         self.missing_logs = tuple(key for key, point in points.items() if point.offset and key not in self.logs)
@@ -178,14 +187,20 @@ class LogDirectory:
         )
 
     def _note_last_change(self, names: list[str]) -> None:
-        """Note the modification times of this directory's files as times that the wall clock has shown."""
+        """Take the modification times of the checkpoint files as times that the wall clock has shown.
+
+        Retention can then notice a clock that was set back while the node was down (S20).
+        """
         for name in {*CHECKPOINT_FILES, CLEAN_SHUTDOWN_FILE}.intersection(names):
             status = self._storage.status(f"{self.path}/{name}")
             if status is not None:
                 self._disk.note_clock(status.modified_ms)
 
     def _begin_unclean(self, names: list[str]) -> None:
-        """Remove the clean-shutdown marker, which `close` writes; write the recovery points if their file is lost."""
+        """Remove the clean-shutdown marker, so that the next start sees a crash unless `close` writes the marker again.
+
+        Also write the checkpoints if the file of recovery points is missing.
+        """
         self.was_clean_shutdown = CLEAN_SHUTDOWN_FILE in names
         if self.was_clean_shutdown:
             self._storage.unlink(f"{self.path}/{CLEAN_SHUTDOWN_FILE}")
@@ -196,9 +211,11 @@ class LogDirectory:
     def _read_recovery_points(
         self, names: list[str]
     ) -> tuple[dict[PartitionKey, RecoveryPoint], dict[PartitionKey, Sequence[int]], bool]:
-        """Read recovery points, the numbers about producers after them, and whether the file was intact.
+        """Read the file of recovery points, and return three things from it.
 
-        If it was lost or damaged, recovery must not truncate any tail, which may be acknowledged (S18).
+        These are each log's recovery point, the further numbers in its line (the producers' end offset and the flag for
+        transactions), and whether the file was intact. If the file was lost or damaged, recovery must not truncate any
+        tail, because that tail may have been acknowledged (S18).
         """
         is_missing = RECOVERY_POINT_FILE not in names
         try:
@@ -215,7 +232,10 @@ class LogDirectory:
             return {}
 
     def _read_clean_ends(self, names: list[str]) -> dict[PartitionKey, int] | None:
-        """Read the clean ends of logs that are or were compacted; None if the file was lost or damaged."""
+        """Return the end of the clean part of each log that is or was compacted.
+
+        Return None if the cleaner's checkpoint file is lost or damaged.
+        """
         if CLEANER_FILE not in names and RECOVERY_POINT_FILE in names:
             return None  # lost, since both files are always written together
         try:
@@ -237,7 +257,10 @@ class LogDirectory:
         high_watermark: int,
         clean_end_offset: int | None = None,
     ) -> PartitionLog:
-        """`clean_end_offset` None: no checkpoint says that this log was ever compacted."""
+        """Recover the log in `folder` with the values from the checkpoints, and return it.
+
+        `clean_end_offset` is None if no checkpoint says that this log was ever compacted.
+        """
         may_have_holes = config.compacts or clean_end_offset is not None
         recovery = Recovery(
             self._disk,
@@ -289,9 +312,10 @@ class LogDirectory:
     def create_log(
         self, topic_id: UUID, topic_name: str, partition: int, config: LogConfig | None = None
     ) -> PartitionLog:
-        """Return the log of this partition, and create its folder if it is missing; the first append syncs it.
+        """Return the log of this partition with these settings, and create the log if it does not exist.
 
-        RefusedError(KAFKA_STORAGE_ERROR) if the disk is full or offline; OSError for another failure.
+        A new folder becomes durable with the sync of the first append. Raise KAFKA_STORAGE_ERROR if the disk is full or
+        offline, and OSError for any other failure.
         """
         config = config if config is not None else self.defaults
         log = self.logs.get((topic_id, partition))
@@ -301,7 +325,9 @@ class LogDirectory:
         if self._disk.failure is not None:
             self._disk.refuse_offline()
         if (topic_id, partition) in self._checkpoints.keys:
-            self._disk.write_checkpoints(must_succeed=True)  # S3, S18: remove the offsets of an earlier, deleted log
+            # The checkpoints still have the offsets of an earlier, deleted log of this partition. Remove them first, or
+            # a recovery would apply them to the new log (S3, S18).
+            self._disk.write_checkpoints(must_succeed=True)
         name = PartitionName(topic_id, topic_name, partition)
         folder = f"{self.path}/{folder_name(topic_id, topic_name, partition)}"
         metadata_path = self._make_folder(folder, name)
@@ -321,9 +347,10 @@ class LogDirectory:
             self._disk.refuse_or_fail(error, f"no space for the folder {folder}: free space and try again")
 
     def delete_log(self, topic_id: UUID, partition: int) -> bool:
-        """Delete a log, its folder in the background; False if there is no such log.
+        """Close a log, and delete its folder in the background. Return False if there is no such log.
 
-        Does not raise OSError: the directory goes offline (S19), and the next start deletes the folder.
+        This does not raise OSError. After an error the directory goes offline (S19), and the next start deletes the
+        folder.
         """
         log = self.logs.pop((topic_id, partition), None)
         if log is None:
@@ -334,9 +361,9 @@ class LogDirectory:
         return True
 
     def set_log_aside(self, topic_id: UUID, partition: int, place: str) -> str:
-        """Move a log's folder into `place` (see `set_aside.py`), durably, and return its new path (S21).
+        """Close a log, move its folder durably into `place` (see `set_aside.py`), and return the new path (S21).
 
-        RefusedError(KAFKA_STORAGE_ERROR) if the disk is full or offline; OSError for another failure.
+        Raise KAFKA_STORAGE_ERROR if the disk is full or offline, and OSError for any other failure.
         """
         log = self.logs[topic_id, partition]
         if self._disk.failure is not None:
@@ -353,7 +380,7 @@ class LogDirectory:
         return path
 
     def set_aside_bytes(self) -> int:
-        """The size of what is set aside for good; reads the size of each of its files. Raises OSError."""
+        """Return the size of everything in `set-aside/`, for which it reads the size of each file. Raises OSError."""
         return set_aside_bytes(self._storage, f"{self.path}/{SET_ASIDE}")
 
     def _hide(self, log: PartitionLog) -> None:
@@ -370,7 +397,11 @@ class LogDirectory:
         self._flusher.submit(partial(self._remove_hidden, folder))
 
     def _remove_hidden(self, folder: str) -> None:
-        """In any thread. The new name is synced first, or a power cut could bring a part of the log back (S18)."""
+        """Delete a partition folder that was renamed to `.deleted`. Any thread may call this.
+
+        The rename is synced first. Otherwise a power cut could bring the folder back under its old name with only a
+        part of its files, which would look like a damaged log (S18).
+        """
         try:
             self._storage.fsync_directory(self.path)
         except OSError as error:
@@ -382,13 +413,18 @@ class LogDirectory:
     # ---- the proof (S22)
 
     def open_proof(self) -> bytes | None:
-        """What `store_proof` stored last; None if the directory has no proof. Call it once; raises OSError."""
+        """Open the proof's file, and return what `store_proof` stored last, or None if the directory has no proof.
+
+        Call this only once. Raises OSError.
+        """
         return self._disk.proof.open()
 
     def store_proof(self, content: bytes, *, syncs: bool) -> None:
-        """Replace the proof. It is durable at once if `syncs`, else before any record that is synced from now on.
+        """Replace the directory's proof of how recent it is (S22).
 
-        RefusedError(KAFKA_STORAGE_ERROR) if the disk is full or offline; OSError for another failure.
+        With `syncs`, the proof is durable when the call returns. Otherwise the next sync of any log includes the proof,
+        so no later record counts as durable before it. Raise KAFKA_STORAGE_ERROR if the disk is full or offline, and
+        OSError for any other failure.
         """
         if self._disk.failure is not None:
             self._disk.refuse_offline()
@@ -407,7 +443,7 @@ class LogDirectory:
         self.producer_expiry.tick(now_ms)
 
     def unfinished_sync_ms(self) -> float | None:
-        """How long the oldest sync that has not returned has taken so far; None if there is no such sync."""
+        """Return how long the oldest running sync has taken so far, or None if no sync is running."""
         return self._flusher.unfinished_ms()
 
     def probe(self) -> None:
@@ -416,10 +452,10 @@ class LogDirectory:
             self._flusher.request(self._probe)
 
     def run_retention(self, now_ms: int) -> int:
-        """Apply retention to every log and to the cut tails; returns the bytes that the logs freed. Call it every few
-        minutes, with the wall clock.
+        """Apply retention to every log, and return the bytes freed. Also delete expired folders in `cut-tails/`.
 
-        Does not raise OSError: the directory goes offline.
+        Call this every few minutes, with the wall clock. It does not raise OSError: a disk error in a log takes the
+        directory offline instead.
         """
         if not self.is_offline:
             with contextlib.suppress(OSError):  # the next call tries again
@@ -428,7 +464,7 @@ class LogDirectory:
         return expire_segments(self.logs.values(), now_ms) if not self.is_offline else 0
 
     def remove_tail(self, folder: str) -> None:
-        """Delete a partition folder of the cut tails before its time, in the background."""
+        """Delete a partition folder under `cut-tails/` in the background, without waiting until it expires."""
         if not self.is_offline:
             self._flusher.submit(partial(remove_folder, self._storage, folder))
 
@@ -456,10 +492,10 @@ class LogDirectory:
     # ---- the end
 
     def close(self, *, is_clean: bool = True) -> None:
-        """Sync everything, write checkpoints and the clean-shutdown marker, release the lock; blocks on the disk.
+        """Sync everything, write the checkpoints and the clean-shutdown marker, and release the lock. This blocks.
 
-        `is_clean` False leaves the marker out: the next start must still report an earlier crash.
-        After a failure it writes nothing, and the next start recovers.
+        If `is_clean` is False, the marker is left out, so that the next start still reports an earlier crash. An
+        offline directory writes nothing, and the next start recovers its logs.
         """
         self._flusher.drain()
         try:
@@ -496,7 +532,10 @@ def _remove_folders(storage: Storage, folders: Sequence[str]) -> None:
 
 
 def remove_folder(storage: Storage, folder: str) -> None:
-    """Delete a partition folder, in any thread. The next start deletes what is left."""
+    """Delete a partition folder with its files. Any thread may call this.
+
+    Errors are ignored, because what is left is deleted again after the next start.
+    """
     with contextlib.suppress(OSError):
         for name in storage.list_directory(folder):
             storage.unlink(f"{folder}/{name}")

@@ -1,8 +1,9 @@
 """One partition's log as a broker uses it: append, read, truncate, delete.
 
-Appends are refused with KAFKA_STORAGE_ERROR while the disk is too full (S19), and if the log is damaged (S18); reads
-continue. An OSError means that the directory is offline, and that the bytes may or may not be written. Invariants: an
-offset is assigned once (S12); leader epochs never fall (S4).
+Appends are refused with KAFKA_STORAGE_ERROR while the disk is too full (S19), and if the log is damaged (S18). Reads
+continue in both cases. An OSError means that the directory is offline, and that the bytes may or may not be written.
+
+Invariants: an offset is assigned once (S12), and leader epochs never fall (S4).
 """
 
 from __future__ import annotations
@@ -39,14 +40,14 @@ class PartitionLog(LogState):
     def append(
         self, buffer: bytearray | memoryview, batches: list[RecordBatch], *, leader_epoch: int, now_ms: int
     ) -> AppendResult:
-        """Append as the leader: assign offsets, stamp them and the epoch into `buffer` in place, write it with one
-        call.
+        """Append batches as the leader: stamp their offsets and the leader epoch into `buffer`, and write it.
 
-        `batches` are all batches of `buffer`, validated by `check_batches`. With the default flush settings
-        `durable_end_offset` moves after the sync that this requests, with relaxed ones before this returns. Batches
-        that an idempotent producer sent before are not written again (see `duplicate_of`).
-        RefusedError, with nothing written: FENCED_LEADER_EPOCH, KAFKA_STORAGE_ERROR, and those of `duplicate_of`.
-        OSError: the directory is offline, and the bytes may or may not be written.
+        `batches` must be all batches of `buffer`, validated by `check_batches`. Batches that an idempotent producer has
+        sent before are not written again (see `duplicate_of`). With the default flush settings, `durable_end_offset`
+        moves after the sync that this call requests. With relaxed settings it moves before the call returns.
+
+        A RefusedError means that nothing was written: FENCED_LEADER_EPOCH, KAFKA_STORAGE_ERROR, or an error of
+        `duplicate_of`. An OSError means that the directory is offline, and the bytes may or may not be written.
         """
         size_bytes = len(buffer)
         epochs = self._leader_epochs or self.leader_epochs
@@ -58,6 +59,7 @@ class PartitionLog(LogState):
             duplicate = self._find_duplicate(batches)
             if duplicate is not None:
                 return duplicate
+        # Duplicates are answered before this check, because a full disk must not refuse a batch that is in the log.
         self.admit_append(size_bytes, now_ms)
         append_time_ms = now_ms if self.config.message_timestamp_type is TimestampType.LOG_APPEND_TIME else NO_TIMESTAMP
         base_offset = offset = self.log_end_offset
@@ -75,14 +77,15 @@ class PartitionLog(LogState):
             position += batch.size_bytes
         assert position == size_bytes, f"the batches have {position} bytes, the buffer {size_bytes}"
         self.write(buffer, placed, offset)
-        if is_new_epoch:  # after the write: an epoch without records must not be in the history
+        # The epoch is recorded only after the write, because an epoch without records must not be in the history.
+        if is_new_epoch:
             epochs.assign(leader_epoch, base_offset)
         if is_idempotent:
             self.producers.learn(self.segments, batches, placed, self.high_watermark)
         return AppendResult(base_offset, offset - 1, size_bytes, append_time_ms)
 
     def fits_active_segment(self, batches: list[RecordBatch]) -> bool:
-        """Whether none of these batches would begin a segment; raises KAFKA_STORAGE_ERROR."""
+        """Return whether all these batches can be appended without starting a segment. Raises KAFKA_STORAGE_ERROR."""
         segment = self.segments.active
         if segment is None or not segment.size_bytes:
             return False
@@ -96,9 +99,11 @@ class PartitionLog(LogState):
     def append_marker(
         self, marker: Marker, *, leader_epoch: int, now_ms: int, bumps_epoch: bool = False
     ) -> AppendResult:
-        """Append a marker as the leader, whether or not its producer has an open transaction; no topic setting applies.
+        """Append a transaction's commit or abort marker as the leader.
 
-        Raises as `append` and as `ProducerState.check_marker`; INVALID_RECORD for a negative producer id or epoch.
+        The marker is written even if its producer has no open transaction, and the topic's rules for records do not
+        apply. Raise the errors of `append` and of `ProducerState.check_marker`, and INVALID_RECORD for a negative
+        producer id or epoch.
         """
         if marker.producer_id < 0 or marker.producer_epoch < 0:
             raise RefusedError(
@@ -118,10 +123,10 @@ class PartitionLog(LogState):
         return AppendResult(offset, offset, len(buffer), NO_TIMESTAMP)
 
     def duplicate_of(self, batches: list[RecordBatch]) -> AppendResult | None:
-        """Find the first append of these batches of idempotent producers; None if they may be appended (S13).
+        """Return the result of the first append if these batches are a retry, or None if they may be appended (S13).
 
-        RefusedError: OUT_OF_ORDER_SEQUENCE_NUMBER, DUPLICATE_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE
-        (see `ProducerState.check`), KAFKA_STORAGE_ERROR.
+        Raise KAFKA_STORAGE_ERROR, or an error of `ProducerState.check`: OUT_OF_ORDER_SEQUENCE_NUMBER,
+        DUPLICATE_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH or INVALID_TXN_STATE.
         """
         return self._find_duplicate(batches) if _any_idempotent(batches) else None
 
@@ -142,10 +147,11 @@ class PartitionLog(LogState):
             )
 
     def append_replicated(self, buffer: bytearray | bytes | memoryview, *, now_ms: int) -> AppendResult | None:
-        """Append as a follower, with the leader's offsets and epochs; None if `buffer` has no whole batch.
+        """Append batches as a follower, with the leader's offsets and epochs. Return None if there is no whole batch.
 
-        Checks every CRC and copies nothing. CORRUPT_MESSAGE, with nothing written, for a broken batch, one that does
-        not continue the log (after compaction it may leave a hole), or one of an older epoch (S4).
+        Every CRC is checked, and the buffer is written without a copy in memory. Raise CORRUPT_MESSAGE, with nothing
+        written, if a batch is broken, has an older epoch than the log (S4), or does not continue the log. A hole from
+        compaction is allowed.
         """
         self.check_writable()
         start_offset = start_of_whole_batch(self, buffer)
@@ -160,11 +166,13 @@ class PartitionLog(LogState):
             self.admit_append(checked.size_bytes, now_ms)
         is_idempotent = _any_idempotent(checked.batches)
         if is_idempotent or checked.is_after_hole:
-            state = known_producers(self)  # may have to be read from disk and fail, so before the write
+            # Load the state before the write, because reading it from the disk may fail.
+            state = known_producers(self)
             if checked.is_after_hole:
                 state.accept_unknown_producers()
                 self.allow_holes()
-                if self.segments.active is None:  # after a restart, the log starts where its first segment does
+                # A restart takes the log start from the first segment, so that segment must begin before the hole.
+                if self.segments.active is None:
                     self.roll()
         self.write(memoryview(buffer)[: checked.size_bytes], checked.placed, checked.next_offset)
         for epoch, epoch_start_offset in checked.epoch_starts:
@@ -174,7 +182,10 @@ class PartitionLog(LogState):
         return AppendResult(checked.placed[0].base_offset, checked.next_offset - 1, checked.size_bytes, NO_TIMESTAMP)
 
     def write(self, buffer: bytearray | memoryview, placed: list[PlacedBatch], next_offset: int) -> None:
-        """Write validated batches at the end with one call, and request a sync. Raises as `append`."""
+        """Write validated batches at the log's end, rolling the log first if necessary, and request a sync.
+
+        Raises KAFKA_STORAGE_ERROR or OSError, as `append` describes.
+        """
         segment = self.segments.active
         if segment is None or must_roll(segment, self.config, len(buffer), placed[0].max_timestamp_ms, next_offset):
             segment = roll(self, placed[0].base_offset)
@@ -183,7 +194,7 @@ class PartitionLog(LogState):
         self.sync_appended(segment)
 
     def roll(self, base_offset: int | None = None) -> Segment:
-        """Start a new active segment at `base_offset` (by default the log's end); the next sync covers it."""
+        """Start a new active segment at `base_offset`, by default at the log's end. The next sync makes it durable."""
         return roll(self, self.log_end_offset if base_offset is None else base_offset)
 
     # ---- reading
@@ -199,12 +210,14 @@ class PartitionLog(LogState):
         skips_empty: bool = False,
         max_offsets: int = ALL_OFFSETS,
     ) -> LogSlice:
-        """Return about `max_bytes` of whole batches, from the one that holds `offset`, below `upper_offset`.
+        """Return about `max_bytes` of whole batches, from the batch that holds `offset` up to `upper_offset`.
 
-        The first batch may begin below `offset`, and may exceed `max_bytes` if `at_least_one`. `check_crc` costs 1 us
-        per 16 KiB; without it the client must check. `skips_empty`, for consumers: leave out the batches that
-        compaction has emptied. `max_offsets`: end with the batch that reaches so far beyond `offset`.
-        Raises OffsetOutOfRangeError with both bounds, and DamagedRangeError with the next intact offset.
+        The first batch may begin below `offset`. Raise OffsetOutOfRangeError if `offset` is outside the log, and
+        DamagedRangeError, which has the next intact offset, if it is in a damaged range.
+        - `at_least_one` returns the first batch even if it is larger than `max_bytes`.
+        - `check_crc` costs 1 us per 16 KiB. Without it, the client must check the CRCs.
+        - `skips_empty` leaves out the batches that compaction has emptied. It is meant for consumers.
+        - `max_offsets` ends the read with the batch that reaches so many offsets beyond `offset`.
         """
         request = ReadRequest(offset, max_bytes, upper_offset, at_least_one, check_crc, skips_empty, max_offsets)
         return read_slice(self, request)
@@ -215,7 +228,7 @@ class PartitionLog(LogState):
         return self.has_cleaner_line
 
     def offset_for_timestamp(self, timestamp_ms: int, *, upper_offset: int) -> TimestampOffset | None:
-        """Find the first record at or after `timestamp_ms` below `upper_offset` (ListOffsets)."""
+        """Find the first record below `upper_offset` whose timestamp is at least `timestamp_ms` (ListOffsets)."""
         return find_timestamp(self, timestamp_ms, upper_offset)
 
     def known_producers(self) -> ProducerState:
@@ -226,7 +239,10 @@ class PartitionLog(LogState):
 
     @property
     def last_stable_offset(self) -> int:
-        """The end for readers of committed records (T1); the log start while the disk cannot read the producers."""
+        """The offset up to which readers of committed records may read (T1).
+
+        While the disk can't read the producer state, this is the log start, so that these readers get nothing.
+        """
         if not self.producers.has_transactions:
             return self.high_watermark
         try:
@@ -235,20 +251,26 @@ class PartitionLog(LogState):
             return self.log_start_offset
 
     def readable_end_offset(self, *, committed_only: bool) -> int:
-        """The last stable offset, or the high watermark; raises KAFKA_STORAGE_ERROR."""
+        """Return the last stable offset if `committed_only`, else the high watermark. Raises KAFKA_STORAGE_ERROR."""
         transactions = known_transactions(self) if committed_only and self.producers.has_transactions else None
         if transactions is None:
             return self.high_watermark
         return max(transactions.stable_offset(self.high_watermark), self.log_start_offset)
 
     def aborted_transactions(self, offset: int, end_offset: int) -> tuple[tuple[int, int], ...]:
-        """(producer id, first offset) of those that overlap [offset, end_offset); raises KAFKA_STORAGE_ERROR."""
+        """Return (producer id, first offset) of each aborted transaction that overlaps [offset, end_offset).
+
+        Raise KAFKA_STORAGE_ERROR if the disk can't read them.
+        """
         if not self.producers.has_transactions or offset >= end_offset:
             return ()
         return tuple((abort.producer_id, abort.first_offset) for abort in find_aborts(self, offset, end_offset))
 
     def aborted_ranges(self, offset: int, end_offset: int) -> list[tuple[int, int, int]]:
-        """As `aborted_transactions`, with the offset of each marker as the third value."""
+        """Return (producer id, first offset, marker offset) of the aborted transactions in [offset, end_offset).
+
+        These are the same transactions that `aborted_transactions` returns.
+        """
         if not self.producers.has_transactions or offset >= end_offset:
             return []
         return [(one.producer_id, one.first_offset, one.marker_offset) for one in find_aborts(self, offset, end_offset)]
@@ -261,13 +283,13 @@ class PartitionLog(LogState):
         return state.is_in_transaction(producer_id) and state.entries[producer_id].epoch == epoch
 
     def coordinator_epoch_of(self, producer_id: int) -> int:
-        """The coordinator epoch of the producer's last marker, or -1; raises KAFKA_STORAGE_ERROR."""
+        """Return the coordinator epoch of the producer's last marker, or -1 without one. Raises KAFKA_STORAGE_ERROR."""
         if not self.producers.has_transactions:
             return NO_COORDINATOR_EPOCH
         return known_producers(self).coordinator_writes(producer_id).coordinator_epoch
 
     def open_transactions(self) -> list[OpenTransaction]:
-        """The transactions without a marker, oldest first; raises KAFKA_STORAGE_ERROR."""
+        """Return the transactions that have no marker in this log yet, oldest first. Raises KAFKA_STORAGE_ERROR."""
         transactions = known_transactions(self)
         if transactions is None:
             return []
@@ -287,15 +309,18 @@ class PartitionLog(LogState):
     # ---- cutting at either end
 
     def truncate_to(self, offset: int, *, place: str | None = None) -> None:
-        """Remove everything from `offset` on, durably, including the whole batch that holds it (S5).
+        """Remove everything from `offset` on, durably, including the whole batch that holds `offset` (S5).
 
-        The records are kept in `place` (see `set_aside.py`); without one they are deleted. Raises KAFKA_STORAGE_ERROR
-        if they do not fit, and the log is unchanged then.
+        The removed records are kept in `place` (see `set_aside.py`), or deleted if `place` is None. If the disk has no
+        space to keep them, raise KAFKA_STORAGE_ERROR and leave the log unchanged.
         """
         truncate_to(self, offset, place)
 
     def truncate_fully_and_start_at(self, offset: int, *, place: str | None = None) -> str | None:
-        """Remove all records, durably; the next offset is `offset`. Returns the folder in `place` that keeps them."""
+        """Remove all records durably, and let the empty log continue at `offset`.
+
+        The records are kept in `place`, or deleted if `place` is None. Return the folder that keeps them, if any.
+        """
         return truncate_fully_and_start_at(self, offset, place)
 
     def delete_records_before(self, offset: int) -> None:

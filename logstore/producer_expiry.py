@@ -1,7 +1,7 @@
-"""Remove idempotent producers from memory: by time, and by their number in one log directory.
+"""Forget idempotent producers when they have been idle too long, or when a log directory has too many of them.
 
-Their age is measured by `Disk.uptime_ms`, which only grows while the process runs (S20). Kafka's settings:
-`producer.id.expiration.ms`, `producer.id.expiration.check.interval.ms`.
+The idle time is measured by `Disk.uptime_ms`, which grows only while the process runs (S20). The times correspond to
+Kafka's settings `producer.id.expiration.ms` and `producer.id.expiration.check.interval.ms`.
 """
 
 from __future__ import annotations
@@ -18,14 +18,18 @@ if TYPE_CHECKING:
 EXPIRATION_MS: Final = 86_400_000
 CHECK_INTERVAL_MS: Final = 600_000
 PRODUCERS_MAX: Final = 100_000
-"""In all logs of the directory: about 120 MB, ten times the limit of one log."""
+"""The most producers that all logs of a directory remember together: about 120 MB, ten times the limit of one log."""
 COUNTED_LOGS_PER_S: Final = 100
 COUNT_INTERVAL_S_MAX: Final = 10
-"""Counting the producers visits every log, also on an idle node. So many logs are counted less often."""
+"""The longest time between two counts of the producers.
+
+A count visits every log, even on an idle node. So the interval grows by a second for each `COUNTED_LOGS_PER_S` logs, up
+to this limit.
+"""
 
 
 class ProducerExpiry:
-    """One per log directory."""
+    """Makes the logs of one directory forget idle and surplus producers, and advances `Disk.uptime_ms`."""
 
     def __init__(
         self,
@@ -43,7 +47,7 @@ class ProducerExpiry:
         self._checked_ms = self._counted_ms = 0
 
     def tick(self, now_ms: int) -> None:
-        """Call it about once a second; `now_ms` from a monotonic clock."""
+        """Advance the uptime, and run the checks that are due. Call this about once a second with a monotonic clock."""
         if self._began_ms is None:
             self._began_ms = now_ms
         self._disk.uptime_ms = uptime_ms = now_ms - self._began_ms
@@ -56,7 +60,10 @@ class ProducerExpiry:
             self._limit()
 
     def _limit(self) -> None:
-        """Remove the surplus from the logs that have the most producers."""
+        """Forget producers if the directory has too many, beginning with the logs that have the most.
+
+        In one call, a log loses at most the half of its producers that has been idle longest.
+        """
         surplus = sum(len(log.producers) for log in self._logs.values()) - self._producers_max
         if surplus > 0:
             for log in sorted(self._logs.values(), key=lambda log: -len(log.producers)):

@@ -1,13 +1,15 @@
-"""Free the part of a log's first segment that retention or a trim lets go, by copying the part that must stay.
+"""Free the beginning of a log's first segment, by copying the part that must stay and deleting the original.
 
-Retention deletes whole segments, of a GiB by default, which on a full disk may be all that a partition has. The order
-survives a crash at any point:
-1. If the segment is the active one, the log rolls, so that no append changes it.
-2. Another thread copies the rest, with every CRC checked, and syncs it under a name that recovery deletes.
-3. The log start and a snapshot of the producers there are checkpointed.
+Retention and trims delete only whole segments, which have 1 GiB by default. On a full disk, one segment may be all that
+a partition has. The part that stays is called the rest. The steps have this order, so that a crash at any point is
+safe:
+1. If the segment is active, the log rolls, so that no append changes the segment.
+2. Another thread copies the rest with every CRC checked, and syncs it under a name that recovery deletes.
+3. The new log start is checkpointed, with a snapshot of the producers at that offset.
 4. The rest takes the place of the segment (`segments/segment_swap.py`).
+
 Invariants: the rest has every batch with a record that is not committed, or that is above the log start and within
-`retention.ms` and `retention.bytes` (S1); the copy leaves space for the metadata journal (S19).
+`retention.ms` and `retention.bytes` (S1). The copy leaves space for the metadata journal (S19).
 """
 
 from __future__ import annotations
@@ -36,11 +38,11 @@ if TYPE_CHECKING:
 
 STEP_BYTES: Final = 256 << 10
 COPIED_PER_FREED_MAX: Final = 16
-"""Retention copies at most this many bytes to free one; otherwise each expiring batch would cause a copy."""
+"""The most bytes that retention copies for each byte freed. Otherwise each expiring batch would cause a copy."""
 
 
 class Cut(NamedTuple):
-    """The first `freed_bytes` of a segment may go; the other `kept_bytes` begin at `offset`."""
+    """Where a segment can be shortened. Its first `freed_bytes` may go. The other `kept_bytes` begin at `offset`."""
 
     segment: Segment
     offset: int
@@ -54,14 +56,19 @@ class Cut(NamedTuple):
 
 
 def _left_bytes(segment: Segment) -> int:
-    """What a copy leaves free: less than coordinators do, so that it also fits after they have used their share."""
+    """Return the free space that the copy must leave on the disk.
+
+    That is less than coordinators must leave, so that a copy can still fit after they have used their part of the
+    reserve.
+    """
     return min(METADATA_BYTES // 2, segment.disk.reserved_bytes // 4)
 
 
 def find_cut(log: PartitionLog, now_ms: int) -> Cut | None:
-    """Find where the first segment can be cut; None if all of it stays, or none.
+    """Return where the log's first segment can be shortened, by retention or because the log start lies within it.
 
-    `now_ms`: the wall clock. Raises OSError or KAFKA_STORAGE_ERROR; notes damage.
+    Return None if all of the segment must stay, or if all of it can go. `now_ms` is the wall clock. Damage on the way
+    is recorded. Raises OSError or KAFKA_STORAGE_ERROR.
     """
     expired = find_expired_cut(log, log.config.own_retention, now_ms, upper_offset=log.high_watermark)
     if expired is not None and expired.offset >= log.log_start_offset:
@@ -70,7 +77,11 @@ def find_cut(log: PartitionLog, now_ms: int) -> Cut | None:
 
 
 def find_expired_cut(log: PartitionLog, retention: Retention, now_ms: int, *, upper_offset: int) -> Cut | None:
-    """As `find_cut`, by this retention alone; None also if the cut is not worth its copy."""
+    """Return where `retention` lets the log's first segment be shortened, at most at `upper_offset`.
+
+    Return None if there is no such place, or if the copy would be too large for the bytes that it frees. Raises as
+    `find_cut`.
+    """
     cut = _cut_first_segment(log, lambda first: min(_retained_offset(log, first, retention, now_ms), upper_offset))
     return None if cut is None or cut.kept_bytes > COPIED_PER_FREED_MAX * cut.freed_bytes else cut
 
@@ -91,7 +102,10 @@ def _is_usable(log: PartitionLog) -> bool:
 
 
 def _cut_at(segment: Segment, offset: int) -> Cut | None:
-    """The cut before the batch that holds `offset`, or that follows it after compaction."""
+    """Return the cut before the batch that holds `offset`, or before the next batch if `offset` is in a hole.
+
+    Return None if no batch of the segment would go, or if no batch would stay.
+    """
     head = segment.locate(offset) if segment.base_offset < offset < segment.next_offset else None
     if head is None or not head.position:
         return None
@@ -99,7 +113,7 @@ def _cut_at(segment: Segment, offset: int) -> Cut | None:
 
 
 def _retained_offset(log: PartitionLog, segment: Segment, retention: Retention, now_ms: int) -> int:
-    """The offset in the first segment below which retention would delete all batches if each were a segment."""
+    """Return the first offset of `segment` that `retention` would keep if it could delete single batches."""
     offset = segment.base_offset
     if 0 <= retention.size_bytes < log.size_bytes:
         offset = _offset_by_size(segment, log.size_bytes - retention.size_bytes)
@@ -109,7 +123,7 @@ def _retained_offset(log: PartitionLog, segment: Segment, retention: Retention, 
 
 
 def _offset_by_size(segment: Segment, surplus_bytes: int) -> int:
-    """The offset after the last batch that ends within the first `surplus_bytes`."""
+    """Return the offset after the last batch that ends within the first `surplus_bytes` of the segment."""
     near = segment.locate(segment.base_offset + segment.offset_index.offset_before(surplus_bytes))
     if near is None or near.position > surplus_bytes:
         return segment.base_offset  # the index was wrong, and is rebuilt now
@@ -122,7 +136,7 @@ def _offset_by_size(segment: Segment, surplus_bytes: int) -> int:
 
 
 def _offset_by_age(segment: Segment, oldest_ms: int) -> int:
-    """The offset after the last batch that is older than `oldest_ms` and follows no younger one."""
+    """Return the offset up to which all batches of the segment are older than the timestamp `oldest_ms`."""
     offset = segment.base_offset
     if segment.first_timestamp_ms < oldest_ms and segment.max_timestamp_ms >= 0:
         for head in segment.heads(*segment.start_for_timestamp(oldest_ms - 1)):
@@ -134,10 +148,13 @@ def _offset_by_age(segment: Segment, oldest_ms: int) -> int:
 
 
 class Shortening:
-    """Carries out one cut: call `prepare`, then `copy`, each until it returns False, then `replace`; `discard` always.
+    """Shortens one segment at a `Cut`, in steps between which the log may change.
 
-    `copy` and `discard` may run in any thread, the others run on the owner's. All but `discard` raise OSError or
-    KAFKA_STORAGE_ERROR, and leave every record readable that must stay. The log may change between the calls.
+    Call `prepare` until it returns False, then `copy` until it returns False, and then `replace`. Always call `discard`
+    at the end. `copy` and `discard` may run in any thread, and the other methods run on the node's loop.
+
+    All methods except `discard` may raise OSError or KAFKA_STORAGE_ERROR. Every record that must stay is still readable
+    after such an error.
     """
 
     def __init__(self, log: PartitionLog, cut: Cut) -> None:
@@ -164,7 +181,10 @@ class Shortening:
         return is_same and _is_usable(log) and log.segments.holds([self._cut.segment])
 
     def prepare(self) -> bool:
-        """Read some of the batch headers before the cut, for the state of their producers (S13, T1)."""
+        """Do one step of rebuilding the producer state at the cut, and return whether to call again.
+
+        The state is saved as a snapshot, because the batches that it comes from will be deleted (S13, T1).
+        """
         if not self.is_current:
             return False
         with self._noting_damage():
@@ -183,10 +203,11 @@ class Shortening:
             note_damage(self._log, self._cut.segment, broken)
 
     def copy(self) -> bool:
-        """Copy about `STEP_BYTES`."""
+        """Copy about `STEP_BYTES` more of the part that stays, and return whether to call again."""
         try:
             return next(self._steps, False)
         except BrokenBatchError as broken:
+            # Only the node's loop may change the log, so `replace` records the damage.
             self._broken = broken
             return False
 
@@ -218,7 +239,7 @@ class Shortening:
             raise storage_refusal(f"{free_bytes} bytes are free, and a copy of {size_bytes} must leave {left_bytes}")
 
     def replace(self) -> bool:
-        """Put the copy in the segment's place; False if the log has changed or is damaged (S18)."""
+        """Put the copy in the segment's place. Return False if the log has changed or is damaged (S18)."""
         log, cut = self._log, self._cut
         if self._broken is not None and self.is_current:
             note_damage(log, cut.segment, self._broken)
@@ -226,7 +247,7 @@ class Shortening:
             return False
         aborts = find_aborts(log, cut.offset, cut.segment.next_offset)
         if not self.is_current:
-            return False  # the search has found damage
+            return False  # the search for aborts has found damage
         if self._producers is not None:
             log.producers.add_snapshot(cut.offset, self._producers)
         log.delete_records_before(cut.offset)
@@ -235,7 +256,8 @@ class Shortening:
         try:
             self._storage.rename(stem(log.folder, cut.offset) + LOG_SUFFIX + CLEANED_SUFFIX, rest)
         except FileNotFoundError:
-            return False  # recovery took it for a leftover of the last process
+            # Recovery deletes leftover `.cleaned` files in the background, and has deleted this copy as one of them.
+            return False
         except OSError as error:
             log.disk.refuse_or_fail(error, f"no space for {rest}")
         self._file = None

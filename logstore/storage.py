@@ -1,7 +1,7 @@
-"""The disk as an interface: logstore reads and writes files only through `Storage`, and no other module imports `os`.
+"""The interface through which logstore reads and writes all files. No other module of logstore imports `os`.
 
-`PosixStorage` is the real implementation; the simulator's may lose, tear or keep whatever was not synced. Both raise
-OSError. A handle is an integer that is valid only for the storage that returned it.
+`PosixStorage` is the real implementation. The simulator has another implementation, which may lose, tear or keep
+whatever was not synced. Both raise OSError. A handle is an integer that is valid only for the storage that returned it.
 """
 
 import contextlib
@@ -21,11 +21,15 @@ TRANSIENT_ERRORS: Final = OUT_OF_SPACE | OUT_OF_DESCRIPTORS
 """Errors that go away without a repair of the disk."""
 
 _RWF_NOWAIT: Final[int | None] = getattr(os, "RWF_NOWAIT", None)
-"""Linux only; without it nothing is read ahead."""
+"""The flag that makes a read fail instead of waiting for the disk. Only Linux has it, and `read_ahead` needs it."""
 _SYNC_FILE_RANGE_WRITE: Final = 2
-"""Without the flags that wait: these would take a write error away from the next fdatasync (S19)."""
+"""The flag that makes sync_file_range(2) start writing without waiting.
+
+The flags that wait must not be added, because such a call would consume a write error that the next fdatasync has to
+report (S19).
+"""
 _PAGES_BYTES: Final = 1 << 16
-"""A multiple of every page size."""
+"""A multiple of every page size, so that rounding down to it gives a page boundary on any system."""
 
 
 class FileStatus(NamedTuple):
@@ -38,7 +42,7 @@ class Storage(Protocol):
     """The operations of a disk. Sizes and positions are bytes."""
 
     def open(self, path: str, *, create: bool = False) -> int:
-        """Open for reading and writing; raises FileNotFoundError if the file is missing and `create` is false."""
+        """Open a file for reading and writing. Raise FileNotFoundError if it is missing and `create` is false."""
         ...
 
     def open_read_only(self, path: str) -> int: ...
@@ -46,7 +50,7 @@ class Storage(Protocol):
     def close(self, handle: int) -> None: ...
 
     def pread(self, handle: int, size_bytes: int, position: int, /) -> bytes:
-        """Read `size_bytes` from `position`; fewer only at the end of the file."""
+        """Read `size_bytes` from `position`. The result is shorter only if the file ends before."""
         ...
 
     def read_ahead(self, handle: int, size_bytes: int, position: int, /) -> None:
@@ -54,10 +58,10 @@ class Storage(Protocol):
         ...
 
     def drop_clean_pages(self, handle: int, position: int, /) -> None:
-        """Drop clean pages from `position` on, if the system can, so that the next read comes from the disk.
+        """Drop the file's clean pages from `position` on from the page cache, so that the next read uses the disk.
 
-        After a failed fsync Linux marks pages as clean that never reached the disk ("fsyncgate"); the next process
-        would take them for durable.
+        After a failed fsync, Linux marks pages as clean although they never reached the disk ("fsyncgate"). The next
+        process would read these pages and take them for durable. Do nothing if the system has no such call.
         """
         ...
 
@@ -68,24 +72,25 @@ class Storage(Protocol):
     def truncate(self, handle: int, size_bytes: int, /) -> None: ...
 
     def start_writeback(self, handle: int, /) -> None:
-        """Start writing the file's changed pages, if the system can; in any thread.
+        """Start writing the file's changed pages to the disk, if the system can. Any thread may call this.
 
-        Makes nothing durable and raises nothing: the next `fdatasync` waits for the pages, and reports their errors.
+        The call makes nothing durable and raises nothing. The next `fdatasync` waits for the pages, and reports their
+        errors.
         """
         ...
 
     def fdatasync(self, handle: int, /) -> None:
-        """Make the file's bytes and size durable; in any thread."""
+        """Make the file's bytes and size durable. Any thread may call this."""
         ...
 
     def fsync(self, handle: int, /) -> None: ...
 
     def fsync_directory(self, path: str) -> None:
-        """Make the names in this directory durable; in any thread."""
+        """Make the creations, renames and deletions of files in this directory durable. Any thread may call this."""
         ...
 
     def status(self, path: str) -> FileStatus | None:
-        """Size, modification time and kind; None if there is no such file."""
+        """Return the size, modification time and kind of a file or directory, or None if it does not exist."""
         ...
 
     def set_modified(self, handle: int, modified_ms: int, /) -> None:
@@ -95,7 +100,7 @@ class Storage(Protocol):
     def list_directory(self, path: str) -> list[str]: ...
 
     def make_directory(self, path: str) -> None:
-        """Raises FileExistsError if it exists."""
+        """Create a directory. Raise FileExistsError if it exists."""
         ...
 
     def rename(self, source: str, target: str) -> None:
@@ -107,20 +112,26 @@ class Storage(Protocol):
     def remove_directory(self, path: str) -> None: ...
 
     def free_bytes(self, path: str) -> int:
-        """The free space beneath this path for an ordinary user."""
+        """Return the bytes that an ordinary user can still write to the file system that contains `path`."""
         ...
 
     def total_bytes(self, path: str) -> int:
-        """The size of the file system beneath this path."""
+        """Return the size of the file system that contains `path`."""
         ...
 
     def lock(self, path: str) -> int:
-        """Lock this file, which is created if missing; raises BlockingIOError if another process has the lock."""
+        """Lock a file, which is created if it is missing, and return the handle that holds the lock.
+
+        Raise BlockingIOError if another process has the lock.
+        """
         ...
 
 
 class PosixStorage:
-    """The real disk. Frequent calls are the system calls themselves, without a Python function between."""
+    """The `Storage` of the real disk.
+
+    The frequent methods are the functions of `os` themselves, which saves a Python call each time.
+    """
 
     close = staticmethod(os.close)
     pread = staticmethod(os.pread)
@@ -140,10 +151,14 @@ class PosixStorage:
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
     def read_ahead(self, handle: int, size_bytes: int, position: int, /) -> None:
-        """Ask the kernel to read if the last byte is not cached; its own read-ahead ends after 128 KiB."""
+        """Ask the kernel to load these bytes into the page cache, unless their last byte is cached already.
+
+        The kernel's own read-ahead is not enough, because it ends after 128 KiB.
+        """
         if _RWF_NOWAIT is None:
             return
         try:
+            # This read only tests the cache: it raises BlockingIOError if it would have to wait for the disk.
             os.preadv(handle, [bytearray(1)], position + size_bytes - 1, _RWF_NOWAIT)
         except BlockingIOError:
             with contextlib.suppress(OSError):
@@ -152,7 +167,11 @@ class PosixStorage:
             return  # the file system does not support RWF_NOWAIT
 
     def drop_clean_pages(self, handle: int, position: int, /) -> None:
-        """Start at a page boundary, since the kernel keeps a page that is named only in part."""
+        """Drop the cached pages from `position` on.
+
+        The position is rounded down to a page boundary, because the kernel keeps a page that the range covers only in
+        part.
+        """
         if hasattr(os, "posix_fadvise"):
             os.posix_fadvise(handle, position // _PAGES_BYTES * _PAGES_BYTES, 0, os.POSIX_FADV_DONTNEED)
 
@@ -199,7 +218,7 @@ class PosixStorage:
 
 @functools.cache
 def _sync_file_range() -> Callable[[int, int, int, int], int] | None:
-    """Linux's sync_file_range(2), which `os` lacks; None elsewhere."""
+    """Return Linux's sync_file_range(2), which `os` lacks, or None if it is not available."""
     try:
         import ctypes  # noqa: PLC0415 - not needed for a start, and some builds of Python lack it
 

@@ -1,7 +1,7 @@
 """A sync without records, which shows how fast a log directory is while nothing is written to it.
 
-The probe writes the directory's proof once more and syncs it, so it needs no file and no space of its own. It is a
-log to the flusher, which therefore times it like any other sync, and waits for it when the directory is closed.
+The probe writes the directory's proof once more and syncs it, so it needs no file and no space of its own. The flusher
+treats the probe as a log. So it times the probe like any other sync, and waits for it when the directory is closed.
 """
 
 import contextlib
@@ -14,14 +14,14 @@ from wire.errors import RefusedError
 
 
 class SyncProbe:
-    """A `SyncedLog` without records; used on the owner's thread."""
+    """A stand-in for a log (`SyncedLog`), whose syncs only measure the disk's speed. Only the node's loop uses it."""
 
     def __init__(self, disk: Disk, config: LogConfig) -> None:
         self.config = config
         self._disk = disk
 
     def is_sync_small(self) -> bool:
-        return False  # it has a path, and no open file
+        return False  # a small sync needs an open file, and the probe syncs by path
 
     def begin_sync(self) -> LogSync | None:
         proof = self._disk.proof
@@ -47,7 +47,7 @@ class SyncProbe:
         return sync
 
     def finish_sync(self, sync: LogSync) -> None:
-        """A failed probe takes the directory offline, as any failed sync does (S19)."""
+        """Apply the result of the probe. A failed probe takes the directory offline, as any failed sync does (S19)."""
         if sync.is_done:
             self._disk.proof.on_synced(sync.proof_sequence)
         elif sync.error is not None and not sync.lacked_descriptors:

@@ -1,8 +1,8 @@
-"""What a broker needs of a log whose older records are in a store: how far it may be freed, and its producers.
+"""What a broker needs of a log whose older records are in a store: how much of it may be freed, and its producers.
 
-A tiered log applies no retention by itself. Its leader computes an offset here, has the quorum commit it, and then
-deletes the records before it (R1). A replica that starts there gets the producers' state from the leader (S13).
-All functions raise OSError and KAFKA_STORAGE_ERROR.
+A tiered log applies no retention by itself. Its leader computes an offset with this module, has the quorum commit that
+offset, and then deletes the records before it (R1). A replica that starts at that offset gets the producer state from
+the leader (S13). All functions may raise OSError and KAFKA_STORAGE_ERROR.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ if TYPE_CHECKING:
 
 
 def retained_offset(log: PartitionLog, retention: Retention, now_ms: int, *, upper_offset: int, is_full: bool) -> int:
-    """The first offset that `retention` keeps, at most `upper_offset`. It is within a segment only on a full disk."""
+    """Return the first offset that `retention` keeps. It frees nothing from `upper_offset` or the high watermark on.
+
+    Normally only whole segments are freed. If the disk `is_full`, the offset may lie within the first segment.
+    """
     log.disk.note_clock(now_ms)
     upper_offset = min(upper_offset, log.high_watermark)
     offset = log.log_start_offset
@@ -36,12 +39,12 @@ def retained_offset(log: PartitionLog, retention: Retention, now_ms: int, *, upp
 
 
 def newest_ms_below(log: PartitionLog, offset: int) -> int:
-    """The greatest timestamp of the segments that begin below `offset`; -1 if there is none."""
+    """Return the greatest timestamp of the segments that begin below `offset`, or -1 if there is none."""
     return max((one.max_timestamp_ms for one in log.segments if one.base_offset < offset), default=-1)
 
 
 def position_of(log: PartitionLog, offset: int) -> int:
-    """The bytes before `offset` in its segment."""
+    """Return the byte position of the batch with `offset` within its segment, or 0 if the search meets damage."""
     segment = next(log.segments.from_offset(offset), None)
     if segment is None or offset <= segment.base_offset:
         return 0
@@ -54,7 +57,10 @@ def position_of(log: PartitionLog, offset: int) -> int:
 
 
 def bytes_from(log: PartitionLog, offset: int, position: int) -> int:
-    """The bytes from `offset` to the log's end; `position` is its `position_of`, which may be kept."""
+    """Return the size of the log from `offset` to its end.
+
+    `position` must be `position_of(log, offset)`. It is an argument so that the caller can cache it.
+    """
     return max(0, sum(segment.size_bytes for segment in log.segments.from_offset(offset)) - position)
 
 
@@ -67,7 +73,11 @@ def lacks_producers(log: PartitionLog) -> bool:
 
 
 def producers_before(log: PartitionLog, offset: int) -> Generator[None, None, bytes]:
-    """Compute the snapshot of the producers below `offset`; the caller may pause at each step."""
+    """Build a snapshot of the producer state as it was at `offset`, and return its bytes as the generator's value.
+
+    The generator yields after each step, so that the caller can do other work. It raises KAFKA_STORAGE_ERROR if the log
+    was truncated or its start has moved meanwhile.
+    """
     unchanged = log.generation, log.log_start_offset
     first = log.segments[0]
     try:
@@ -86,12 +96,13 @@ def producers_before(log: PartitionLog, offset: int) -> Generator[None, None, by
 
 
 def adopt_producers(log: PartitionLog, snapshot: bytes) -> None:
-    """Give an empty log the snapshot of the producers below its start, durably."""
+    """Give an empty log the producer state at its start, from the leader's `snapshot`, and store it durably."""
     assert log.log_start_offset == log.log_end_offset, log
     try:
         state = ProducerState.parse(snapshot, now_ms=log.disk.uptime_ms)
     except SnapshotError as error:
         raise storage_refusal(f"the leader's producers of {log.name} can't be read: {error}") from None
+    # A snapshot that knows no producer and may have forgotten any says no more than the empty log's own state.
     if state.entries or state.forgotten_up_to != ANYTHING_FORGOTTEN:
         log.producers.adopt(state, log.log_start_offset)
         log.disk.write_checkpoints(must_succeed=True)

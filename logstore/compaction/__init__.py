@@ -1,1 +1,1 @@
-"""Cleaning: the last record of each key stays."""
+"""Log compaction, also called cleaning, which keeps only the last record of each key."""

@@ -1,7 +1,7 @@
-"""The log file and indexes that a cleaning writes, under `.cleaned` names.
+"""Write the new log file and indexes of a cleaning or a shortening, under names that end with `.cleaned`.
 
-Used in the cleaner's thread. Invariant: everything is synced when `finish` returns. Index entries follow the rules of
-`Segment.note_batch`; the segment rebuilds them if they are wrong.
+This runs in the thread that copies the batches. The index entries follow the rules of `Segment.note_batch`, and the
+segment rebuilds them if they are wrong. Invariant: everything is synced when `finish` returns.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ WRITE_BYTES: Final = 1 << 20
 
 
 class CleanedSegment(NamedTuple):
-    """Synced files under `.cleaned` names, and the segments that they can replace."""
+    """A compacted segment whose `.cleaned` files are synced, and the old segments that it can replace."""
 
     replaced: tuple[Segment, ...]
     size_bytes: int
     aborts: tuple[Abort, ...]
-    """For its index of aborted transactions."""
+    """The entries for the new segment's index of aborted transactions."""
 
     @property
     def base_offset(self) -> int:
@@ -42,10 +42,10 @@ class CleanedSegment(NamedTuple):
 
 
 class CleanedFile:
-    """One segment that is being written; call `finish` or `discard` at the end."""
+    """The files of one new segment while they are written. Call `finish` or `discard` at the end."""
 
     def __init__(self, storage: Storage, folder: str, base_offset: int, *, index_interval_bytes: int) -> None:
-        """Raises OSError."""
+        """Create the empty log file. Raises OSError."""
         self.base_offset = base_offset
         self.size_bytes = 0
         self._storage = storage
@@ -103,7 +103,7 @@ class CleanedFile:
                 self._storage.close(handle)
 
     def discard(self) -> None:
-        """Delete the files; the next start deletes what is left."""
+        """Delete the files, and ignore errors, because the next start deletes leftover `.cleaned` files."""
         self._close()
         for suffix in (LOG_SUFFIX, OffsetIndex.SUFFIX, TimeIndex.SUFFIX):
             with contextlib.suppress(OSError):

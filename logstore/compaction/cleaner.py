@@ -1,9 +1,12 @@
-"""Compaction on the owner's thread: select what can be cleaned, and replace segments by cleaned ones.
+"""The part of compaction that runs on the node's loop: select what to clean, and swap in the cleaned segments.
 
-The cleaner leaves alone the active segment, everything from the last stable offset on (T1) or younger than
-`min.compaction.lag.ms`, segments where recovery may start, and logs that are damaged (S18) or could not be read. A
-cleaning runs in another thread (`Cleaning`), so its segments are replaced only if they are still in the log. Source:
-Kafka's LogCleanerManager, KIP-354 for the maximum lag.
+The copying runs in another thread (`Cleaning`), and the log may change meanwhile. So segments are replaced only if they
+are still in the log. The cleaner leaves these alone:
+- the active segment, and the segments in which recovery may start,
+- everything from the last stable offset on (T1), or younger than `min.compaction.lag.ms`,
+- logs that are damaged (S18) or could not be read.
+
+Sources: Kafka's LogCleanerManager, and KIP-354 for the maximum lag.
 """
 
 from __future__ import annotations
@@ -29,7 +32,10 @@ NO_BATCHES: Final[frozenset[int]] = frozenset()
 
 
 class CleanableLog(NamedTuple):
-    """The first `segments` of a log, which may be cleaned; the dirty part starts at `first_dirty_offset`."""
+    """The part of a log that may be compacted now. `segments` is the number of its segments, from the first on.
+
+    The records from `first_dirty_offset` on are dirty, which means that they have not been compacted yet.
+    """
 
     log: PartitionLog
     segments: int
@@ -37,7 +43,7 @@ class CleanableLog(NamedTuple):
     clean_bytes: int
     dirty_bytes: int
     is_overdue: bool
-    """Because of `max.compaction.lag.ms`, or because tombstones can be removed."""
+    """Whether a cleaning is due at any dirty ratio, as `max.compaction.lag.ms` has passed or tombstones can go."""
 
     @property
     def dirty_ratio(self) -> float:
@@ -52,13 +58,15 @@ class CleanableLog(NamedTuple):
 def find_cleanable(
     log: PartitionLog, now_ms: int, *, drops_tombstones: bool, after_checkpoint: bool = False
 ) -> CleanableLog | None:
-    """Find the part of a log that can be cleaned; None if there is none. Raises OSError or RefusedError.
+    """Return the part of a log that can be cleaned, or None if there is none. Raises OSError or RefusedError.
 
-    `now_ms`: the wall clock. `after_checkpoint`: assume that the whole log is synced and its recovery point written.
+    `now_ms` is the wall clock, and `plan_cleaning` explains `drops_tombstones`. With `after_checkpoint`, the result is
+    what could be cleaned once the whole log is synced and its recovery point is checkpointed.
     """
     compaction = log.compaction
     if not log.config.compacts or log.is_closed or log.damaged_from is not None or log.disk.failure is not None:
         return None
+    # Cleaning makes holes, so a checkpoint must say first that the log may have holes.
     if compaction.stopped_by is not None or not (compaction.holes_are_written or after_checkpoint):
         return None
     segments = list(log.segments)
@@ -92,7 +100,10 @@ def _cleanable_segments(log: PartitionLog, segments: list[Segment], now_ms: int,
 
 
 def _cleanable_end_offset(log: PartitionLog) -> int:
-    """A record beyond this offset may still be truncated or aborted, so it must not supersede another one."""
+    """Return the offset up to which the log may be compacted.
+
+    A later record may still be truncated or aborted, so it must not supersede an older record of its key.
+    """
     return log.last_stable_offset
 
 
@@ -102,10 +113,11 @@ def _exceeds_lag(log: PartitionLog, dirty: list[Segment], now_ms: int) -> bool:
 
 
 def plan_cleaning(found: CleanableLog, now_ms: int, *, drops_tombstones: bool) -> CleaningPlan:
-    """Plan a cleaning; raises KAFKA_STORAGE_ERROR if the disk cannot read the producers.
+    """Collect what the cleaner's thread needs for a cleaning. Raise KAFKA_STORAGE_ERROR if the disk can't read it.
 
-    `drops_tombstones`: every replica has all records below the high watermark, so none can restore a deleted key,
-    and none has records of a transaction without its marker.
+    `drops_tombstones` allows the removal of old tombstones and markers. Set it only if every replica has all records
+    below the high watermark. Otherwise a replica that lags could bring back a deleted key, or keep the records of a
+    transaction without ever getting its marker.
     """
     log = found.log
     segments = tuple(log.segments)[: found.segments]
@@ -136,7 +148,10 @@ def _producer_batch_ends(log: PartitionLog) -> frozenset[int]:
 
 
 def is_current(log: PartitionLog, plan: CleaningPlan) -> bool:
-    """Whether the result of the cleaning can still be used."""
+    """Return whether the result of a cleaning can still be used.
+
+    It can't if the log was truncated, closed or damaged since the plan, went offline, or is not compacted any more.
+    """
     return (
         not log.is_closed
         and log.damaged_from is None
@@ -147,7 +162,10 @@ def is_current(log: PartitionLog, plan: CleaningPlan) -> bool:
 
 
 def replace_segments(log: PartitionLog, plan: CleaningPlan, cleaned: CleanedSegment) -> bool:
-    """Replace segments by the cleaned one; False if the log has changed. An OSError takes the directory offline."""
+    """Put a cleaned segment in the place of its old segments. Return False if the log has changed since the plan.
+
+    An OSError takes the directory offline, and is raised.
+    """
     if not is_current(log, plan) or not log.segments.holds(cleaned.replaced):
         return False
     log.compaction.may_have_holes = True
@@ -158,7 +176,7 @@ def replace_segments(log: PartitionLog, plan: CleaningPlan, cleaned: CleanedSegm
 
 
 def _swap_files(log: PartitionLog, cleaned: CleanedSegment) -> None:
-    """Rename the files; the folder is synced later."""
+    """Rename the files as `segment_swap.py` describes, and update the log's segments. The folder is synced later."""
     storage, folder, base_offset = log.disk.storage, log.folder, cleaned.base_offset
     log.compaction.has_unsynced_names = True
     swap = swap_path(folder, base_offset, cleaned.next_offset)
@@ -183,7 +201,10 @@ def _swap_files(log: PartitionLog, cleaned: CleanedSegment) -> None:
 
 
 def complete(log: PartitionLog, cleaning: Cleaning) -> None:
-    """Advance the clean end after the last step, which synced the folder."""
+    """Record a finished cleaning in the log's state: the new end of the clean part, and when tombstones are due.
+
+    Call this after the cleaning's last step, which has synced the folder.
+    """
     compaction = log.compaction
     if not is_current(log, cleaning.plan):
         return
@@ -193,7 +214,10 @@ def complete(log: PartitionLog, cleaning: Cleaning) -> None:
 
 
 def note_damage_found(log: PartitionLog, plan: CleaningPlan, damaged: DamagedSegmentError) -> bool:
-    """Mark the log as damaged (S18); False if the damaged segment was truncated or deleted during the cleaning."""
+    """Record damage that a cleaning has found as a gap, and mark the log as damaged (S18).
+
+    Return False and record nothing if the log has changed or the segment was deleted during the cleaning.
+    """
     if not is_current(log, plan) or not log.segments.holds((damaged.segment,)):
         return False
     log.positions = None

@@ -1,20 +1,21 @@
-"""One cleaning of one log: keep the last record of each key (`cleanup.policy=compact`).
+"""One cleaning of one log, which keeps the last record of each key (`cleanup.policy=compact`).
 
-Runs in the cleaner's thread, step by step, over inactive segments. It uses the storage only; the owner's thread puts
-the resulting `CleanedSegment`s in place (`cleaner.py`). First an `OffsetMap` is filled with the keys of the dirty part,
-until it is full. Then all segments up to there are copied without superseded records, several small ones into one.
-Sources: Kafka's Cleaner, KIP-58, KIP-534.
-A batch with a wrong CRC raises DamagedSegmentError, malformed records RefusedError; the log stays as it is.
-Invariants:
-- Offsets do not change: a batch keeps its offsets, epoch and sequences.
+A cleaning runs step by step in the cleaner's thread, and reads only segments that are not active. It uses only the
+storage, and the node's loop puts each resulting `CleanedSegment` in place (`cleaner.py`). The cleaning first fills an
+`OffsetMap` with the keys of the dirty part, until the map is full. It then copies all segments up to that offset
+without the superseded records, and merges small segments. Sources: Kafka's Cleaner, KIP-58, KIP-534.
+
+A batch with a wrong CRC raises DamagedSegmentError, and malformed records raise RefusedError. The segment then stays as
+it is. Invariants:
+- A batch keeps its offsets, epoch and sequences.
 - The oldest segments are cleaned first, so a crash never leaves a key's older record without its tombstone.
-- A tombstone is removed only if it was in the clean part before this cleaning (`first_dirty_offset`),
-  `delete.retention.ms` after that. Until then consumers that read from the beginning see the deletion.
-- A batch that is too large to decompress stays whole. So do all tombstones after it, because it may have their keys.
-- The last five batches of a producer stay, empty if necessary, since retries are recognized from the log alone (S13).
-  So does the last batch of the cleaned part, so that the log's end does not change.
+- A tombstone is removed only if it was in the clean part before this cleaning (`first_dirty_offset`), and only
+  `delete.retention.ms` after it became clean. Until then, consumers that read from the beginning see the deletion.
+- A batch that is too large to decompress stays whole. All tombstones after it stay too, because it may have their keys.
+- The last five batches of a producer stay, without records if necessary, because retries are recognised from the log
+  alone (S13). The last batch of the cleaned part stays too, so that the log's end does not change.
 - Records of aborted transactions supersede nothing, and are removed (T1). A marker stays as long as a batch of its
-  transaction does, and is then removed as a tombstone is. The last marker of a producer stays, since it fences (T4).
+  transaction does, and is then removed like a tombstone. A producer's last marker stays, because it fences (T4).
 """
 
 from __future__ import annotations
@@ -49,15 +50,15 @@ if TYPE_CHECKING:
     from logstore.storage import Bytes, Storage
 
 STEP_BYTES: Final = 512 << 10
-"""Bytes read and written by one step; the throttle applies between steps."""
+"""The bytes that one step of a cleaning reads and writes. The caller throttles the cleaner between steps."""
 REST_BYTES: Final = 32 << 10
-"""Bytes between two calls of `rest`, which lets the owner's thread have the interpreter."""
+"""The bytes between two calls of `rest`, in which the cleaner pauses so that the node's loop gets the interpreter."""
 HORIZON_MAX_MS: Final = 1 << 53
-"""The year 287396, for any greater `delete.retention.ms`."""
+"""The latest delete horizon that is written (the year 287396), however large `delete.retention.ms` is."""
 
 
 class SegmentFile(NamedTuple):
-    """A segment when the cleaning was planned."""
+    """The path, offsets and size that a segment had when the cleaning was planned."""
 
     path: str
     base_offset: int
@@ -66,7 +67,7 @@ class SegmentFile(NamedTuple):
 
 
 class CleaningPlan(NamedTuple):
-    """The segments to clean, from the log's first one on, and the settings."""
+    """The input of a cleaning: the segments to clean, beginning with the log's first segment, and the settings."""
 
     folder: str
     segments: tuple[Segment, ...]
@@ -76,9 +77,9 @@ class CleaningPlan(NamedTuple):
     now_ms: int
     drops_tombstones: bool
     producer_batch_ends: frozenset[int]
-    """Last offsets of the batches that the producer state needs."""
+    """The last offsets of the batches and markers that must stay, because the producer state is rebuilt from them."""
     aborts: tuple[Abort, ...]
-    """The aborted transactions that overlap the segments; all others there are committed."""
+    """The aborted transactions that overlap the segments. All other transactions in the segments are committed."""
     reserved_bytes: int
     generation: int
 
@@ -88,7 +89,7 @@ class CleaningPlan(NamedTuple):
 
 
 class DamagedSegmentError(Exception):
-    """A segment below the high watermark is damaged (S18)."""
+    """The cleaner has found damage in a segment with committed records (S18). `gap` is the damaged range."""
 
     def __init__(self, segment: Segment, gap: Gap, reason: str) -> None:
         super().__init__(f"offsets {gap.offset} to {gap.next_offset - 1}: {reason}")
@@ -112,7 +113,10 @@ class CleaningTotals:
 
 
 class Cleaning:
-    """Call `step` until it returns None, never from two threads at once; `discard` cancels the cleaning."""
+    """One compaction of one log, which is carried out in steps.
+
+    Call `step` until it returns None, and never from two threads at once. `discard` cancels the cleaning.
+    """
 
     def __init__(
         self,
@@ -122,13 +126,16 @@ class Cleaning:
         buffer_bytes: int,
         rest: Callable[[], object] = lambda: None,
     ) -> None:
-        """`buffer_bytes`: the size of the offset map. `rest` is called every few KiB, in the cleaner's thread."""
+        """Prepare the cleaning. `buffer_bytes` limits the memory of the offset map.
+
+        The cleaner's thread calls `rest` every `REST_BYTES`, so that it can pause for other threads.
+        """
         self.plan = plan
         self.totals = CleaningTotals()
         self.end_offset = plan.first_dirty_offset
-        """The log is clean up to there after the last step."""
+        """The offset up to which the log is clean once the last step is done."""
         self.first_horizon_ms: int | None = None
-        """When the first remaining tombstone or marker can be removed."""
+        """The earliest time at which a tombstone or marker that this cleaning has kept can be removed."""
         self._storage = storage
         self._rest = rest
         self._map = OffsetMap(buffer_bytes=buffer_bytes, keys_max=plan.end_offset - plan.first_dirty_offset)
@@ -139,9 +146,10 @@ class Cleaning:
         self._steps = self._run()
 
     def step(self) -> StepProgress | CleanedSegment | None:
-        """Do the next step, in any thread; None after the last one. Put a CleanedSegment in place before the next step.
+        """Do the next step of the cleaning, in any thread. Return None when the cleaning is finished.
 
-        Raises DamagedSegmentError, RefusedError or OSError, which end the cleaning.
+        If the result is a CleanedSegment, the caller must put it in place before the next step. Raises
+        DamagedSegmentError, RefusedError or OSError, each of which ends the cleaning.
         """
         try:
             return next(self._steps, None)
@@ -150,7 +158,7 @@ class Cleaning:
             raise
 
     def discard(self) -> None:
-        """Delete the unfinished files; not while a step runs."""
+        """Cancel the cleaning and delete its unfinished files. Do not call this while a step runs."""
         self._steps.close()
         if self._file is not None:
             self._file.discard()
@@ -212,7 +220,10 @@ class Cleaning:
     # ---- the keys of the dirty part
 
     def _fill_map(self) -> Iterator[StepProgress]:
-        """Fill the map; `end_offset` becomes the first offset that did not fit, or the plan's end."""
+        """Put the last offset of each key in the dirty part into the map, and yield after each step.
+
+        Afterwards `end_offset` is the offset of the first key that did not fit, or the plan's end if all keys did.
+        """
         plan = self.plan
         transactions = TransactionWalk(plan.aborts)
         for index, file in enumerate(plan.files):
@@ -227,7 +238,7 @@ class Cleaning:
         self.end_offset = plan.end_offset
 
     def _add_keys(self, batch: RecordBatch) -> bool:
-        """Add the keys of a batch; False if the map is full."""
+        """Add the keys of a batch to the map. If the map becomes full, set `end_offset` and return False."""
         base_offset, first_dirty_offset, put = batch.base_offset, self.plan.first_dirty_offset, self._map.put
         try:
             data = uncompressed_records(batch)
@@ -243,7 +254,10 @@ class Cleaning:
     # ---- copying
 
     def _clean(self, first: int, count: int) -> Iterator[StepProgress | CleanedSegment]:
-        """Merge the segments [first, first + count) into one; keep them if nothing would change."""
+        """Copy `count` segments from the index `first` on into one compacted segment, and yield that at the end.
+
+        If the copy would equal the one original segment, it is discarded and the original stays.
+        """
         plan = self.plan
         files = plan.files[first : first + count]
         self._check_space(sum(file.size_bytes for file in files))
@@ -276,14 +290,20 @@ class Cleaning:
             self._file = None
 
     def _placeholder(self, last: RecordBatch) -> Bytes:
-        """What stays of the last batch of a segment that would be empty: a segment has a batch, and so a timestamp."""
+        """Return a batch for a cleaned segment that would otherwise be empty, so that it still has a timestamp.
+
+        `last` is the last batch that was dropped. A marker stays whole, and any other batch stays without its records.
+        """
         if last.is_control:
             return last.source
         self._transactions.on_data(last, is_kept=True)
         return empty_batch(last)
 
     def _modified_ms(self, files: tuple[SegmentFile, ...]) -> int:
-        """The latest modification time of the copied files, which the copy gets (`logstore/log/record_age.py`)."""
+        """Return the latest modification time of the copied files.
+
+        The copy gets this time, because retention may count the records' age from it (`logstore/log/record_age.py`).
+        """
         found = [self._storage.status(file.path) for file in files]
         return max((status.modified_ms for status in found if status is not None), default=self.plan.now_ms)
 
@@ -300,7 +320,10 @@ class Cleaning:
             )
 
     def _filtered(self, batch: RecordBatch) -> Bytes | None:
-        """The batch without superseded records: its own `source` if all records stay, None if the batch can go."""
+        """Return what stays of a batch, or None if the whole batch can be dropped.
+
+        If the batch is unchanged, the result is the very object `batch.source`, which callers test with `is`.
+        """
         if batch.is_control:
             return self._filtered_marker(batch)
         kept = self._filtered_data(batch)
@@ -358,7 +381,11 @@ class Cleaning:
     # ---- tombstones
 
     def _drops_tombstones(self, batch: RecordBatch) -> bool:
-        """Whether the batch was clean before this cleaning, and `delete.retention.ms` has passed since."""
+        """Return whether the tombstones of this batch, or the marker that it is, may be removed now.
+
+        The plan must allow that, the batch must have been clean before this cleaning, and its delete horizon must have
+        passed.
+        """
         horizon_ms = delete_horizon_ms(batch)
         return (
             self.plan.drops_tombstones
@@ -368,10 +395,12 @@ class Cleaning:
         )
 
     def _horizon(self, batch: RecordBatch, kept: list[RecordSpan], *, begins_again: bool = False) -> int | None:
-        """The delete horizon to write into a marker or a batch with tombstones; None if it has one, or needs none.
+        """Return the delete horizon to write into a marker or a batch with tombstones, or None to write none.
 
-        A horizon set by the leader is replaced, since this log may have held older records of the key until now.
-        `begins_again`: the same for a marker whose transaction had batches until now.
+        The delete horizon is the time from which they may be removed (KIP-534). A batch that was clean before keeps the
+        horizon that it has. In a dirty batch, an earlier horizon from the leader is replaced, because this log may have
+        held older records of the key until now. `begins_again` asks for the same treatment of a marker whose
+        transaction had batches until now. The method also updates `first_horizon_ms`.
         """
         if batch.last_offset >= self.end_offset or not any(span.is_tombstone or batch.is_control for span in kept):
             return None
@@ -390,7 +419,10 @@ class Cleaning:
 
 
 def _groups(plan: CleaningPlan, end_offset: int) -> Iterator[tuple[int, int]]:
-    """(first, count) of consecutive segments below `end_offset` that fit into one."""
+    """Yield (first index, count) for each group of consecutive segments that can be merged into one segment.
+
+    Only the segments that begin below `end_offset` are included.
+    """
     first = count = size_bytes = 0
     for index, file in enumerate(plan.files):
         if file.base_offset >= end_offset:

@@ -1,8 +1,9 @@
-"""The last offset of each key, in memory of fixed size: Kafka's SkimpyOffsetMap.
+"""The last offset of each key, in a fixed amount of memory, like Kafka's SkimpyOffsetMap.
 
-A hash table with open addressing and 24 bytes per slot: 16 of the key's hash, 8 of its offset. Two keys with the same
-128-bit hash would count as one, and the older record would be lost: that happens once in 10^25 cleanings of five
-million keys, less often than disks and memory fail. The map refuses new keys above `LOAD_MAX`, where searches get slow.
+This is a hash table with open addressing. A slot has 16 bytes for the key's hash and 8 bytes for the offset. Two keys
+with the same 128-bit hash would count as one key, and the older record would be lost. That happens once in 10^25
+cleanings of five million keys, which is less often than disks and memory fail. The map refuses new keys above
+`LOAD_MAX`, because searches get slow there.
 """
 
 from array import array
@@ -14,7 +15,7 @@ from wire.identifiers import NO_OFFSET
 
 SLOT_BYTES: Final = 24
 LOAD_MAX: Final = 0.75
-"""Lower than Kafka's 0.9, since a probe costs more in Python."""
+"""The share of the slots that may be used. It is lower than Kafka's 0.9, because a probe costs more in Python."""
 SLOTS_MIN: Final = 8
 HASH_BYTES: Final = 16
 
@@ -22,12 +23,12 @@ _hash_of = Struct("<QQ").unpack
 
 
 class OffsetMap:
-    """Offsets by key; not thread-safe."""
+    """A map from each record key to its last offset, with a fixed capacity. It is not thread-safe."""
 
     __slots__ = ("_first", "_keys_max", "_offsets", "_second", "_slots", "keys")
 
     def __init__(self, *, buffer_bytes: int, keys_max: int) -> None:
-        """Use at most `buffer_bytes` of memory, and no more than `keys_max` keys need."""
+        """Allocate a table that is large enough for `keys_max` keys, but at most `buffer_bytes` large."""
         self._slots = max(SLOTS_MIN, min(buffer_bytes // SLOT_BYTES, int(keys_max / LOAD_MAX) + 1))
         self._keys_max = max(1, int(self._slots * LOAD_MAX))
         self.keys = 0
@@ -58,7 +59,7 @@ class OffsetMap:
         return True
 
     def last_offset(self, key: bytes) -> int:
-        """The last offset of `key`, or NO_OFFSET."""
+        """Return the last offset of `key`, or NO_OFFSET if the key is not in the map."""
         first, second = _hash_of(blake2s(key, digest_size=HASH_BYTES).digest())
         slot = first % self._slots
         offsets, firsts, seconds = self._offsets, self._first, self._second

@@ -1,4 +1,4 @@
-"""The transactions that one pass of the cleaner meets: which batches are aborted, and which markers still have data."""
+"""Follow transactions through one pass of the cleaner: which batches are aborted, and which markers still have data."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class TransactionData(Enum):
-    """What a pass did with the batches of a transaction."""
+    """What a pass of the cleaner did with a transaction's batches: it found none, removed all, or kept at least one."""
 
     ABSENT = "absent"
     REMOVED = "removed"
@@ -21,36 +21,42 @@ class TransactionData(Enum):
 
 
 class TransactionWalk:
-    """Gets batches in the order of the log."""
+    """Tracks the transactions during one pass of the cleaner. The caller must pass batches in the order of the log."""
 
     def __init__(self, aborts: Iterable[Abort]) -> None:
         self._aborts: dict[int, list[Abort]] = {}
-        """By producer id, the next one last."""
+        """The aborted transactions that the pass has not left behind, by producer id. Each list has its oldest last."""
         for abort in sorted(aborts, reverse=True):
             self._aborts.setdefault(abort.producer_id, []).append(abort)
         self._data: dict[int, TransactionData] = {}
         self._index_entries: list[Abort] = []
 
     def abort_of(self, batch: RecordBatch) -> Abort | None:
-        """The aborted transaction to which a batch or a marker belongs."""
+        """Return the aborted transaction to which a batch or a marker belongs, or None if it belongs to none."""
         aborts = self._aborts.get(batch.producer_id) if batch.is_transactional else None
         while aborts and aborts[-1].marker_offset < batch.base_offset:
             aborts.pop()
         return aborts[-1] if aborts and aborts[-1].first_offset <= batch.last_offset else None
 
     def on_data(self, batch: RecordBatch, *, is_kept: bool) -> None:
-        """Note a batch that is no marker; one that stays without records counts as kept."""
+        """Note whether the cleaner keeps a batch that is not a marker. A batch that stays without records is kept."""
         if batch.is_transactional and (is_kept or batch.producer_id not in self._data):
             self._data[batch.producer_id] = TransactionData.KEPT if is_kept else TransactionData.REMOVED
 
     def on_marker(self, batch: RecordBatch) -> TransactionData:
-        """End the transaction of a marker. The pass must have begun at the first segment."""
+        """End the transaction of this marker, and return what the pass did with the transaction's batches.
+
+        The result is right only if the pass began at the log's first segment.
+        """
         data = self._data.pop(batch.producer_id, TransactionData.ABSENT)
         if data is not TransactionData.ABSENT and (abort := self.abort_of(batch)) is not None:
             self._index_entries.append(abort)
         return data
 
     def take_index_entries(self) -> tuple[Abort, ...]:
-        """The aborts that had data, of the markers since the last call."""
+        """Return the entries for a cleaned segment's abort index, and begin a new list.
+
+        They are the aborts whose markers came since the last call, and of which the pass has met at least one batch.
+        """
         entries, self._index_entries = tuple(self._index_entries), []
         return entries

@@ -1,10 +1,14 @@
-"""Checkpoints: small text files that keep offsets across restarts, replaced atomically.
+"""Checkpoints: small text files that keep offsets across restarts, and are replaced atomically.
 
-The format is Kafka's (version, number of lines, lines) plus a CRC. A file that does not match it is rejected with
-CheckpointError, since wrong offsets could truncate acknowledged records (S1, S18).
-Lines of the recovery point: `topic_id partition offset segment_base_offset segment_position producers_end_offset`.
-Everything below `offset` is synced, and no batch from `producers_end_offset` to there has a producer id. Lines of log
-start, high watermark and, for logs that are or were compacted, the end of the clean part: `topic_id partition offset`.
+The format is Kafka's (version, number of lines, lines) plus a CRC. A file that does not match the format is rejected
+with CheckpointError, because wrong offsets could make recovery truncate acknowledged records (S1, S18).
+
+A line of the recovery points is `topic_id partition offset segment_base_offset segment_position producers_end_offset`.
+Everything below `offset` is synced, and no batch between `producers_end_offset` and `offset` has a producer id. The
+line ends with an extra `1` if the log has transactions.
+
+A line of the other three files is `topic_id partition offset`. The offset is the log start, the high watermark, or the
+end of the compacted part. The cleaner's file lists only the logs that are or were compacted.
 """
 
 from collections.abc import Iterable
@@ -22,7 +26,7 @@ HIGH_WATERMARK_FILE: Final = "replication-offset-checkpoint"
 CLEANER_FILE: Final = "cleaner-offset-checkpoint"
 VERSION: Final = 1
 VERSION_WITHOUT_CHECKSUM: Final = 0
-"""Kafka's version, which can still be read."""
+"""The version that Kafka writes, which has no CRC. Kraft reads such files too."""
 CHECKSUM_BYTES: Final = 9
 
 PartitionKey = tuple[UUID, int]
@@ -33,7 +37,11 @@ class CheckpointError(ValueError):
 
 
 class RecoveryPoint(NamedTuple):
-    """Everything below `offset` is synced; it ends at `position` in the segment `segment_base_offset`."""
+    """The point up to which a log is synced, as an offset and as a place in a file.
+
+    Everything below `offset` is synced. The synced bytes end at `position` in the segment that begins at
+    `segment_base_offset`.
+    """
 
     offset: int
     segment_base_offset: int
@@ -41,14 +49,17 @@ class RecoveryPoint(NamedTuple):
 
 
 def render_checkpoint(lines: Iterable[str]) -> bytes:
-    """The version, the number of lines, the lines, and the CRC-32C of all that in eight hexadecimal digits."""
+    """Return the content of a checkpoint file with these lines.
+
+    It consists of the version, the number of lines, the lines, and the CRC-32C of all that in eight hexadecimal digits.
+    """
     body = list(lines)
     data = "\n".join([str(VERSION), str(len(body)), *body, ""]).encode()
     return data + _checksum(data)
 
 
 def parse_checkpoint(data: bytes) -> list[str]:
-    """Return the lines; raises CheckpointError."""
+    """Return the lines of a checkpoint file, without its header and CRC. Raise CheckpointError if it is damaged."""
     try:
         version, count, *lines = data.decode("ascii").splitlines()
         if int(version) == VERSION:
@@ -69,7 +80,10 @@ def _checksum(data: bytes) -> bytes:
 
 
 def read_offsets(storage: Storage, path: str) -> dict[PartitionKey, tuple[int, ...]]:
-    """Read the numbers of each partition; empty if the file is missing. Raises CheckpointError."""
+    """Read a checkpoint file, and return the numbers in each partition's line.
+
+    The result is empty if the file is missing. Raise CheckpointError if the file is damaged.
+    """
     try:
         data = read_whole_file(storage, path)
     except FileNotFoundError:

@@ -1,9 +1,11 @@
-"""The disk of one log directory: storage, open files, free space, and whether it has failed (S19).
+"""The disk of one log directory: its storage, open files and free space, and whether it has failed (S19).
 
-It refuses writes with KAFKA_STORAGE_ERROR after a failure, and while they would leave less than `reserved_bytes` free.
-The logs of coordinators may use that reserve down to `METADATA_BYTES`, so that groups read and transactions end.
-A failure is permanent: after EIO or a failed fsync the kernel may drop the dirty pages and report success next time, so
-neither is retried. A lack of space or file descriptors is temporary.
+The disk refuses a write with KAFKA_STORAGE_ERROR after a failure, or if the write would leave less than
+`reserved_bytes` free. The logs of coordinators may use that reserve down to `METADATA_BYTES`, so that groups can still
+commit offsets and transactions can still end.
+
+A lack of space or of file descriptors is temporary. Any other failure is permanent and is never retried, because after
+EIO or a failed fsync the kernel may drop the dirty pages and report success the next time.
 """
 
 from __future__ import annotations
@@ -25,16 +27,19 @@ if TYPE_CHECKING:
 SPACE_CHECK_BYTES: Final = 16 << 20
 SPACE_CHECK_MS: Final = 1000
 METADATA_BYTES: Final = 16 << 20
-"""The part of the reserve that coordinators leave to the metadata journal and to checkpoints."""
+"""The part of the reserve that even coordinators must leave free, for the metadata journal and for checkpoints."""
 COORDINATOR_WRITE_BYTES: Final = 1 << 20
+"""The size that `shortage` assumes for a coordinator's write, when it judges whether such writes still fit."""
 OUT_OF_SPACE_MS: Final = 3000
-"""A disk that reports free space but takes no write, as with a quota, counts as full for this long: followers try
-again once a second."""
+"""How long a disk counts as full after a write has failed for lack of space, although it reports free space.
+
+That happens with a quota. Followers try again once a second, so the state lasts as long as their writes fail.
+"""
 DELETED_SUFFIX: Final = ".deleted"
 
 
 class Shortage(NamedTuple):
-    """The state of a full disk."""
+    """The state of a full disk: the free bytes, and whether even the writes of coordinators are refused."""
 
     free_bytes: int
     refuses_coordinators: bool
@@ -52,21 +57,24 @@ def descriptor_refusal(error: OSError) -> RefusedError:
 
 
 def read_refusal(path: str, error: OSError) -> RefusedError:
-    """The refusal for a file that could not be read; nothing was written."""
+    """Return the KAFKA_STORAGE_ERROR for a file that could not be read. As with any refusal, nothing was written."""
     if error.errno in OUT_OF_DESCRIPTORS:
         return descriptor_refusal(error)
     return storage_refusal(f"the disk cannot read {path}: {error}")
 
 
 def unlink_all(storage: Storage, paths: list[str]) -> None:
-    """Unlink files, in any thread. The next start removes those that are left."""
+    """Delete files, and ignore errors, because the next start removes leftover files. Any thread may call this."""
     for path in paths:
         with contextlib.suppress(OSError):
             storage.unlink(path)
 
 
 class Disk:
-    """Shared by all logs of a directory; used only on the owner's thread."""
+    """What all logs of one directory share: the storage, open files, the check of free space, and the failure state.
+
+    Only the node's loop may use it.
+    """
 
     def __init__(
         self,
@@ -81,7 +89,11 @@ class Disk:
         on_failure: Callable[[OSError], None],
         coordinator_topics: Collection[str] = (),
     ) -> None:
-        """`checkpoint` writes all offsets now; `finish_checkpoint` waits for one that another thread writes."""
+        """Take the callbacks through which the logs reach their directory.
+
+        `checkpoint` writes the checkpoint files of all logs at once. `finish_checkpoint` waits for a checkpoint that
+        another thread is writing. `submit` runs a callable in another thread.
+        """
         self.path = path
         self.storage = storage
         self.open_files = OpenFiles(storage, capacity=open_files_max)
@@ -90,21 +102,25 @@ class Disk:
         self.failure: OSError | None = None
         self.admitted_bytes = 0
         self.uptime_ms = 0
+        """A monotonic clock that begins at 0 with each start. `ProducerExpiry.tick` advances it about once a second."""
         self.checkpoint = checkpoint
         self.finish_checkpoint = finish_checkpoint
         self._submit = submit
         self._on_failure = on_failure
         self._budget_bytes = -1
+        """The bytes that may be written before the free space is read again. A negative value forces that read."""
         self._checked_ms = 0
         self._latest_clock_ms = 0
         self._coordinator_topics = coordinator_topics
         self._refused_bytes = 0
+        """The size of the largest write that was refused since the disk became full, at most `SPACE_CHECK_BYTES`."""
         self._out_of_space_until_ms = 0
 
     def admit(self, size_bytes: int, now_ms: int, topic_name: str) -> None:
-        """Refuse a write of `size_bytes` to this topic if the disk is offline or too full.
+        """Raise KAFKA_STORAGE_ERROR if the disk is offline, or too full for a write of `size_bytes` to this topic.
 
-        Reads the free space once a second or every 16 MiB, and whenever the clock jumps (S20).
+        To save system calls, the free space is read only once a second, every 16 MiB, and when the clock jumps (S20).
+        Close to the reserve it is read more often.
         """
         if self.failure is not None:
             self.refuse_offline()
@@ -128,14 +144,15 @@ class Disk:
             )
 
     def reserve_for(self, topic_name: str) -> int:
-        """The bytes that a write to this topic must leave free."""
+        """Return the bytes that a write to this topic must leave free."""
         is_coordinated = topic_name in self._coordinator_topics
         return min(self.reserved_bytes, METADATA_BYTES) if is_coordinated else self.reserved_bytes
 
     def shortage(self) -> Shortage | None:
-        """Read the free space; None if the disk is not full. Raises OSError.
+        """Read the free space, and return a `Shortage` if the disk is full, or else None. Raises OSError.
 
-        Writes stop just above the reserve, so the disk is also full until a write that it has refused would fit.
+        Writes stop just above the reserve, so the free space alone would never show a full disk. The disk therefore
+        counts as full until the largest write that it has refused would fit.
         """
         free_bytes = self.storage.free_bytes(self.path)
         if free_bytes - self._refused_bytes < self.reserved_bytes:
@@ -159,7 +176,7 @@ class Disk:
         )
 
     def attempt(self, action: Callable[[], None]) -> None:
-        """Run `action`; an OSError takes the directory offline and is raised again."""
+        """Run `action`. If it raises an OSError, take the directory offline and raise the error again."""
         try:
             action()
         except OSError as error:
@@ -167,7 +184,11 @@ class Disk:
             raise
 
     def refuse_or_fail(self, error: OSError, message: str) -> NoReturn:
-        """Refuse what a lack of space (`message`) or descriptors stopped before any write; else go offline."""
+        """Raise the right exception for an OSError of an operation that has not changed the log.
+
+        A lack of space or of descriptors becomes a KAFKA_STORAGE_ERROR, with `message` in the case of space. Any other
+        error takes the directory offline, and is raised again.
+        """
         if error.errno in OUT_OF_DESCRIPTORS:
             raise descriptor_refusal(error) from error
         if error.errno in OUT_OF_SPACE:
@@ -176,10 +197,10 @@ class Disk:
         raise error
 
     def write_checkpoints(self, *, must_succeed: bool) -> None:
-        """Write the offsets of all logs now.
+        """Write the checkpoint files of all logs now.
 
-        Without space or descriptors: KAFKA_STORAGE_ERROR if `must_succeed`; otherwise the old files stay, which are
-        still valid.
+        If space or descriptors are lacking, raise KAFKA_STORAGE_ERROR if `must_succeed`, and otherwise keep the old
+        files, which are still valid. Any other OSError takes the directory offline, and is raised.
         """
         try:
             self.checkpoint()
@@ -192,7 +213,7 @@ class Disk:
             self._submit(partial(unlink_all, self.storage, paths))
 
     def note_out_of_space(self) -> None:
-        """A write has failed for lack of space: the next one reads the free space again."""
+        """Note that a write has failed for lack of space, so that the next write reads the free space again."""
         self._budget_bytes = -1
         self._out_of_space_until_ms = self.uptime_ms + OUT_OF_SPACE_MS
 

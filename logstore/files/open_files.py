@@ -1,9 +1,11 @@
-"""A bounded set of open segment files; the clock algorithm chooses which one to close.
+"""A cache of open segment files with a bounded size. The clock (second chance) algorithm chooses the file to close.
 
-A partition needs no descriptor until it is read or written; all logs of a directory share `capacity` of them. Indexes
-and checkpoints are opened, used and closed elsewhere.
-Invariant: a pinned file is never closed, because another thread syncs its handle. Closing a file with unsynced bytes is
-safe on Linux: the next descriptor's fdatasync reports an unseen write-back error (errseq_t, since 4.13).
+A partition needs no descriptor until it is read or written, and all logs of a directory share `capacity` descriptors.
+Indexes and checkpoints are not in this cache: they are opened and closed for each use.
+
+Invariant: a pinned file is never closed, because another thread is syncing its handle. It is safe on Linux to close a
+file with unsynced bytes, because an fdatasync on the next descriptor reports a write-back error that has not been
+reported yet (errseq_t, since 4.13).
 """
 
 from collections import deque
@@ -12,7 +14,7 @@ from logstore.storage import OUT_OF_DESCRIPTORS, Storage
 
 
 class OpenFile:
-    """A file by its path; `handle` is -1 while it is closed."""
+    """A file that `OpenFiles` opens and closes as needed. `handle` is -1 while the file is closed."""
 
     __slots__ = ("handle", "is_closing", "path", "pins", "was_used")
 
@@ -52,7 +54,7 @@ class OpenFiles:
         return handle
 
     def pin_all(self, files: list[OpenFile]) -> list[int]:
-        """Pin all files and return their handles; after an OSError none is pinned."""
+        """Pin all files and return their handles. If this raises an OSError, no file stays pinned by the call."""
         handles: list[int] = []
         try:
             handles.extend(map(self.pin, files))
@@ -94,9 +96,10 @@ class OpenFiles:
         return self._storage.open(path, create=create)
 
     def _close_unused(self, capacity: int) -> None:
-        """Close unused files until fewer than `capacity` are open.
+        """Close files that were not used recently, until fewer than `capacity` are open. Pinned files stay open.
 
-        The first turn of the clock clears the marks of use, the second one closes files.
+        A file that was used gets a second chance: the first pass only clears its `was_used`, and the next pass closes
+        it.
         """
         for _ in range(3 * len(self._open)):
             if len(self._open) < capacity:

@@ -1,8 +1,8 @@
-"""The names of partition folders, and the file `partition.metadata` with topic name, topic id and partition.
+"""The names of partition folders, and the file `partition.metadata` with the topic name, topic id and partition.
 
-A folder is named `{topic_name}-{partition}.{topic id}`. If that exceeds the length of a file name, the topic name is
-cut and ends with `~`, which topic names cannot contain. Metadata validates topic names; `folder_name` asserts that they
-contain no slash.
+A folder is named `{topic_name}-{partition}.{topic id}`. If that is too long for a file name, the topic name is
+shortened and ends with `~`, which no topic name can contain. The package `metadata` validates topic names, so
+`folder_name` only asserts that a name has no slash.
 """
 
 from typing import Final, NamedTuple
@@ -32,7 +32,7 @@ def folder_name(topic_id: UUID, topic_name: str, partition: int) -> str:
 
 
 def parse_folder_name(name: str) -> PartitionName | None:
-    """Parse a folder name, in which the topic name may be cut; None if it is no partition folder."""
+    """Parse the name of a partition folder, or return None for any other name. The topic name may be shortened."""
     stem, _, topic_id = name.rpartition(".")
     topic_name, _, partition = stem.rpartition("-")
     if not topic_name or not (partition.isascii() and partition.isdigit()):
@@ -44,7 +44,11 @@ def parse_folder_name(name: str) -> PartitionName | None:
 
 
 def read_partition_name(storage: Storage, directory: str, folder: str) -> PartitionName | None:
-    """Parse a folder name, with the full topic name from the metadata file if it was cut and the file can be read."""
+    """Return the topic and partition of a folder, or None if it is not a partition folder.
+
+    If the folder's name has a shortened topic name, the full name is read from `partition.metadata`. The shortened name
+    is returned if that file can't be read.
+    """
     name = parse_folder_name(folder)
     if name is None or not name.topic_name.endswith(CUT_MARK):
         return name

@@ -1,7 +1,8 @@
-"""The file `registration` of a log directory: a few hundred bytes that its owner replaces often (S22).
+"""The file `registration`, in which a log directory stores its proof of how recent it is (S22).
 
-It has two slots of one sector, which are written in turns and in place: a write needs no space and no rename, and one
-that is torn leaves the other slot. A slot has a CRC, a sequence number, the length of the content and the content.
+The content has a few hundred bytes, and the broker replaces it often. The file has two slots of one sector each, which
+are overwritten in turns. So a write needs no new space and no rename, and a torn write leaves the other slot intact. A
+slot has a CRC, a sequence number, the length of the content and the content.
 """
 
 import struct
@@ -19,23 +20,25 @@ CONTENT_BYTES_MAX: Final = SLOT_BYTES - _CRC.size - _HEADER.size
 
 
 class ProofFile:
-    """Used on the owner's thread. Its methods raise OSError."""
+    """Reads and replaces the proof of one log directory. Only the node's loop uses it. Its methods raise OSError."""
 
     def __init__(self, storage: Storage, directory: str) -> None:
         self.path = f"{directory}/{FILE_NAME}"
         self.unsynced_sequence = 0
         """The sequence number of the last write if no sync has covered it, else 0."""
         self.content: bytes | None = None
-        """What this process has written last."""
+        """The content that this process wrote last, or None before its first write."""
         self._storage = storage
         self._handle = -1
         self._sequence = 0
 
     def open(self) -> bytes | None:
-        """Open the file, which is created if missing, and return its content; None if no slot is intact."""
+        """Open or create the file, and return the content of the newest intact slot, or None if no slot is intact."""
         self._handle = self._storage.open(self.path, create=True)
+        # Read from the disk, because the page cache may hold a write that a failed sync has lost.
         self._storage.drop_clean_pages(self._handle, 0)
         data = self._storage.pread(self._handle, 2 * SLOT_BYTES, 0)
+        # Give the file its full size now, so that later writes need no new space.
         if len(data) < 2 * SLOT_BYTES:
             write_fully(self._storage, self._handle, bytes(2 * SLOT_BYTES - len(data)), len(data))
         self._storage.fsync(self._handle)  # before one slot changes, the other one must be on disk
@@ -47,7 +50,7 @@ class ProofFile:
         return content
 
     def write(self, content: bytes) -> None:
-        """Replace the content. It survives the end of the process at once, and a power cut after a sync."""
+        """Replace the content. It survives a crash of the process at once, but a power cut only after a sync."""
         assert len(content) <= CONTENT_BYTES_MAX, len(content)
         sequence = self._sequence + 1
         checked = (_HEADER.pack(sequence, len(content)) + content).ljust(SLOT_BYTES - _CRC.size, b"\0")
@@ -62,7 +65,10 @@ class ProofFile:
             self.unsynced_sequence = 0
 
     def on_synced(self, sequence: int) -> None:
-        """Note a sync by another thread, which began after the write with this number."""
+        """Note that another thread has synced the file up to the write with the number `sequence`.
+
+        If there was a later write, the file still counts as unsynced.
+        """
         if sequence == self.unsynced_sequence:
             self.unsynced_sequence = 0
 
@@ -73,7 +79,7 @@ class ProofFile:
 
 
 def _parse(slot: bytes) -> tuple[int, bytes] | None:
-    """The sequence number and content of a slot; None if it was never written or is damaged."""
+    """Return the sequence number and content of a slot, or None if the slot was never written or is damaged."""
     if len(slot) < SLOT_BYTES or _CRC.unpack_from(slot)[0] != crc32c(slot[_CRC.size :]):
         return None
     sequence, length = _HEADER.unpack_from(slot, _CRC.size)

@@ -1,8 +1,10 @@
-"""Find the aborted transactions of a range of offsets, and repair their indexes from the log.
+"""Find the aborted transactions in a range of offsets, and repair the segments' abort indexes from the log.
 
-The producer state knows the offsets of the log's first and last abort, so a log without aborts has no index files, and
-a reader beyond the last abort opens none. A lookup ends where all transactions of its range have ended, however long
-the log is. Invariant (T1): an answer comes from complete indexes only; otherwise the read is refused.
+The producer state knows the offsets of the log's first and last abort marker. So a log without aborts has no index
+files, and a read beyond the last abort opens no index. A lookup stops as soon as all transactions of its range have
+ended, however long the log is.
+
+Invariant (T1): an answer comes only from complete indexes. If an index can't be completed, the read is refused.
 """
 
 from __future__ import annotations
@@ -25,7 +27,10 @@ if TYPE_CHECKING:
 
 
 def find_aborts(log: LogState, offset: int, end_offset: int) -> list[Abort]:
-    """The aborted transactions that overlap [offset, end_offset), by their markers; raises KAFKA_STORAGE_ERROR."""
+    """Return the aborted transactions that overlap [offset, end_offset), in the order of their markers.
+
+    Raise KAFKA_STORAGE_ERROR if the disk can't read them.
+    """
     transactions = known_transactions(log)
     found: list[Abort] = []
     if transactions is None or transactions.last_abort_offset < offset:
@@ -42,7 +47,10 @@ def find_aborts(log: LogState, offset: int, end_offset: int) -> list[Abort]:
 
 
 def recover_indexes(log: LogState) -> None:
-    """Complete all indexes at a start, so that no reader waits for it; a lookup repeats what fails here."""
+    """Complete the log's abort indexes when the log is opened, so that no reader has to wait for that.
+
+    Errors are ignored, because a lookup completes the indexes that it needs too.
+    """
     with contextlib.suppress(RefusedError, OSError):
         transactions = known_transactions(log)
         if transactions is not None:
@@ -54,6 +62,7 @@ def recover_indexes(log: LogState) -> None:
 def _search_or_repair(
     log: LogState, segment: Segment, transactions: Transactions, offset: int, end_offset: int
 ) -> tuple[list[Abort], bool]:
+    # A broken index is cleared in the first round, and rebuilt from the log in the second.
     for _ in range(2):
         if not segment.aborts.is_complete:
             _complete(log, segment, transactions)
@@ -65,7 +74,7 @@ def _search_or_repair(
 
 
 def _search(segment: Segment, offset: int, end_offset: int) -> tuple[list[Abort], bool]:
-    """The segment's entries for the range, and whether later segments have none."""
+    """Return the segment's aborts that overlap the range, and whether the search can stop after this segment."""
     found = []
     for abort in segment.aborts.from_offset(offset):
         if abort.first_offset < end_offset:
@@ -76,7 +85,7 @@ def _search(segment: Segment, offset: int, end_offset: int) -> tuple[list[Abort]
 
 
 def _complete(log: LogState, segment: Segment, transactions: Transactions) -> None:
-    """Load an index, and add what its file lacks."""
+    """Load a segment's abort index, and read the entries that its file lacks from the log."""
     index = segment.aborts
     try:
         index.load()
@@ -90,11 +99,13 @@ def _complete(log: LogState, segment: Segment, transactions: Transactions) -> No
     else:
         aborts, stable_offset = _replay(log, max(index.end_offset, transactions.first_abort_offset), segment)
         index.complete(aborts)
-    if segment is not log.segments.active and log.disk.failure is None:  # the roll has synced it
+    # The file may describe only synced batches. A segment that is not active was synced when the log rolled.
+    if segment is not log.segments.active and log.disk.failure is None:
         log.disk.attempt(partial(index.flush, segment.next_offset, stable_offset=stable_offset))
 
 
 def _replay(log: LogState, offset: int, segment: Segment) -> tuple[list[Abort], int]:
+    """Read the segment's aborts from `offset` on from the log. Note any new damage as a gap, and try again."""
     while True:
         try:
             return log.producers.replay_aborts(log.segments, offset, segment.next_offset)

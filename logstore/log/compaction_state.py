@@ -1,8 +1,10 @@
 """The compaction state of one log, between two cleanings.
 
-`cleaner-offset-checkpoint` (Kafka's name) stores the end of the clean part; a line there also means that the log is or
-was compacted. Invariants: below `clean_end_offset` each key has at most one record; that offset is on disk only after
-the cleaned segments; once a log may have holes it always may, whatever its policy becomes.
+The file `cleaner-offset-checkpoint` (Kafka's name) stores the end of the clean part. A log's line in that file also
+means that the log is or was compacted. Invariants:
+- Below `clean_end_offset`, each key has at most one record.
+- `clean_end_offset` is checkpointed only after the cleaned segments are durable.
+- Once `may_have_holes` is set, it stays set, even if the topic's cleanup policy changes.
 """
 
 from __future__ import annotations
@@ -18,20 +20,23 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class CompactionState:
-    """Belongs to one `PartitionLog`; used on the owner's thread only."""
+    """What one `PartitionLog` remembers about its compaction and its holes. Only the node's loop uses it."""
 
     may_have_holes: bool
-    """Whether offsets may be missing between batches: the log is or was compacted, here or at the leader."""
+    """Whether offsets may be missing between batches, because this log or its leader's log is or was compacted."""
     written_point: RecoveryPoint
-    """The checkpointed recovery point. Recovery may start there, so the cleaner leaves its segment alone."""
+    """The recovery point in the checkpoint file. The cleaner leaves its segment alone, as recovery may start there."""
     clean_end_offset: int = 0
     holes_are_written: bool = False
     """Whether the checkpoint on disk says that there may be holes."""
     has_unsynced_names: bool = False
     """Whether cleaned segments were renamed since the folder was last synced."""
     tombstones_due_ms: int | None = None
-    """When the first tombstone of the clean part may be removed; None if unknown."""
+    """The wall-clock time at which the first tombstone of the clean part may be removed, or None if none is known."""
     stopped_by: str | None = None
     """The error that excludes this log from cleaning until a restart."""
     refused_hole: tuple[int, int] = (NO_OFFSET, NO_OFFSET)
-    """The last refused hole in a leader's batches: (expected offset, received offset)."""
+    """The last hole that this follower has refused in its leader's batches, as (expected offset, received offset).
+
+    The follower accepts the hole if the leader sends it again (`replicated_append.py`).
+    """

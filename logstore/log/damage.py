@@ -1,7 +1,7 @@
-"""Damage: bytes of a log that are neither an intact batch nor the torn tail of a crash (S18).
+"""Find and record damage, which is bytes of a log that are neither an intact batch nor a torn write (S18).
 
-This module finds gaps and stores them, so that a restart does not mistake damage for a torn tail. A damaged log refuses
-appends, and serves what lies before and after its gaps.
+Each damaged range becomes a `Gap` of its segment. The gaps are stored in a file, so that a restart does not mistake
+damage for a torn write. A damaged log refuses appends, but serves the records before and after its gaps.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 
 
 def note_damage(log: LogState, segment: Segment, broken: BrokenBatchError) -> None:
-    """Find the broken batch that a reader met, add the gap, and refuse appends from now on.
+    """Record the damage that a read has met as a gap of the segment, and make the log refuse appends.
 
-    Raises KAFKA_STORAGE_ERROR if the second read finds no damage.
+    The segment is read again to find the extent of the damage. Raise KAFKA_STORAGE_ERROR if that read finds no damage.
     """
     log.positions = None
     gap = find_gap(segment, broken, end_offset=segment.next_offset, max_message_bytes=log.config.max_message_bytes)
@@ -36,7 +36,10 @@ def note_damage(log: LogState, segment: Segment, broken: BrokenBatchError) -> No
 
 
 def note_missing_end(log: LogState, segment: Segment) -> None:
-    """Add a gap for a segment that ends before the next one begins, in a log without holes: synced batches are lost."""
+    """Record the offsets that are missing at the end of a segment as a gap, and make the log refuse appends.
+
+    In a log without holes, a segment that ends before the next segment begins has lost synced batches.
+    """
     offset, size_bytes = segment.base_offset, segment.size_bytes
     for head in segment.heads(0, offset):
         offset = head.next_offset
@@ -46,10 +49,11 @@ def note_missing_end(log: LogState, segment: Segment) -> None:
 
 
 def find_gap(segment: Segment, broken: BrokenBatchError, *, end_offset: int | None, max_message_bytes: int) -> Gap:
-    """Find the broken batch that `broken` reports; the gap reaches to `end_offset` if no intact batch follows.
+    """Return the gap for the damage that `broken` reports: from the first broken batch to the next intact batch.
 
-    `end_offset` None: the segment's last offset is unknown, and no offsets count as lost. Checks every CRC up to there,
-    since a header walk often stops one batch after the broken one. Raises KAFKA_STORAGE_ERROR if nothing is broken.
+    The function checks every CRC from the previous gap or the segment's start on, because a walk over headers often
+    notices damage only one batch later. If no intact batch follows, the gap reaches to `end_offset`. That is None if
+    the segment's end is unknown, and then no offsets count as lost. Raise KAFKA_STORAGE_ERROR if no batch is broken.
     """
     position, offset, end = 0, segment.base_offset, segment.size_bytes
     for gap in segment.gaps:
@@ -70,6 +74,7 @@ def find_gap(segment: Segment, broken: BrokenBatchError, *, end_offset: int | No
 
 
 def mark_damaged(log: LogState, offset: int) -> None:
+    """Make the log refuse appends, store its gaps, and call `on_damaged`. `offset` is where the damage begins."""
     log.damaged_from = offset if log.damaged_from is None else min(log.damaged_from, offset)
     if log.disk.failure is None:
         try:
@@ -81,9 +86,10 @@ def mark_damaged(log: LogState, offset: int) -> None:
 
 
 def forget_gaps(log: LogState) -> None:
-    """Remove gaps whose segments were deleted, durably, since new batches will be written there; raises OSError.
+    """Update `damaged_from` and the file of gaps after damaged parts of the log were removed. Raises OSError.
 
-    Missing synced records stay missing.
+    The change is durable, because new batches may be written where the gaps were. A log that ends before its recovery
+    point stays damaged, because it still lacks synced records.
     """
     if log.damaged_from is None or log.recovery_point.offset > log.log_end_offset:
         return
@@ -102,7 +108,10 @@ def add_gaps(segments: Iterable[Segment], gaps: Iterable[Gap]) -> None:
 
 
 def known_producers(log: LogState) -> ProducerState:
-    """Return the state of producers. Raises KAFKA_STORAGE_ERROR if the disk cannot read it, and notes damage."""
+    """Return the log's producer state, and load it if necessary.
+
+    Raise KAFKA_STORAGE_ERROR if the disk can't read the state. If the cause is new damage, that is recorded first.
+    """
     try:
         return log.producers.state(log.segments)
     except BrokenHeadersError as found:
@@ -111,7 +120,10 @@ def known_producers(log: LogState) -> ProducerState:
 
 
 def known_transactions(log: LogState) -> Transactions | None:
-    """Return the log's transactions, also if it is damaged; None if it has none. Raises KAFKA_STORAGE_ERROR."""
+    """Return the log's transactions, or None if it has none. Raise KAFKA_STORAGE_ERROR if the disk can't read them.
+
+    Unlike `known_producers`, this records new damage and tries again, so that a damaged log stays readable.
+    """
     while log.producers.has_transactions:
         try:
             return log.producers.state(log.segments).transactions
@@ -121,7 +133,7 @@ def known_transactions(log: LogState) -> Transactions | None:
 
 
 def keep_producer_snapshot(log: LogState, base_offset: int) -> None:
-    """See `LogProducers.keep_snapshot`; notes damage."""
+    """Call `LogProducers.keep_snapshot` before segments are deleted, and record any damage that the call meets."""
     try:
         log.producers.keep_snapshot(log.segments, base_offset)
     except BrokenHeadersError as found:

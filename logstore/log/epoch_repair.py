@@ -1,8 +1,11 @@
-"""Repair the leader epoch of a batch, which no CRC covers (KIP-98), from the log's history of epochs.
+"""Repair a flipped bit in the leader epoch of a batch, which no CRC covers (KIP-98).
 
-A follower refuses an epoch that falls (S4), so it could never copy past a flipped bit there. The history's file has a
-CRC, and replicas compare their logs by it. Invariant (S6, S18): a batch is changed only if it alone differs from the
-history. If its neighbour differs too, no bit has flipped: the history is wrong, and the batches stay as they are.
+A follower refuses a batch whose epoch is lower than the previous epoch (S4), so it could never copy past such a bit.
+The right value comes from the log's epoch history (`LeaderEpochs`), whose file has a CRC and by which replicas compare
+their logs.
+
+Invariant (S6, S18): a batch is changed only if it differs from the history while its neighbours agree with it. If a
+neighbour differs too, the history is wrong rather than a bit, and the batches stay as they are.
 """
 
 from __future__ import annotations
@@ -23,15 +26,18 @@ if TYPE_CHECKING:
 
 
 def has_known_epoch(log: LogState, epoch: int, offset: int, end_offset: int) -> bool:
-    """Whether the history has this epoch for all these offsets; False if the disk cannot read it."""
+    """Return whether the epoch history assigns `epoch` to all of [offset, end_offset).
+
+    Return False if the disk can't read the history.
+    """
     history = _history(log)
     return history is not None and history.covers(epoch, offset, end_offset)
 
 
 def repair_epochs(log: LogState, segment: Segment, data: bytes, *, position: int, size_bytes: int) -> bytes:
-    """Return `data` with flipped epochs repaired, and repair the file too.
+    """Return `data` with its damaged leader epochs corrected from the history, and correct the segment file too.
 
-    `data` was read at `position`, and begins with `size_bytes` of whole batches.
+    `data` was read from the segment at `position`, and begins with `size_bytes` of whole batches.
     """
     if _history(log) is None:
         return data
@@ -53,17 +59,18 @@ def _history(log: LogState) -> LeaderEpochs | None:
     try:
         return log.leader_epochs
     except RefusedError:
-        return None  # intact records stay readable
+        return None  # only the repair is skipped, so that intact records stay readable
 
 
 def _other_epoch(log: LogState, head: BatchHead) -> int | None:
-    """The history's epoch for this batch, if the batch has another one."""
-    epoch = log.leader_epochs.epoch_for(max(head.base_offset, log.log_start_offset))  # the history begins there
+    """Return the epoch that the history has for this batch, or None if the batch has that epoch or it is unknown."""
+    # The history begins at the log start, which may be in the middle of the batch.
+    epoch = log.leader_epochs.epoch_for(max(head.base_offset, log.log_start_offset))
     return None if epoch == head.leader_epoch else epoch
 
 
 def _neighbours_agree(log: LogState, head: BatchHead) -> bool:
-    """Whether the batches before and after this one have the history's epochs, as far as there are any."""
+    """Return whether the batches before and after `head`, if they exist, have the epochs that the history says."""
     for offset in (head.base_offset - 1, head.next_offset):
         neighbour = _head_from(log, offset) if log.log_start_offset <= offset < log.log_end_offset else None
         if neighbour is not None and neighbour != head and _other_epoch(log, neighbour) is not None:
@@ -72,8 +79,8 @@ def _neighbours_agree(log: LogState, head: BatchHead) -> bool:
 
 
 def _head_from(log: LogState, offset: int) -> BatchHead | None:
-    """The batch that holds `offset`, or the first after it."""
-    with suppress(BrokenBatchError):  # the read of that batch reports it
+    """Return the header of the batch that holds `offset`, or of the first batch after it, or None."""
+    with suppress(BrokenBatchError):  # a read of the broken batch will report the damage
         for segment in log.segments.from_offset(offset):
             if (head := segment.locate(offset)) is not None:
                 return head
@@ -81,12 +88,15 @@ def _head_from(log: LogState, offset: int) -> BatchHead | None:
 
 
 def _write_epoch(log: LogState, segment: Segment, head: BatchHead, field: bytearray) -> None:
-    """Overwrite the field without a sync: if the write is lost or refused, the next read repeats it."""
+    """Overwrite a batch's leader epoch in the segment file with `field`.
+
+    No sync is needed: if the write is lost or refused, the next read repairs the batch again.
+    """
     disk = log.disk
     if disk.failure is not None:
         return
     try:
-        modified_ms = segment.modified_ms  # retention may count from it
+        modified_ms = segment.modified_ms  # restored below, because retention may count the age from it
         handle = disk.open_files.handle(segment.file)
         write_fully(disk.storage, handle, field, head.position + EPOCH_AT)
         disk.storage.set_modified(handle, modified_ms)

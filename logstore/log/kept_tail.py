@@ -1,6 +1,7 @@
-"""Keeps the end of a log that is about to be truncated, as a partition folder in a place of `set_aside.py` (S21).
+"""Keep the records that a truncation removes from a log, instead of deleting them (S21).
 
-The part of the segment that is cut is copied before the log changes. Whole segments are moved, which needs no space.
+The records go into a tail folder, which is a partition folder under `set-aside/` or `cut-tails/` (see `set_aside.py`).
+The removed part of a segment is copied before the log changes. Whole segments are moved, which needs no space.
 """
 
 from __future__ import annotations
@@ -21,11 +22,14 @@ if TYPE_CHECKING:
 
 COPY_BYTES: Final = 1 << 20
 LEFT_FREE_BYTES: Final = 16 << 20
-"""A copy may use the disk's reserve down to this."""
+"""The free space that the copy of a tail must leave. The copy may use the rest of the disk's reserve."""
 
 
 def make_tail_folder(log: LogState, place: str) -> str:
-    """Create the folder for the tail, durably; raises KAFKA_STORAGE_ERROR without space, else OSError."""
+    """Create a partition folder in `place` for the records that a truncation removes, durably, and return its path.
+
+    Raise KAFKA_STORAGE_ERROR if space or descriptors are lacking, and OSError for any other failure.
+    """
     storage = log.disk.storage
     try:
         folder = free_path(storage, log.disk.path, place, log.folder.rpartition("/")[2])
@@ -38,9 +42,10 @@ def make_tail_folder(log: LogState, place: str) -> str:
 
 
 def copy_tail(log: LogState, place: str, segment: Segment, *, position: int, offset: int) -> str:
-    """Copy the segment from `position` on, where `offset` begins, into a new tail folder, and return that.
+    """Copy the segment from `position` on into a new folder in `place`, and return the folder's path.
 
-    Raises KAFKA_STORAGE_ERROR without space, else OSError; the log is unchanged then.
+    `offset` is the first offset of the copy. Raise KAFKA_STORAGE_ERROR if space or descriptors are lacking, and OSError
+    for any other failure. The log itself is never changed.
     """
     storage, size_bytes = log.disk.storage, segment.size_bytes - position
     if size_bytes and storage.free_bytes(log.disk.path) < size_bytes + min(LEFT_FREE_BYTES, log.disk.reserved_bytes):
@@ -73,7 +78,7 @@ def _copy(log: LogState, segment: Segment, position: int, path: str) -> None:
 
 
 def move_segments(log: LogState, segments: Iterable[Segment], folder: str) -> None:
-    """Move the records of these segments into a tail folder, durably and in this order; their indexes stay."""
+    """Move the log files of these segments into `folder`, durably and in the given order. Their indexes stay behind."""
     storage = log.disk.storage
     for segment in segments:
         if segment.size_bytes:

@@ -1,7 +1,9 @@
 """The start offset of each leader epoch, by which replicas find where their logs diverge (KIP-101, KIP-320).
 
-Stored in `leader-epoch-checkpoint`, in Kafka's text form. Invariant (S4): epochs and start offsets strictly increase.
-The file is written before the recovery point moves past the data; recovery reads later epochs from the batches.
+The list is stored in `leader-epoch-checkpoint`, in Kafka's text form. That file is written before the checkpointed
+recovery point moves past an epoch's batches. Recovery reads the later epochs from the batches.
+
+Invariant (S4): the epochs and their start offsets strictly increase.
 """
 
 from __future__ import annotations
@@ -30,13 +32,14 @@ class EpochStart(NamedTuple):
 
 
 class LeaderEpochs:
-    """The epochs of one log, oldest first."""
+    """The leader epochs of one log with their start offsets, oldest first."""
 
     __slots__ = ("_entries", "is_dirty")
 
     def __init__(self, entries: list[EpochStart] | None = None) -> None:
         self._entries = entries if entries is not None else []
         self.is_dirty = False
+        """Whether the entries have changed, so that the next checkpoint must write their file."""
 
     @property
     def entries(self) -> tuple[EpochStart, ...]:
@@ -48,9 +51,9 @@ class LeaderEpochs:
         return self._entries[-1].epoch if self._entries else None
 
     def assign(self, epoch: int, start_offset: int) -> None:
-        """Start `epoch` at `start_offset`; no effect if it is the latest epoch.
+        """Record that `epoch` begins at `start_offset`. Do nothing if it is the latest epoch already.
 
-        An epoch without records is replaced by its successor at the same offset.
+        An earlier epoch that begins at the same offset has no records, and is removed.
         """
         latest = self._entries[-1].epoch if self._entries else NO_EPOCH
         if epoch == latest:
@@ -62,28 +65,35 @@ class LeaderEpochs:
         self.is_dirty = True
 
     def learn(self, epoch: int, start_offset: int) -> None:
-        """Start the epoch of a batch found on disk, and remove higher epochs, which must be wrong."""
+        """Record the epoch of a batch that was read from the disk.
+
+        Unlike `assign`, this first removes higher epochs, which must be wrong because epochs never fall within a log.
+        """
         while self._entries and self._entries[-1].epoch > epoch:
             self._entries.pop()
         self.assign(epoch, start_offset)
 
     def epoch_for(self, offset: int) -> int | None:
-        """The epoch in which `offset` was or would be written."""
-        if self._entries and offset >= self._entries[-1].start_offset:  # a follower asks in each round, for the end
+        """Return the epoch in which `offset` was or would be written, or None if it is before the first known epoch."""
+        # This is the usual case, because a follower asks for the epoch of its log's end before each fetch.
+        if self._entries and offset >= self._entries[-1].start_offset:
             return self._entries[-1].epoch
         index = bisect_right(self._entries, offset, key=lambda entry: entry.start_offset)
         return self._entries[index - 1].epoch if index else None
 
     def covers(self, epoch: int, offset: int, end_offset: int) -> bool:
         """Whether all offsets from `offset` to before `end_offset` belong to `epoch`."""
-        if self._entries and offset >= self._entries[-1].start_offset:  # every read asks, most of them at the end
+        # This is the usual case: every read calls this method, and most reads are in the latest epoch.
+        if self._entries and offset >= self._entries[-1].start_offset:
             return epoch == self._entries[-1].epoch
         return epoch == self.epoch_for(offset) == self.epoch_for(end_offset - 1)
 
     def end_offset_for(self, epoch: int, log_end_offset: int) -> tuple[int, int]:
-        """(largest known epoch <= `epoch`, its end offset), as OffsetsForLeaderEpoch answers (KIP-101, KIP-279).
+        """Return the largest known epoch that is at most `epoch`, and the offset at which that epoch ends.
 
-        (-1, -1) if `epoch` is newer than the log's latest epoch or unknown.
+        This is the answer of OffsetsForLeaderEpoch (KIP-101, KIP-279). It is (-1, -1) if `epoch` is -1 or newer than
+        the latest epoch, or if the log has no epochs. An epoch that is older than all known epochs is returned itself,
+        with the start of the first known epoch as its end.
         """
         if epoch == NO_EPOCH or not self._entries or epoch > self._entries[-1].epoch:
             return NO_EPOCH, NO_OFFSET
@@ -100,7 +110,7 @@ class LeaderEpochs:
             self.is_dirty = True
 
     def truncate_from_start(self, start_offset: int) -> None:
-        """Remove epochs before the log's new start; the epoch at that offset starts there."""
+        """Remove the epochs before the log's new start, and let the epoch that covers `start_offset` begin there."""
         index = bisect_right(self._entries, start_offset, key=lambda entry: entry.start_offset)
         if index and self._entries[index - 1].start_offset < start_offset:
             self._entries[:index] = [EpochStart(self._entries[index - 1].epoch, start_offset)]
@@ -125,11 +135,13 @@ class LeaderEpochs:
 
 
 class EpochScan:
-    """Builds the epochs from batches that are read from disk in order.
+    """Rebuilds the epoch history from batches that are read from the disk in order.
 
-    No CRC covers a batch's leader epoch (KIP-98). An epoch that differs from the previous batch's counts only if the
-    next batch confirms it, so a flipped bit neither moves the start of an epoch nor adds one. Of the epochs 2, 3,
-    2, 3 either middle one may be wrong. Then 3 starts at the earlier batch: a later start could hide a divergence (S5).
+    No CRC covers a batch's leader epoch (KIP-98). So an epoch that differs from the previous batch's epoch counts only
+    if the next batch confirms it. A flipped bit then neither moves the start of an epoch nor adds an epoch.
+
+    In a sequence of epochs such as 2, 3, 2, 3, either of the two middle batches may be wrong. Epoch 3 then starts at
+    the earlier batch, because a later start could hide a divergence (S5).
     """
 
     __slots__ = ("_doubted", "_due", "_epochs")
@@ -137,11 +149,15 @@ class EpochScan:
     def __init__(self, epochs: LeaderEpochs) -> None:
         self._epochs = epochs
         self._due: EpochStart | None = None
+        """The new epoch of the last batch, which waits for the next batch to confirm it."""
         self._doubted: EpochStart | None = None
-        """The higher epoch of the batch before the last one, which the last one did not confirm."""
+        """A higher epoch that the last batch has not confirmed, as the first 3 in the epochs 2, 3, 2.
+
+        It counts after all if the next batch has that epoch again.
+        """
 
     def add(self, epoch: int, start_offset: int) -> None:
-        """Add the next batch: its epoch, and the start offset if that epoch is new."""
+        """Add the leader epoch of the next batch. `start_offset` is where the epoch begins if it is a new epoch."""
         doubted, self._doubted = self._doubted, None
         if doubted is not None and doubted.epoch == epoch:
             self._epochs.learn(epoch, doubted.start_offset)
@@ -149,18 +165,20 @@ class EpochScan:
         self._due = EpochStart(epoch, start_offset) if epoch != self._epochs.latest else None
 
     def end(self) -> None:
-        """Finish after the last batch, whose epoch counts if it is higher than the previous one, not if it is lower."""
+        """Finish the scan. A new epoch in the last batch counts only if it is higher than the previous epoch."""
         self._confirm(None)
         self._due = None
 
     def _confirm(self, following: int | None) -> None:
+        """Accept, correct or drop the new epoch in `_due`, given the epoch of the following batch (None at the end)."""
         if self._due is None:
             return
         epoch, start_offset = self._due
         latest = self._epochs.latest if self._epochs.latest is not None else NO_EPOCH
         if epoch > latest and following is not None and latest <= following < epoch:
             self._doubted = self._due if following == latest else None
-            epoch = following  # the batch's own epoch is wrong; at most the next batch's starts here
+            # The batch's epoch is too high. It belongs at most to the epoch of the following batch.
+            epoch = following
         elif epoch < latest and (following is None or following >= latest):
             return
         if epoch > NO_EPOCH:
@@ -168,7 +186,7 @@ class EpochScan:
 
 
 def load_leader_epochs(storage: Storage, folder: str) -> LeaderEpochs | None:
-    """Read the file of a partition folder; None if it is missing or damaged."""
+    """Read the leader epochs from the file in a partition folder. Return None if the file is missing or damaged."""
     try:
         return LeaderEpochs.parse(read_whole_file(storage, f"{folder}/{FILE_NAME}"))
     except (FileNotFoundError, CheckpointError):
@@ -178,7 +196,10 @@ def load_leader_epochs(storage: Storage, folder: str) -> LeaderEpochs | None:
 def known_leader_epochs(
     storage: Storage, folder: str, segments: Sequence[Segment] | Segments, end_offset: int
 ) -> LeaderEpochs:
-    """The epochs up to `end_offset`, from the file, or from all batch headers if the file is missing or damaged."""
+    """Return the leader epochs that begin below `end_offset`.
+
+    They come from the folder's file, or from all batch headers if that file is missing or damaged.
+    """
     epochs = load_leader_epochs(storage, folder)
     if epochs is None:
         return _epochs_from_headers(segments, end_offset)
@@ -202,7 +223,8 @@ def _epochs_from_headers(segments: Sequence[Segment] | Segments, end_offset: int
                     if head.base_offset >= end_offset:
                         scan.end()
                         return epochs
-                    # As in a follower: records that compaction removed at an epoch's start count as part of it (S5).
+                    # After a hole, a new epoch starts at the beginning of the hole, as it does in a follower.
+                    # Compaction may have removed its first records, and too late a start could hide a divergence (S5).
                     is_after_hole = segment.may_have_holes and 0 <= due_offset < head.base_offset
                     scan.add(head.leader_epoch, due_offset if is_after_hole else head.base_offset)
                     due_offset = offset = head.next_offset
@@ -211,7 +233,9 @@ def _epochs_from_headers(segments: Sequence[Segment] | Segments, end_offset: int
             except BrokenBatchError as broken:
                 due_offset = -1
                 if intact_batch_at(segment.read_at, position, segment.size_bytes, first_offset) is not None:
-                    position = broken.position  # otherwise the last header had a wrong length or last offset
+                    # The last batch that was read is intact, so the damage begins after it. Otherwise that batch had a
+                    # wrong length or last offset, and the search must begin at its position.
+                    position = broken.position
                 start = next_intact(segment.read_at, position, segment.size_bytes, first_offset)
     scan.end()
     return epochs

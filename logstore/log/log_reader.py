@@ -1,14 +1,17 @@
-"""Read a partition log: whole batches by offset, one record by timestamp.
+"""Read a partition log: whole batches by offset, or one record by timestamp.
 
-A read finds the segment and the position of an offset, makes one pread of bounded size, and checks that the bytes are
-batches in order. A read of a few offsets estimates their bytes from its first batch, and reads more if that was too
-little. Positions where reads ended are remembered, so that sequential reads need no index. For those the disk also
-fetches the next bytes in advance: the loop that reads also appends, and must not wait for the disk.
-Raises OffsetOutOfRangeError outside the log, and DamagedRangeError with the next intact offset.
+A read finds the segment and the position of its offset, makes one pread of bounded size, and checks that the bytes are
+batches in order. A read that wants only a few offsets estimates their bytes from its first batch, and reads more if the
+estimate was too small. A read raises OffsetOutOfRangeError outside the log, and DamagedRangeError at damage.
 
-Compaction leaves batches without records, which followers need (S13). Consumers do not get them: kafka-go never moves
-past an answer of only such batches, and takes the third of a row for a record. One that ends the log is the exception,
-since a consumer reaches the end only through it.
+The log remembers the positions at which reads ended, so that a sequential read needs no index. A sequential read also
+has the kernel load the following bytes in advance, because the loop that reads also appends and must not wait for the
+disk.
+
+Compaction leaves some batches without records, which followers need in order to recognise a producer's retries (S13).
+Consumers do not get these batches, because kafka-go never moves past an answer that has only empty batches, and
+mistakes the third empty batch in a row for a record. The exception is an empty batch at the end of the log, without
+which a consumer would not reach the end.
 """
 
 from __future__ import annotations
@@ -45,16 +48,20 @@ if TYPE_CHECKING:
 _PREFIX: Final = struct.Struct(">qiibIhi")
 _Prefix = tuple[int, int, int, int, int, int, int]
 _Measures = tuple[int, int, int | None, bool]
-"""Of batches: their bytes, the next offset, their leader epoch if all have the same, and whether one has no records."""
+"""What `_measure_batches` finds out about the batches that a read returns.
+
+The values are their size in bytes, the offset after them, their leader epoch (None unless all have the same), and
+whether any batch has no records.
+"""
 POSITIONS_MAX: Final = 64
 READ_AHEAD_MIN: Final = 128 << 10
-"""Bytes closer to the end were written recently, and are in memory."""
+"""The smallest read-ahead. There is none this close to a segment's end, as recently written bytes are in memory."""
 READ_AHEAD_MAX: Final = 2 << 20
-"""The greatest read-ahead; it is wasted if the reader stops."""
+"""The largest read-ahead. It is limited because the bytes are loaded for nothing if the reader stops."""
 SKIP_BYTES: Final = 64 << 10
-"""A consumer's read passes batches without records in steps of this size, however little it asks for."""
+"""The size of the reads with which a consumer skips batches without records, however small its `max_bytes` is."""
 GROWTH: Final = 4
-"""A read whose estimate was too small is repeated with so many times the bytes."""
+"""The factor by which a read grows when its estimate of the bytes was too small."""
 
 
 class ReadRequest(NamedTuple):
@@ -74,6 +81,8 @@ def read_slice(log: LogState, request: ReadRequest) -> LogSlice:
     found = _read_once(log, request)
     if found.data or not request.skips_empty:
         return found
+    # The read may have found only batches without records. Skip those in large steps, and then read from the first
+    # batch with records under the request's own limits.
     offset = request.offset
     while not found.data and offset < found.next_offset:
         offset = found.next_offset
@@ -100,7 +109,11 @@ Answer = TypeVar("Answer")
 
 
 def _read_around_damage(log: LogState, segment: Segment, read: Callable[[], Answer]) -> Answer:
-    """Repeat a read after each damage that it finds; an unreadable sector counts as damage too."""
+    """Call `read` and return its result. Whenever it meets a broken batch, record the gap and call it again.
+
+    An OSError becomes a KAFKA_STORAGE_ERROR. If it is EIO, as for an unreadable sector, the log is marked as damaged
+    too.
+    """
     while True:
         try:
             return read()
@@ -138,7 +151,11 @@ def _read_segment(log: LogState, segment: Segment, request: ReadRequest) -> LogS
 def _read_batches(
     segment: Segment, request: ReadRequest, position: int, first: BatchHead | None
 ) -> tuple[bytes, _Measures]:
-    """Read and measure the bytes from `position` on. `first` is the header there; None if a read ended there."""
+    """Read the request's batches from `position` on, and return the bytes that were read and their measures.
+
+    The bytes may reach beyond the last wanted batch. `first` is the header at `position`. It is None for a sequential
+    read, which knows the position from an earlier read.
+    """
     end = _intact_end(segment, position)
     data_bytes = bytes_max = min(max(request.max_bytes, HEADER_BYTES), end - position)
     enough_offset = min(request.offset + request.max_offsets, request.upper_offset)
@@ -155,6 +172,7 @@ def _read_batches(
         if data_bytes == bytes_max or next_offset >= enough_offset:
             break
         data_bytes = min(GROWTH * data_bytes, bytes_max)
+    # The first batch is larger than `max_bytes`. Read it whole, or the reader could never get past it.
     if size_bytes == 0 and request.at_least_one and (first_bytes := _announced_bytes(data)) > len(data):
         data = segment.read_at(first_bytes, position)
         if len(data) < first_bytes:
@@ -164,7 +182,10 @@ def _read_batches(
 
 
 def _likely_bytes(first: BatchHead, enough_offset: int) -> int:
-    """The bytes up to `enough_offset` if the batches after `first` are like it, and somewhat more."""
+    """Estimate the bytes from the batch `first` up to `enough_offset`.
+
+    The estimate assumes that the later batches have as many bytes per offset as `first`, and adds a margin.
+    """
     if first.next_offset >= enough_offset:
         return first.size_bytes
     further_bytes = (enough_offset - first.next_offset) * first.size_bytes // (first.next_offset - first.base_offset)
@@ -180,7 +201,7 @@ def _without_empty_batches(data: memoryview, log_end_offset: int) -> bytes:
 
 
 def _intact_end(segment: Segment, position: int) -> int:
-    """The position of the next gap from `position` on, or the segment's end."""
+    """Return the position of the first gap at or after `position`, or the segment's size if there is no such gap."""
     for gap in segment.gaps:
         if gap.position >= position:
             return min(segment.size_bytes, gap.position)
@@ -188,7 +209,7 @@ def _intact_end(segment: Segment, position: int) -> int:
 
 
 def _known_position(log: LogState, segment: Segment, offset: int) -> int | None:
-    """The position of `offset` if an earlier read ended there; else None."""
+    """Return the position of `offset` in the segment if an earlier read ended there, and otherwise None."""
     known = log.positions.get(offset) if log.positions is not None else None
     if known is not None and known[0] == segment.base_offset and known[1] < segment.size_bytes and not segment.gaps:
         return known[1]
@@ -196,7 +217,10 @@ def _known_position(log: LogState, segment: Segment, offset: int) -> int | None:
 
 
 def _first_head(log: LogState, segment: Segment, offset: int) -> BatchHead | None:
-    """The header of the batch that holds `offset`, or of the first after it; None if the segment ends before."""
+    """Return the header of the batch that holds `offset`, or of the first batch after it.
+
+    Return None if the segment has no such batch. Raise DamagedRangeError if the offset was lost through damage.
+    """
     for gap in segment.gaps:
         if gap.offset <= offset < gap.next_offset:
             raise DamagedRangeError(log.name, offset=gap.offset, next_offset=gap.next_offset)
@@ -205,6 +229,7 @@ def _first_head(log: LogState, segment: Segment, offset: int) -> BatchHead | Non
         return head
     if segment.may_have_holes or offset >= segment.next_offset:
         return None
+    # The offset belongs to this segment, but the file ends before it. The second call raises for the new gap.
     note_missing_end(log, segment)
     return _first_head(log, segment, offset)
 
@@ -219,7 +244,10 @@ def _remember_position(log: LogState, next_offset: int, segment: Segment, positi
 
 
 def _measure_batches(data: bytes, position: int, end: int, request: ReadRequest, *, segment: Segment) -> _Measures:
-    """Measure the whole batches in `data` that the request wants; raises BrokenBatchError."""
+    """Check the batches at the start of `data`, and return the measures of the whole batches that the request wants.
+
+    `data` was read at `position`, and the segment's intact bytes reach to `end`. Raise BrokenBatchError at damage.
+    """
     offset, upper_offset, enough_offset = request.offset, request.upper_offset, request.offset + request.max_offsets
     check_crc, holes, end_offset = request.check_crc, segment.may_have_holes, segment.next_offset
     at = last_at = 0
@@ -255,7 +283,9 @@ def _measure_batches(data: bytes, position: int, end: int, request: ReadRequest,
         following = data[at : at + BASE_OFFSET_BYTES]
         if len(following) < BASE_OFFSET_BYTES:
             following = segment.read_at(min(BASE_OFFSET_BYTES, end - position - at), position + at)
-        if int.from_bytes(following, "big") < expected:  # no CRC covers an offset, so compare it with the next one
+        # No CRC covers a base offset, so the hole before the last batch may be a flipped bit. In that case the
+        # following batch begins before the last batch ends.
+        if int.from_bytes(following, "big") < expected:
             raise BrokenBatchError(
                 position + last_at, f"offsets up to {expected - 1}, and the next batch begins before"
             )
@@ -267,7 +297,7 @@ def _announced_bytes(data: bytes) -> int:
 
 
 def find_timestamp(log: LogState, timestamp_ms: int, upper_offset: int) -> TimestampOffset | None:
-    """Find the first record at or after `timestamp_ms`; None if it is not below `upper_offset`."""
+    """Return the first record below `upper_offset` whose timestamp is at least `timestamp_ms`, or None."""
     upper_offset = min(upper_offset, log.log_end_offset)
     for segment in log.segments:
         if segment.next_offset <= log.log_start_offset:

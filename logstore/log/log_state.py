@@ -1,9 +1,11 @@
-"""The state of one partition's log: segments, leader epochs, offsets, and what waits for a sync.
+"""The state of one partition's log: its segments, leader epochs and offsets, and what waits for a sync.
 
-`log_start_offset <= high_watermark <= log_end_offset`, `synced_end_offset <= durable_end_offset <= log_end_offset`. The
-operations on a log (rolling, truncation, retention, reading, noting damage) take a `LogState`; `PartitionLog` adds the
-methods that a broker calls. Everything runs on the owner's thread except fdatasync (`begin_sync`, `finish_sync`).
-Invariant: no offset is durable before its sync, unless the topic's flush settings allow it.
+The operations on a log (rolling, truncation, retention, reading, recording damage) are functions that take a
+`LogState`. `PartitionLog` adds the methods that a broker calls. Everything runs on the node's loop, except the sync
+itself between `begin_sync` and `finish_sync`. Invariants:
+- `log_start_offset <= high_watermark <= log_end_offset`
+- `synced_end_offset <= durable_end_offset <= log_end_offset`
+- No offset counts as durable before its sync, unless the topic's flush settings allow that.
 """
 
 from __future__ import annotations
@@ -32,11 +34,17 @@ if TYPE_CHECKING:
     from logstore.segments.segments import Segments
 
 UNSYNCED_BYTES_MAX: Final = 64 << 20
-"""Sync at this size even if the flush settings allow more, so that a restart does not scan a whole segment."""
+"""The unsynced bytes at which a log is synced whatever its flush settings say, so that a restart scans little."""
 UNSYNCED_BYTES_BEFORE_ROLL: Final = 4 << 20
-"""The same limit near a segment's end, since the roll waits for a sync on the owner's thread."""
+"""The lower limit that replaces `UNSYNCED_BYTES_MAX` near the end of a segment.
+
+A roll syncs the segment on the node's loop, so few bytes should be left to sync by then.
+"""
 SMALL_SYNC_BYTES_MAX: Final = 256 << 10
-"""The kernel writes a `SyncQueue`'s pages on the owner's core, so more than this is left to a thread."""
+"""The most bytes of a sync that goes to the kernel's `SyncQueue`.
+
+A larger sync goes to a thread, because the kernel writes the queue's pages on the CPU core of the node's loop.
+"""
 
 
 class LogState:
@@ -105,6 +113,11 @@ class LogState:
         counts_unsynced = damaged_from is not None or not config.syncs_every_append
         synced_end_offset = max(min(recovery_point.offset, log_end_offset), log_start_offset)
         self.durable_end_offset = log_end_offset if counts_unsynced else synced_end_offset
+        """The offset up to which this replica acknowledges records.
+
+        It is the synced end by default. With relaxed flush settings it follows the log's end without waiting for a
+        sync.
+        """
         # A high watermark checkpointed under relaxed flush settings may be above the durable end (S2). Records up there
         # become readable again, unchanged (S12), when recovery's sync ends and calls `on_durable`.
         self.high_watermark = min(max(high_watermark, log_start_offset), self.durable_end_offset)
@@ -112,13 +125,16 @@ class LogState:
         self.producers = producers
         self.compaction = compaction
         self.damaged_from = damaged_from
+        """The first offset that is known to be damaged or missing, or None if the log is intact (S18)."""
         self.generation = 0
+        """A counter of truncations, by which a sync, cleaning or shortening notices that its result is out of date."""
         self.is_closed = False
         self.on_durable: Callable[[], object] | None = None
         self.on_damaged: Callable[[], object] | None = None
         self.on_repaired: Callable[[int], object] | None = None
-        """Called with the base offset of a batch whose leader epoch was repaired."""
+        """A callback that gets the base offset of each batch whose leader epoch was repaired."""
         self.positions: dict[int, tuple[int, int]] | None = None
+        """Where recent reads ended, for sequential readers: offset -> (base offset of the segment, position)."""
         self.checkpointed_point: RecoveryPoint | None = recovery_point
         self._checkpoint_name = f"{uuid_to_text(topic_id)} {partition}"
         self._flusher = flusher
@@ -144,7 +160,7 @@ class LogState:
 
     @property
     def synced_end_offset(self) -> int:
-        """The end of what fdatasync has confirmed, independent of the flush settings."""
+        """The offset below which fdatasync has confirmed all records, whatever the topic's flush settings are."""
         return self.recovery_point.offset
 
     @property
@@ -169,13 +185,17 @@ class LogState:
     # ---- appending
 
     def admit_append(self, size_bytes: int, now_ms: int) -> None:
-        """Refuse an append of `size_bytes` that the log or the disk cannot take."""
+        """Raise KAFKA_STORAGE_ERROR if the log is closed or damaged, or if the disk can't take `size_bytes` more."""
         if self.is_closed or self.damaged_from is not None:
             self.check_writable()
         self.disk.admit(size_bytes, now_ms, self.topic_name)
 
     def admit_markers(self) -> None:
-        """As `admit_append`, but markers may use the disk's reserve: readers and the cleaner wait for them (T3)."""
+        """Raise KAFKA_STORAGE_ERROR if the log can't take transaction markers: it is closed, damaged or offline.
+
+        Unlike `admit_append`, this does not check the free space. Markers may use the disk's reserve, because readers
+        and the cleaner wait until a transaction has ended (T3).
+        """
         self.check_writable()
         if self.disk.failure is not None:
             self.disk.refuse_offline()
@@ -190,14 +210,16 @@ class LogState:
             )
 
     def allow_holes(self) -> None:
-        """Allow missing offsets between batches, for ever, and store that before the first hole is written.
+        """Allow missing offsets between this log's batches from here on, and checkpoint that fact.
 
-        Raises KAFKA_STORAGE_ERROR if the disk has no space for the checkpoint.
+        Call this before the first hole is written, or recovery would take the hole for damage. Raise
+        KAFKA_STORAGE_ERROR if the disk has no space for the checkpoint.
         """
         compaction = self.compaction
         compaction.may_have_holes = True
         for segment in self.segments:
             segment.may_have_holes = True
+        # A compacted topic needs no checkpoint here, because recovery allows holes on account of its settings.
         if not compaction.holes_are_written and not self.config.compacts:
             self.disk.write_checkpoints(must_succeed=True)
 
@@ -221,7 +243,7 @@ class LogState:
         return segment
 
     def restart_at(self, offset: int) -> None:
-        """Continue an empty log at `offset`, which the name of its first segment stores."""
+        """Make a log without segments begin at `offset`. The name of a new, empty segment stores the offset durably."""
         assert not len(self.segments)
         self.log_start_offset = self.log_end_offset = self.durable_end_offset = self.high_watermark = offset
         self.segments.add(self.new_segment(offset))
@@ -251,25 +273,28 @@ class LogState:
         return segment.size_bytes - (point.position if point.segment_base_offset == segment.base_offset else 0)
 
     def sync_later(self, *, paths: list[str], directories: list[str]) -> None:
-        """Add names and small files to the next sync."""
+        """Add small files and directories to the log's next sync, without requesting that sync."""
         self._unsynced_paths += paths
         self._unsynced_directories += directories
 
     def sync_again(self) -> None:
-        """Sync the active segment although nothing was appended, because the log was truncated during a sync."""
+        """Request a sync of the active segment although nothing was appended, so that the recovery point moves.
+
+        That is needed when the log was truncated during a sync, and when a segment is shortened.
+        """
         active = self.segments.active
         if active is not None and active not in self._unsynced:
             self._unsynced.append(active)
         self._flusher.request(self)
 
     def sync_segments(self, segments: list[Segment]) -> None:
-        """Sync segments that recovery read, whose bytes may be in the page cache only."""
+        """Request a sync of the segments that recovery has scanned, whose bytes may be in the page cache only."""
         self._unsynced = segments
         self._unsynced_directories.append(self.folder)
         self._flusher.request(self)
 
     def is_sync_small(self) -> bool:
-        """Whether the next sync would be one fdatasync of a few bytes, and nothing else."""
+        """Return whether the next sync would be one fdatasync of few bytes, so that a `SyncQueue` can run it."""
         return (
             len(self._unsynced) == 1
             and not (self._unsynced_paths or self._unsynced_directories or self.disk.proof.unsynced_sequence)
@@ -277,7 +302,10 @@ class LogState:
         )
 
     def begin_sync(self) -> LogSync | None:
-        """Collect everything unsynced for one sync; None if there is nothing."""
+        """Collect everything that is unsynced into one `LogSync`, whose files stay pinned until `finish_sync`.
+
+        Return None if there is nothing to sync, or if the files can't be opened.
+        """
         active = self.segments.active
         if self.is_closed or active is None or not (self._unsynced or self._unsynced_directories):
             return None
@@ -300,14 +328,20 @@ class LogState:
             directories=self._unsynced_directories,
         )
         proof = self.disk.proof
-        if proof.unsynced_sequence:  # S22: no record is durable before the proof of the metadata that it depends on
+        # The sync includes the directory's proof, because no record may count as durable before the proof of the
+        # metadata that it depends on (S22).
+        if proof.unsynced_sequence:
             sync.proof_sequence = proof.unsynced_sequence
             sync.paths.append(proof.path)
         self._unsynced, self._unsynced_paths, self._unsynced_directories = [], [], []
         return sync
 
     def finish_sync(self, sync: LogSync) -> None:
-        """Apply the result of a sync, on the owner's thread: offsets become durable, or the directory goes offline."""
+        """Apply the result of a sync, on the node's loop.
+
+        After a success the synced offsets become durable. A sync that lacked a descriptor is repeated later, and any
+        other error takes the directory offline.
+        """
         for segment in sync.segments:
             self.disk.open_files.unpin(segment.file)
         if sync.lacked_descriptors:
@@ -319,8 +353,11 @@ class LogState:
         if not sync.is_done or self.is_closed or self.damaged_from is not None:
             return
         if self.disk.failure is not None:
-            return  # the kernel reports an error once per descriptor, so this sync may have hidden one (S3, S19)
+            # This success proves nothing. The kernel reports a write error only once per descriptor, so another sync
+            # may have received the error for these bytes (S3, S19).
+            return
         if sync.generation != self.generation:
+            # The log was truncated during the sync, so `sync.point` may describe records that are gone.
             self.sync_again()
             return
         assert self.recovery_point.offset <= sync.point.offset <= self.log_end_offset
@@ -330,7 +367,10 @@ class LogState:
             self.on_durable()
 
     def _sync_at_next_tick(self, sync: LogSync) -> None:
-        """Repeat a sync that lacked a descriptor; no fsync failed."""
+        """Put the files of a sync that lacked a descriptor back, and have the flusher repeat the sync at its next tick.
+
+        Repeating is safe in this case, because no fsync has failed.
+        """
         known = [segment for segment in sync.segments if segment in list(self.segments)]
         self._unsynced = [*known, *(segment for segment in self._unsynced if segment not in known)]
         self._unsynced_paths = [*sync.paths, *self._unsynced_paths]
@@ -339,7 +379,7 @@ class LogState:
             self._flusher.request_at_next_tick(self)
 
     def advance_high_watermark(self, offset: int) -> bool:
-        """Raise the high watermark to what the replica has committed (S2); returns whether it moved."""
+        """Raise the high watermark to `offset`, which must be committed (S2). Return whether it moved."""
         if offset <= self.high_watermark:
             return False
         assert offset <= self.log_end_offset, f"high watermark {offset} beyond the log end {self.log_end_offset}"
@@ -351,7 +391,10 @@ class LogState:
         self._unsynced = [segment for segment in self._unsynced if segment not in removed]
 
     def begin_generation(self, removed: list[Segment]) -> None:
-        """Invalidate running syncs and known positions, after the end of the log was truncated."""
+        """Invalidate running syncs and remembered read positions after a truncation.
+
+        `removed` has the segments that the truncation has taken out of the log.
+        """
         self.forget_unsynced(removed)
         self.generation += 1
         self.positions = None
@@ -359,9 +402,11 @@ class LogState:
     # ---- closing and checkpoints
 
     def checkpoint_lines(self) -> tuple[str, str, str, str]:
-        """This log's lines in the checkpoints: recovery point and producers' end, log start, high watermark, clean end.
+        """Return this log's line for each of the four checkpoint files.
 
-        The first one ends with a 1 if the log has transactions. The last one is empty if the log was never compacted.
+        The lines hold the recovery point, the log start, the high watermark and the end of the compacted part. The
+        first line also has the producers' end offset, and ends with a 1 if the log has transactions. The last line is
+        empty if the log was never compacted.
         """
         name, point = self._checkpoint_name, self.recovery_point
         producers = f"{self.producers.end_offset}{' 1' if self.producers.has_transactions else ''}"

@@ -1,6 +1,7 @@
 """One sync of one log: `LogState.begin_sync` creates it, a thread runs it, `LogState.finish_sync` applies the result.
 
-`run` uses the storage only. Invariant (S3): `point` is durable only if `is_done`.
+`run` uses only the storage and never the log's state, so any thread can call it. Invariant (S3): `point` is durable
+only if `is_done`.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class LogSync:
-    """The unsynced bytes and names of a log at one moment; once they are synced, `point` is durable."""
+    """The files and directories of a log that were unsynced at one moment. Once they are synced, `point` is durable."""
 
     __slots__ = (
         "_handles",
@@ -54,17 +55,17 @@ class LogSync:
         self.paths = paths
         self.directories = directories
         self.proof_sequence = 0
-        """The write of the directory's proof that this sync covers; 0: none."""
+        """The sequence number of the write of the directory's proof that this sync covers, or 0 if it covers none."""
         self.is_done = False
         self.error: OSError | None = None
 
     def start_writeback(self) -> None:
-        """Let the disk begin with what `run` waits for, in any thread."""
+        """Start writing the segments to the disk, so that `run` has less to wait for. Any thread may call this."""
         for handle in self._handles:
             self.storage.start_writeback(handle)
 
     def run(self) -> None:
-        """Sync everything, in any thread; then either `is_done` or `error` is set."""
+        """Sync all files and directories, and set either `is_done` or `error`. Any thread may call this."""
         try:
             for handle in self._handles:
                 self.storage.fdatasync(handle)
@@ -79,12 +80,12 @@ class LogSync:
 
     @property
     def handle(self) -> int:
-        """The only file of a small sync (see `LogState.is_sync_small`)."""
+        """The handle of the one file to sync. Only a small sync has it (see `LogState.is_sync_small`)."""
         assert (len(self._handles), len(self.paths), len(self.directories)) == (1, 0, 0), self.log
         return self._handles[0]
 
     def end(self, error_number: int) -> None:
-        """Take the result of an fdatasync of `handle`, which was made in place of `run`."""
+        """Store the result of the fdatasync that a `SyncQueue` has run instead of `run`: an errno, or 0 for success."""
         if error_number:
             self.error = error_of(error_number)
         else:
@@ -92,7 +93,7 @@ class LogSync:
 
     @property
     def lacked_descriptors(self) -> bool:
-        """Whether a file could not be opened for lack of descriptors; no fsync failed, so the sync can be repeated."""
+        """Whether the sync stopped for lack of file descriptors. It may then be repeated, as no fsync has failed."""
         return self.error is not None and self.error.errno in OUT_OF_DESCRIPTORS
 
     def _sync_path(self, path: str) -> None:

@@ -1,10 +1,12 @@
-"""The time of a segment's newest record, for retention and the compaction lag.
+"""Decide how old a segment's newest record is, for retention and for the compaction lag.
 
-Producers set the timestamps. One that lies in the future, such as microseconds instead of milliseconds, would keep a
-segment for ever; the file's modification time replaces it. A future timestamp still counts if the clock may be wrong:
-the clock has shown a later time before, or the file was written at about the record's time.
-Invariant (S20): a clock that jumps back makes no record old. The modification time alone would not ensure that: files
-copied while a broker's clock was years behind are years older than their records.
+Producers set the timestamps. A timestamp far in the future, such as microseconds instead of milliseconds, would keep a
+segment for ever, so the file's modification time is used in its place. But a future timestamp still counts if the
+broker's clock may be what is wrong. That is so if the clock has shown a later time before, or if the file was written
+at about the record's time.
+
+Invariant (S20): a clock that jumps back makes no record old. The modification time alone would not ensure that, because
+files that were copied while a broker's clock was years behind are years older than their records.
 """
 
 from __future__ import annotations
@@ -17,7 +19,11 @@ if TYPE_CHECKING:
 
 
 def newest_record_ms(segment: Segment, config: LogConfig, now_ms: int) -> int:
-    """The wall-clock time of the newest record; raises OSError."""
+    """Return the wall-clock time from which the age of the segment's newest record counts. Raises OSError.
+
+    That is the segment's greatest timestamp, or the file's modification time if the timestamp is missing or is
+    implausibly far in the future.
+    """
     newest_ms, ahead_max_ms = segment.max_timestamp_ms, config.message_timestamp_after_max_ms
     if 0 <= newest_ms <= now_ms + ahead_max_ms:
         return newest_ms

@@ -1,10 +1,12 @@
 """Recover a partition's log from its folder, after any kind of stop.
 
-Recovery distinguishes a torn tail from damage (S18). Data below the checkpointed recovery point is synced and not read
-again; recovery scans the rest in order and checks every CRC. At bytes that are no batch it looks for an intact batch
-after them. If there is none, a crash tore the tail, and recovery truncates it. If there is one, or if the log ends
-before its recovery point, the log is damaged: nothing is truncated, and intact batches on both sides stay readable.
-Indexes, leader epochs and producer state beyond the recovery point are rebuilt from the batches.
+Data below the checkpointed recovery point is synced, and is not read again. Recovery scans the rest in order and checks
+every CRC. It rebuilds the indexes, leader epochs and producer state of that part from the batches.
+
+Recovery must distinguish a torn write from damage (S18). When it meets bytes that are not a valid batch, it looks for
+an intact batch after them. If there is none, a crash has torn the tail, and recovery truncates it. If an intact batch
+follows, or if the log ends before its recovery point, the log is damaged. Nothing is truncated then, and the intact
+batches on both sides stay readable.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ STEM_LENGTH: Final = 20
 
 
 class Recovery:
-    """Recovers one folder; `run` sets the public attributes."""
+    """The recovery of one partition folder. Call `run`, and then read the results from the public attributes."""
 
     def __init__(
         self,
@@ -50,10 +52,15 @@ class Recovery:
         tail_may_be_torn: bool,
         may_have_holes: bool = False,
     ) -> None:
-        """`point` None: nothing is known to be synced. `tail_may_be_torn` False: the checkpoints were lost.
+        """Take what the checkpoints say about the log.
 
-        `producers_end_offset`: no batch from there to `point` has a producer id; None if not checkpointed.
-        `has_transactions`: as checkpointed. `may_have_holes`: the log is or was compacted.
+        - `point` is the recovery point, or None if nothing is known to be synced.
+        - `producers_end_offset` says that no batch between it and `point` has a producer id. It is None if the
+          checkpoint does not have it.
+        - `has_transactions` is the checkpointed flag of that name.
+        - `tail_may_be_torn` is False if the recovery points were lost. Recovery then truncates nothing, because a
+          broken tail may have been acknowledged.
+        - `may_have_holes` says that the log is or was compacted.
         """
         self._disk = disk
         self._folder = folder
@@ -74,7 +81,7 @@ class Recovery:
         self.scanned_bytes = 0
 
     def run(self, log_start_offset: int) -> None:
-        """Recover the log; `log_start_offset` is the checkpointed one, or 0. Raises OSError."""
+        """Recover the log. `log_start_offset` is the checkpointed log start, or 0 if there is none. Raises OSError."""
         names = self._disk.storage.list_directory(self._folder)
         if finish_swaps(self._disk.storage, self._folder, names):
             names = self._disk.storage.list_directory(self._folder)
@@ -94,7 +101,7 @@ class Recovery:
             self.damaged_from = min(gap.offset for gap in gaps)
 
     def _remove_lone_indexes(self, names: Iterable[str]) -> None:
-        """Delete the index of aborts of a lost segment, which a new segment of its name would take for its own."""
+        """Delete abort indexes whose segment is gone, because a new segment of the same name would use them."""
         found = {f"{self._folder}/{name}" for name in names if name.endswith(TXNINDEX_SUFFIX)}
         for path in sorted(found.difference(segment.aborts.path for segment in self.segments)):
             self._disk.storage.unlink(path)
@@ -114,6 +121,7 @@ class Recovery:
     def _open_segments(self, names: Iterable[str]) -> list[Segment]:
         bases = sorted(int(name[:STEM_LENGTH]) for name in names if is_segment_name(name))
         segments = []
+        # The end of the last segment is not known yet, so it gets the highest possible value for the time being.
         unknown = bases[-1] + OFFSET_SPAN if bases else 0
         for base_offset, next_offset in zip(bases, [*bases[1:], unknown][: len(bases)], strict=True):
             segment = Segment(
@@ -139,7 +147,10 @@ class Recovery:
             self.recovery_point = RecoveryPoint(log_start_offset, log_start_offset, 0)
 
     def _ends_at_recovery_point(self) -> bool:
-        """Whether the last segment ends exactly at the recovery point, so that there is nothing to scan."""
+        """Return whether the log ends exactly at the recovery point, so that there is nothing to scan.
+
+        In that case, also set the end offsets of the log and of its last segment.
+        """
         point, last = self._point, self.segments[-1]
         if point is None or last.base_offset != point.segment_base_offset or last.size_bytes != point.position:
             return False
@@ -177,7 +188,10 @@ class Recovery:
             save_gaps(self._disk.storage, self._folder, self._gaps())
 
     def _load_producers(self, segments: list[Segment], offset: int, position: int) -> None:
-        """Load the producer state at `offset`; damage that hides a part of it becomes a gap of the log (S13, S18)."""
+        """Load the producer state as it was at `offset`, where the scan begins.
+
+        If the headers that this needs are damaged, record the damage as a gap and load again (S13, S18).
+        """
         is_known_before = self._point is not None and self._point.offset == offset
         while True:
             try:
@@ -189,7 +203,11 @@ class Recovery:
                 add_gaps([found.segment], [gap])
 
     def _scan_start(self) -> tuple[int, int, int]:
-        """(segment index, position, offset) of the recovery point, or of the log's start if that is not there."""
+        """Return (segment index, position, offset) at which the scan begins.
+
+        That is the recovery point. It is the start of the first segment if there is no recovery point, or if the files
+        do not contain it.
+        """
         point = self._point
         if point is not None:
             for index, segment in enumerate(self.segments):
@@ -232,7 +250,11 @@ class Recovery:
         return self.segments[index + 1].base_offset if index + 1 < len(self.segments) else None
 
     def _is_torn_tail(self, index: int, offset: int) -> bool:
-        """Whether `offset` is beyond the recovery point and no later segment has an intact batch after it (S18)."""
+        """Return whether a fault at `offset` in the segment `index` is a torn write, which recovery may cut off (S18).
+
+        The caller has found no intact batch after the fault in that segment. The fault must also be at or beyond the
+        recovery point, and no later segment may have an intact batch.
+        """
         if not self._tail_may_be_torn or (self._point is not None and offset < self._point.offset):
             return False
         return all(
@@ -248,7 +270,11 @@ class Recovery:
         segment.cut_to(position, offset)
 
     def _cut_early_end(self, index: int, offset: int, next_base: int) -> bool:
-        """Handle a segment that ends before the next one begins: cut a torn tail and return True, else add a gap."""
+        """Handle a segment that ends at `offset`, although the next segment begins only at `next_base`.
+
+        If that is a torn write, delete the later segments and return True. Otherwise record the missing offsets as a
+        gap and return False.
+        """
         segment = self.segments[index]
         if self._is_torn_tail(index, offset):
             self._cut_tail(index, segment.size_bytes, offset)

@@ -1,11 +1,15 @@
-"""Check the batches that a follower appends, with the leader's offsets and epochs.
+"""Check the batches that a follower appends, which already have the leader's offsets and epochs.
 
 A batch is refused with CORRUPT_MESSAGE, before anything is written, if its CRC is wrong, its epoch is older than the
-log's (S4), or its offset does not continue the log. Offsets have holes only after compaction, and in a copy
-(`mirror.source`). The CRC does not cover the base offset, so a hole in any other log may be a flipped bit: the follower
-accepts it when the leader, which checks its own data more strictly on a second read, sends the same hole again.
-Invariant (S5): if compaction removed the first records of an epoch, the epoch starts here at the beginning of the hole,
-at or before its true start. A later comparison then truncates too much rather than too little.
+log's latest epoch (S4), or its offset does not continue the log.
+
+Offsets have holes only after compaction and in a copied topic (`mirror.source`). In any other log a hole may be a
+flipped bit, because the CRC does not cover the base offset. So the follower refuses such a hole once. The leader checks
+its data more strictly on a second read, and if it sends the same hole again, the follower accepts it.
+
+Invariant (S5): if a new epoch follows a hole, the follower lets it start at the beginning of the hole, because
+compaction may have removed the epoch's first records. That is at or before the true start, so a later comparison of
+logs truncates too much rather than too little.
 """
 
 from __future__ import annotations
@@ -23,21 +27,25 @@ if TYPE_CHECKING:
 
 
 class ReplicatedBatches(NamedTuple):
-    """Batches that continue the log, the first `size_bytes` of the buffer; `placed` is empty if there are none."""
+    """The checked batches of a fetch answer, which are the first `size_bytes` of its buffer.
+
+    `placed` is empty if the buffer has no whole batch. `is_after_hole` says whether any of the batches follows a hole.
+    """
 
     placed: list[PlacedBatch]
     batches: list[RecordBatch]
     epoch_starts: list[tuple[int, int]]
-    """(epoch, start offset)"""
+    """The (epoch, start offset) of each leader epoch that begins in these batches."""
     size_bytes: int
     next_offset: int
     is_after_hole: bool
 
 
 def start_of_whole_batch(log: LogState, buffer: bytes | bytearray | memoryview) -> int | None:
-    """The base offset of the first batch if the log is empty and starts inside that batch; else None.
+    """Return the base offset of the buffer's first batch if the log is empty and starts in the middle of that batch.
 
-    This is how a follower starts when the leader's records were deleted up to there, since batches are sent whole.
+    Otherwise return None. The case arises when the leader's log start lies within a batch. The leader sends only whole
+    batches, so the follower must move its own start back to the batch's base offset.
     """
     if log.log_start_offset == log.log_end_offset:
         first = next(iterate_batches(buffer), None)
@@ -57,7 +65,8 @@ def check_replicated(log: LogState, buffer: bytearray | bytes | memoryview) -> R
     for batch in iterate_batches(buffer):
         if batch.base_offset < offset or batch.partition_leader_epoch < epoch or not batch.crc_is_valid():
             raise _refusal(log, batch, offset, epoch)
-        if batch.base_offset > offset and not is_after_hole:  # once one is confirmed, the log may have any
+        # Only the first hole is checked, because a log that accepts one hole may have any number of holes.
+        if batch.base_offset > offset and not is_after_hole:
             is_after_hole = True
             _check_hole(log, batch, offset, epoch)
         if batch.partition_leader_epoch != epoch:
@@ -71,7 +80,10 @@ def check_replicated(log: LogState, buffer: bytearray | bytes | memoryview) -> R
 
 
 def _check_hole(log: LogState, batch: RecordBatch, offset: int, epoch: int) -> None:
-    """Refuse a hole the first time, unless the log may have holes."""
+    """Raise CORRUPT_MESSAGE for an unexpected hole before `batch`, unless the same hole was refused last time.
+
+    A hole is expected in a log that is or was compacted, and in a mirror.
+    """
     compaction = log.compaction
     if compaction.may_have_holes or log.config.compacts or log.config.mirror_source:
         return

@@ -1,8 +1,10 @@
 """Delete the oldest records of a log: by age, by size, or on request (DeleteRecords).
 
-The log start moves in memory, then in the checkpoint, then the files are deleted, oldest first. Only committed records
-(below the high watermark) are deleted. Retention deletes whole segments, and the active one only after a roll; on a
-full disk `logstore/shortening.py` frees parts of one. Sources: Kafka's `UnifiedLog.deleteOldSegments`, KIP-107.
+The log start moves in memory first and then in the checkpoint. After that the files are deleted, oldest first. Only
+committed records, which are below the high watermark, are deleted. Retention deletes whole segments, and it rolls the
+log before it deletes the active segment. On a full disk, `logstore/shortening.py` also frees a part of a segment.
+
+Sources: Kafka's `UnifiedLog.deleteOldSegments`, KIP-107.
 """
 
 from __future__ import annotations
@@ -28,14 +30,18 @@ if TYPE_CHECKING:
 
 
 def expired_segments(log: LogState, now_ms: int) -> int:
-    """The number of segments that retention may delete; all of them are below the high watermark."""
+    """Return how many of the oldest segments retention may delete. All of them are below the high watermark."""
     if not log.config.deletes_old_segments:
         return 0
     return segments_beyond(log, log.config.own_retention, now_ms, upper_offset=log.high_watermark)
 
 
 def segments_beyond(log: LogState, retention: Retention, now_ms: int, *, upper_offset: int) -> int:
-    """The number of first segments, all below `upper_offset`, that `retention` or the log's start lets go."""
+    """Return how many of the log's oldest segments can be deleted under `retention`.
+
+    A segment can be deleted if it is too old, if the log has at least the retention size without it, or if it is wholly
+    below the log start. In any case it must end at or below `upper_offset`.
+    """
     age_ms, size_bytes = retention
     surplus_bytes = log.size_bytes - size_bytes if size_bytes >= 0 else -1
     count = 0
@@ -51,10 +57,10 @@ def segments_beyond(log: LogState, retention: Retention, now_ms: int, *, upper_o
 
 
 def expire_segments(logs: Iterable[LogState], now_ms: int) -> int:
-    """Apply retention to `logs`, all of one directory, with one checkpoint; returns the bytes freed.
+    """Apply retention to logs of one directory, with a single checkpoint for all of them. Return the bytes freed.
 
-    Does not raise OSError: without descriptors or space the next run continues, any other error takes the directory
-    offline (S19) and ends the run.
+    This does not raise OSError. If descriptors or space are lacking, the next run continues the work. Any other error
+    takes the directory offline (S19) and ends the run.
     """
     removed: list[tuple[LogState, list[Segment]]] = []
     for log in logs:
@@ -76,11 +82,15 @@ def expire_segments(logs: Iterable[LogState], now_ms: int) -> int:
 
 
 def _deletable_segments(log: LogState, now_ms: int) -> int:
-    """The number of segments that can be deleted now; includes the active one only if the log could roll."""
+    """Prepare the deletion of the log's expired segments, and return how many of them can be deleted now.
+
+    If the active segment has expired, the log is rolled, and that segment counts only if the roll succeeds. The
+    producer state of the deleted segments is kept in a snapshot. After an error the result is 0.
+    """
     try:
         count = expired_segments(log, now_ms)
         if count:
-            _ = log.leader_epochs  # may fail, so read them before anything changes
+            _ = log.leader_epochs  # loading them may fail, so load them before anything changes
     except RefusedError:
         return 0
     except OSError as error:
@@ -106,7 +116,10 @@ def _try_roll(log: LogState) -> bool:
 
 
 def _advance_log_start(log: LogState, start_offset: int) -> list[Segment]:
-    """Move the log start up to `start_offset` in memory; returns the segments below it, removed from the log."""
+    """Move the log start up to `start_offset` in memory, and remove the segments below it from the log.
+
+    Return the removed segments, whose files still exist. The last segment always stays.
+    """
     log.log_start_offset = max(log.log_start_offset, start_offset)
     log.leader_epochs.truncate_from_start(log.log_start_offset)
     count = 0
@@ -125,9 +138,10 @@ def _delete_segments(log: LogState, segments: list[Segment]) -> None:
 
 
 def delete_records_before(log: LogState, offset: int) -> None:
-    """Move the log start up to `offset`, durably; raises OFFSET_OUT_OF_RANGE above the high watermark.
+    """Move the log start up to `offset` durably, and delete the segments below it.
 
-    The quorum has the start of a tiered log, so that one is freed even if no byte is left for the checkpoint.
+    Raise OFFSET_OUT_OF_RANGE if `offset` is above the high watermark. A tiered log is freed even if the disk has no
+    space for the checkpoint, because the quorum's metadata also has the start of such a log.
     """
     if offset > log.high_watermark:
         raise OffsetOutOfRangeError(offset, earliest=log.log_start_offset, latest=log.high_watermark)
@@ -135,6 +149,7 @@ def delete_records_before(log: LogState, offset: int) -> None:
         return
     active = log.segments.active
     if active is not None and active.size_bytes and offset == log.log_end_offset:
+        # All records go. With a new active segment, the file of the present one can be deleted too.
         _try_roll(log)
     kept = next(log.segments.from_offset(offset), None)
     if kept is not None:

@@ -1,8 +1,10 @@
-"""Roll a log: decide when the active segment is full, and start the next one.
+"""Roll a log: decide when the active segment is full, and start the next segment.
 
-A segment is full by size, by age in record time, by its index, or by 2^31 offsets, as in Kafka's LogSegment.shouldRoll.
-The old segment is synced before the new one gets a byte: otherwise a power cut could tear the old one and keep the new
-one, which would count as damage (S18) although no acknowledged record was lost.
+A segment is full when it reaches its size, its age by the records' timestamps, the size of its index, or 2^31 offsets,
+as in Kafka's LogSegment.shouldRoll.
+
+The old segment is synced before the new segment gets a byte. Otherwise a power cut could tear the old segment and keep
+the new one, which recovery would take for damage (S18) although no acknowledged record was lost.
 """
 
 from __future__ import annotations
@@ -24,7 +26,10 @@ if TYPE_CHECKING:
 
 
 def must_roll(segment: Segment, config: LogConfig, size_bytes: int, timestamp_ms: int, next_offset: int) -> bool:
-    """Whether a batch of `size_bytes` that ends before `next_offset` belongs into a new segment."""
+    """Return whether an append must go into a new segment instead of `segment`.
+
+    The append has `size_bytes` and the timestamp `timestamp_ms`, and its offsets end before `next_offset`.
+    """
     if not segment.size_bytes:
         return next_offset - segment.base_offset >= OFFSET_SPAN
     if segment.size_bytes + size_bytes > config.roll_bytes or next_offset - segment.base_offset >= OFFSET_SPAN:
@@ -35,12 +40,13 @@ def must_roll(segment: Segment, config: LogConfig, size_bytes: int, timestamp_ms
     except OSError as error:
         raise read_refusal(segment.file.path, error) from error
     index_entries_max = config.segment_index_bytes // segment.offset_index.ENTRY.size
+    # Count the entries only if the segment is large enough to fill its index, because counting may need the disk.
     may_be_full = segment.size_bytes > index_entries_max * config.index_interval_bytes
     return may_be_full and len(segment.offset_index) >= index_entries_max
 
 
 def roll(log: LogState, base_offset: int) -> Segment:
-    """Start a new active segment at `base_offset`; the next sync covers it."""
+    """Start a new active segment at `base_offset`, and return it. The next sync makes its file durable."""
     old = log.segments.active
     if old is not None and old.base_offset == base_offset:
         return old
@@ -49,7 +55,7 @@ def roll(log: LogState, base_offset: int) -> Segment:
     elif old is not None:
         _seal(log, old)
         if not log.producers.is_unused:
-            known_producers(log)  # notes damage that hides a part of them
+            known_producers(log)  # loads the state for the snapshot, and records any damage that it meets
             log.producers.take_snapshot(log.segments, base_offset)
             _seal_aborts(log, old)
     segment = log.new_segment(base_offset)
@@ -58,7 +64,11 @@ def roll(log: LogState, base_offset: int) -> Segment:
 
 
 def _seal(log: LogState, old: Segment) -> None:
-    """Sync the unsynced end of a segment. Without descriptors the append is refused, and the next one tries again."""
+    """Sync the segment that stops being active, and wait for that sync.
+
+    If descriptors are lacking, raise KAFKA_STORAGE_ERROR, so that the append is refused and the next append tries
+    again. Any other error takes the directory offline.
+    """
     disk = log.disk
     try:
         old.flush_indexes()
@@ -76,7 +86,10 @@ def _seal(log: LogState, old: Segment) -> None:
 
 
 def _seal_aborts(log: LogState, old: Segment) -> None:
-    """Write the index of aborts of a synced segment; from the log's first abort on, an empty one too."""
+    """Write the abort index of the segment that was just sealed, unless the log has never had an abort.
+
+    An index without entries is written too, because only the file proves that the segment has no aborts.
+    """
     transactions = log.producers.transactions
     if transactions is not None and transactions.first_abort_offset >= 0:
         stable_offset = transactions.first_open_offset(old.next_offset)

@@ -1,12 +1,12 @@
 """Truncate the end of a log: a follower drops what its leader does not have (KIP-101), or starts an empty log.
 
-The order survives a crash at any point:
-1. The checkpointed recovery point moves below the cut; otherwise the shorter file would look damaged (S18).
-2. Producer snapshots and index entries of aborts beyond the cut are deleted; otherwise they would count again once the
-   log has grown (S13, T1).
-3. Segments are deleted, newest first.
-4. The last file is truncated and synced; otherwise old batches could reappear after new ones.
-The replica decides where to cut (S5), and in which place the records are kept (S21, `kept_tail.py`).
+The replica decides where to truncate (S5), and where the removed records are kept (S21, `kept_tail.py`). The steps have
+this order, so that a crash at any point is safe:
+1. The checkpointed recovery point moves down to the new end. Otherwise the shorter file would look damaged (S18).
+2. Producer snapshots and entries of the abort index beyond the new end are deleted. Otherwise they would count again
+   once the log has grown (S13, T1).
+3. The later segments are deleted, newest first.
+4. The last file is truncated and synced. Otherwise old batches could reappear after new batches.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ if TYPE_CHECKING:
 
 
 def truncate_to(log: LogState, offset: int, place: str | None) -> None:
-    """Remove everything from `offset` on, durably, including a batch that begins before `offset` and ends after it.
+    """Remove everything from `offset` on, durably. If `offset` is in the middle of a batch, the whole batch goes.
 
-    The records are kept in `place`; None deletes them.
+    The removed records are kept in `place` (see `set_aside.py`), or deleted if `place` is None.
     """
     if offset >= log.log_end_offset:
         return
@@ -61,7 +61,7 @@ def truncate_to(log: LogState, offset: int, place: str | None) -> None:
 
 
 def _locate(log: LogState, segment: Segment, offset: int) -> BatchHead | None:
-    """Find the batch at the cut; new damage on the way is noted and skipped (S18)."""
+    """Return `segment.locate(offset)`. New damage on the way is recorded as a gap and skipped (S18)."""
     while True:
         try:
             return segment.locate(offset)
@@ -70,9 +70,10 @@ def _locate(log: LogState, segment: Segment, offset: int) -> BatchHead | None:
 
 
 def truncate_fully_and_start_at(log: LogState, offset: int, place: str | None) -> str | None:
-    """Remove all records, durably; the next offset is `offset`. They are kept in `place`; None deletes them.
+    """Remove all records durably, and let the empty log continue at `offset`.
 
-    Returns the folder that keeps them, if any.
+    The records are kept in `place` (see `set_aside.py`), or deleted if `place` is None. Return the folder that keeps
+    them, or None if nothing is kept.
     """
     kept_in = None if place is None or not log.size_bytes else make_tail_folder(log, place)
     first = log.segments[0].base_offset if len(log.segments) else log.log_start_offset
@@ -92,7 +93,10 @@ def truncate_fully_and_start_at(log: LogState, offset: int, place: str | None) -
 
 
 def _sync_names(log: LogState) -> None:
-    """Sync the folder if cleaned segments are in it, since the recovery point may move into one of them."""
+    """Sync the log's folder if compaction has renamed segments in it since its last sync.
+
+    A truncation may move the recovery point into a cleaned segment, so that segment's name must be durable first.
+    """
     if log.compaction.has_unsynced_names:
         log.disk.attempt(lambda: log.disk.storage.fsync_directory(log.folder))
         log.compaction.has_unsynced_names = False
@@ -104,7 +108,8 @@ def _lower_recovery_point(log: LogState, point: RecoveryPoint) -> None:
         try:
             log.disk.write_checkpoints(must_succeed=True)
         except BaseException:
-            log.recovery_point = known  # the next attempt must write it before it cuts
+            # Undo the change, so that the next attempt also writes the checkpoint before it truncates.
+            log.recovery_point = known
             raise
 
 

@@ -1,12 +1,13 @@
-"""The idempotent producers of one log: their state in memory, its snapshots, and how it is rebuilt.
+"""The idempotent producers of one log: their state in memory, its snapshots, and how the state is rebuilt.
 
-The state is loaded at its first use: from the newest intact snapshot, and the batch headers from there to `end_offset`,
-after which no batch has a producer id. `end_offset` is checkpointed with the recovery point, and recovery reads
-everything after that, so a log without idempotent producers costs nothing at a start. `has_transactions` is
-checkpointed too, so the readers of other logs never load the state.
-S13 holds across restarts, leader changes and truncation, because the state always equals what the log's batches say.
-Each segment begins with a snapshot: retention deletes no information, and no truncation goes below the first segment's
-snapshot (S5).
+The state is loaded at its first use, from the newest intact snapshot and the batch headers between that snapshot and
+`end_offset`. No batch after `end_offset` has a producer id. `end_offset` is checkpointed with the recovery point, and
+recovery scans everything after the recovery point anyway. So a log without idempotent producers costs nothing at a
+start. `has_transactions` is checkpointed too, so that reading a log without transactions never loads the state.
+
+The state always equals what the log's batches say, which is why S13 holds across restarts, leader changes and
+truncation. A snapshot is taken at the start of each segment, so retention deletes no information about producers, and
+no truncation goes below the first segment's snapshot (S5).
 """
 
 from __future__ import annotations
@@ -31,18 +32,24 @@ if TYPE_CHECKING:
     from wire.record_batch import RecordBatch
 
 SNAPSHOT_BATCHES: Final = 1000
-"""Take a snapshot at the next checkpoint after this many new batches, whose headers are read in 3 ms."""
+"""The number of new batches after which the next checkpoint takes a snapshot. Reading so many headers takes 3 ms."""
 SNAPSHOT_BATCHES_AT_CLOSE: Final = 100
-"""The same limit at a clean stop: reading fewer headers is cheaper than the two syncs of a file, for thousands of
-logs."""
+"""The number of new batches after which a clean stop takes a snapshot.
+
+Reading fewer headers at the next start is cheaper than the two syncs of a snapshot file, which add up over thousands of
+logs.
+"""
 SNAPSHOTS_KEPT: Final = 2
-"""Below the synced end, besides those at segment starts. Those above it may be lost with a power cut."""
+"""How many of the newest snapshots up to the synced end are kept, besides the snapshots at segment starts.
+
+Snapshots beyond the synced end do not count, because a power cut may take their batches and so make them useless.
+"""
 NOTHING: Final[Mapping[int, ProducerState]] = MappingProxyType({})
-"""Shared by the many logs without snapshots to write."""
+"""An empty mapping of snapshots, which the many logs that have no snapshot to write share in order to save memory."""
 
 
 class LogProducers:
-    """Belongs to one `PartitionLog`; used on the owner's thread only."""
+    """Loads, updates and saves the producer state of one `PartitionLog`. Only the node's loop uses it."""
 
     __slots__ = (
         "_disk",
@@ -60,8 +67,9 @@ class LogProducers:
     def __init__(
         self, disk: Disk, folder: str, *, snapshots: list[int], end_offset: int, has_transactions: bool = False
     ) -> None:
-        """`snapshots`: the offsets of the snapshot files, ascending."""
+        """Begin with a state that is not loaded. `snapshots` has the offsets of the snapshot files, ascending."""
         self.end_offset = end_offset
+        """The offset from which on no batch of the log has a producer id."""
         self.has_transactions = has_transactions
         """Whether the log may have a transactional batch."""
         self._disk = disk
@@ -69,9 +77,12 @@ class LogProducers:
         self._snapshots = tuple(snapshots)
         self._state: ProducerState | None = None
         self._known_from = 0
+        """The offset of the snapshot or segment from which the state in memory was built."""
         self._unsaved_batches = 0
         self._due = NOTHING
+        """The snapshots that the next checkpoint will write, by offset."""
         self._saving = NOTHING
+        """The snapshots that the running checkpoint is writing, by offset."""
 
     def __len__(self) -> int:
         """The number of producers in memory."""
@@ -84,13 +95,14 @@ class LogProducers:
 
     @property
     def transactions(self) -> Transactions | None:
-        """None if the log has none, or if the state is not loaded."""
+        """The log's transactions. None if the log has no transactions, or if the producer state is not loaded yet."""
         return None if self._state is None else self._state.transactions
 
     def state(self, segments: Segments) -> ProducerState:
-        """Return the state, loading it if necessary.
+        """Return the producer state, and load it if necessary.
 
-        Raises KAFKA_STORAGE_ERROR if the disk cannot read it, BrokenHeadersError at new damage.
+        Raise KAFKA_STORAGE_ERROR if the disk can't read the state, and BrokenHeadersError at damage that is not a known
+        gap.
         """
         if self._state is None:
             try:
@@ -112,9 +124,9 @@ class LogProducers:
         snapshots: Sequence[int],
         end_position: int | None = None,
     ) -> Replay:
-        """Build the state below `end_offset`.
+        """Rebuild the producer state as it was at `end_offset`, and return the finished `Replay` that holds it.
 
-        Starts with the newest intact one of `snapshots`, or with the first segment.
+        The replay starts from the newest of `snapshots` that is intact, or from the first segment if none is.
         """
         known_from = segments[0].base_offset if segments else 0
         is_whole = not known_from or self.is_unused
@@ -133,9 +145,10 @@ class LogProducers:
         return replay
 
     def replay_aborts(self, segments: Segments, offset: int, end_offset: int) -> tuple[list[Abort], int]:
-        """Read the aborts with a marker in [offset, end_offset) from the log, and the first offset still open then.
+        """Read from the log the aborted transactions whose marker is in [offset, end_offset).
 
-        Raises OSError; BrokenHeadersError at new damage.
+        Also return the first offset of the oldest transaction that is still open at `end_offset`, or `end_offset` if
+        none is open. Raises OSError, and BrokenHeadersError at new damage.
         """
         replay = self._replay_to(end_offset, list(segments), [known for known in self._snapshots if known <= offset])
         transactions = replay.state.transactions
@@ -147,17 +160,20 @@ class LogProducers:
     def learn(
         self, segments: Segments, batches: Sequence[RecordBatch], placed: Sequence[PlacedBatch], high_watermark: int
     ) -> None:
-        """Add written batches; those without a producer id are skipped."""
+        """Update the state with batches that were just appended. Batches without a producer id are skipped."""
         state = self._state or self.state(segments)
         if not self.end_offset and segments[0].base_offset:
-            self.take_snapshot(segments, placed[0].base_offset)  # stores that no producer was forgotten before
+            # This is the first producer of a log whose first segments are deleted. Without a snapshot, a restart would
+            # have to assume that those segments had producers, and would accept any sequence from unknown producers.
+            self.take_snapshot(segments, placed[0].base_offset)
         for batch, place in zip(batches, placed, strict=True):
             base_offset, last_offset, timestamp_ms = place.base_offset, place.last_offset, place.max_timestamp_ms
             if batch.producer_id >= 0:
                 abort = note_batch(state, batch, base_offset, last_offset, timestamp_ms, now_ms=self._disk.uptime_ms)
                 if abort is not None:
                     self._index(segments[-1], abort)
-                # A start loads the state of a log with transactions, and reads the headers in between too.
+                # In a log with transactions, the offsets since the previous batch with a producer id count too. Every
+                # start loads the state of such a log, and has to read the headers of those offsets as well.
                 self._unsaved_batches += 1 + (base_offset - self.end_offset if state.transactions is not None else 0)
                 self.end_offset = last_offset + 1
         if state.transactions is not None:
@@ -167,11 +183,12 @@ class LogProducers:
     def _index(self, active: Segment, abort: Abort) -> None:
         transactions = self.transactions
         if transactions is not None and transactions.first_abort_offset == abort.marker_offset:
-            active.aborts.complete()  # it lacks nothing, although no start has loaded it
+            # This is the log's first abort, so the index lacks no entry although it was never loaded.
+            active.aborts.complete()
         active.aborts.add(abort)
 
     def expire(self, before_ms: int) -> None:
-        """Forget producers whose last append was before `before_ms` by `Disk.uptime_ms`."""
+        """Forget the producers whose last append was before `before_ms`, which is a time of `Disk.uptime_ms`."""
         if self._state is not None:
             self._state.expire(before_ms)
 
@@ -182,17 +199,21 @@ class LogProducers:
     # ---- recovery
 
     def begin_scan(self, segments: Sequence[Segment], offset: int, position: int, *, is_known_before: bool) -> None:
-        """Prepare for recovery, which scans from `offset`, at `position` of the last one of `segments`.
+        """Load the producer state up to the point at which recovery begins to scan.
 
-        `is_known_before`: the checkpointed `end_offset` is valid below `offset`. Raises OSError; BrokenHeadersError at
-        new damage.
+        That point is `offset`, at `position` in the last of `segments`. `is_known_before` says that the checkpointed
+        `end_offset` can be trusted for the batches below `offset`. Raises OSError, and BrokenHeadersError at new
+        damage.
         """
         self.end_offset = min(self.end_offset, offset) if is_known_before else offset
         if self._snapshots or not self.is_unused:
             self._make_state(segments, position)
 
     def add_scanned(self, batch: RecordBatch, *, is_after_hole: bool) -> None:
-        """Add the next batch that recovery scanned; a hole before it may have held batches of any producer."""
+        """Update the state with the next batch that recovery has scanned.
+
+        After a hole, unknown producers may continue with any sequence, because the hole may have held their batches.
+        """
         if is_after_hole and self._state is not None:
             self._state.accept_unknown_producers()
         if batch.producer_id < 0:
@@ -209,21 +230,27 @@ class LogProducers:
         self._unsaved_batches += 1
 
     def end_scan(self, log_end_offset: int, *, has_gaps: bool, may_have_holes: bool) -> None:
-        """Delete snapshots beyond the log's end, durably."""
+        """Finish the recovery: delete the snapshots beyond the log's end, and drop a state that may be wrong.
+
+        The deletion is durable. A dropped state is rebuilt at its next use.
+        """
         if self.has_transactions and (has_gaps or may_have_holes):
-            self._state = None  # a marker may be missing, which only a `Replay` allows for
+            # A marker may be missing. Only a `Replay` handles that case, so the next use must rebuild the state.
+            self._state = None
             if has_gaps:
                 self.end_offset = log_end_offset
         if self._snapshots and self._snapshots[-1] > log_end_offset:
             remove_snapshots_beyond(self._disk.storage, self._folder, log_end_offset)
             self._snapshots = tuple(known for known in self._snapshots if known <= log_end_offset)
-        self.truncate_to(log_end_offset)  # the checkpointed end may be of batches that a power cut took
+        # The checkpointed `end_offset` may include batches that were lost in a power cut.
+        self.truncate_to(log_end_offset)
 
     # ---- cutting
 
     def discard_snapshots(self, offset: int) -> None:
-        """Delete snapshots beyond `offset`, durably, before the log is truncated there; raises OSError."""
+        """Durably delete the snapshots beyond `offset`. Call this before the log is truncated there. Raises OSError."""
         if self._saving:
+            # Wait for the running checkpoint, which could otherwise write such a snapshot after the deletion.
             self._disk.finish_checkpoint()
         self._due = {known: state for known, state in self._due.items() if known <= offset}
         if self._snapshots or not self.is_unused:
@@ -237,14 +264,20 @@ class LogProducers:
             self._state = None
 
     def restart_at(self, offset: int) -> None:
-        """Start with an empty log whose next offset is `offset`."""
+        """Reset the state for a log that was emptied and continues at `offset`.
+
+        Unless `offset` is 0, any producer may have written before it, so unknown producers may use any sequence.
+        """
         self._state = ProducerState(forgotten_up_to=ANYTHING_FORGOTTEN if offset else NOTHING_FORGOTTEN)
         self._known_from = self.end_offset = offset
         self.has_transactions = False
         self._unsaved_batches = 0
 
     def adopt(self, state: ProducerState, offset: int) -> None:
-        """Continue an empty log at `offset` with another replica's state; the next checkpoint writes it."""
+        """Give an empty log that starts at `offset` the producer state of another replica.
+
+        The next checkpoint writes the state as a snapshot.
+        """
         self._state = state
         self._known_from = self.end_offset = offset
         self.has_transactions = state.transactions is not None
@@ -260,9 +293,10 @@ class LogProducers:
         self._due = {**self._due, offset: self.state(segments).copy()}
 
     def keep_snapshot(self, segments: Segments, base_offset: int) -> None:
-        """Ensure that a snapshot covers the segments below `base_offset`, which are about to be deleted.
+        """Make sure that a snapshot covers the segments below `base_offset`, which are about to be deleted.
 
-        The snapshot taken at the roll may have been lost in a crash. Raises KAFKA_STORAGE_ERROR.
+        The roll took such a snapshot, but a crash may have lost it. In that case the state is rebuilt here, and the
+        next checkpoint writes it. Raise KAFKA_STORAGE_ERROR if the disk can't read the batches.
         """
         snapshots = [offset for offset in self._snapshots if offset <= base_offset]
         newest = max([0, *snapshots, *(offset for offset in self._due if offset <= base_offset)])
@@ -276,10 +310,11 @@ class LogProducers:
             self._due = {**self._due, base_offset: state}
 
     def replay_in_steps(self, segments: Segments, offset: int) -> Iterator[ProducerState]:
-        """Build the state below `offset`, where a batch begins: the last value is that state.
+        """Rebuild the producer state as it was at `offset`, in steps between which the caller can do other work.
 
-        In the first segment each step reads at most about `SNAPSHOT_BATCHES` headers. Raises OSError; BrokenBatchError
-        or BrokenHeadersError at new damage.
+        Each step yields the state so far, and the last value is the result. `offset` must be the start of a batch. If
+        it is in the first segment, a step reads at most about `SNAPSHOT_BATCHES` headers. Otherwise there is only one
+        step. Raises OSError, and BrokenBatchError or BrokenHeadersError at new damage.
         """
         first, snapshots = segments[0], [known for known in self._snapshots if known <= offset]
         if offset > first.next_offset:
@@ -298,16 +333,19 @@ class LogProducers:
             yield state
 
     def add_snapshot(self, offset: int, state: ProducerState) -> None:
-        """Write this state, the one below `offset`, with the next checkpoint."""
+        """Have the next checkpoint write `state` as a snapshot. It must cover exactly the batches below `offset`."""
         self._due = {**self._due, offset: state}
 
     def take_snapshot_if_new(self, segments: Segments, offset: int, *, batches_min: int = SNAPSHOT_BATCHES) -> None:
-        """Take a snapshot at the log's end `offset` if there are `batches_min` batches since the last one."""
+        """Take a snapshot at the log's end `offset`, if at least `batches_min` batches came since the last snapshot."""
         if self._unsaved_batches >= batches_min and self._state is not None:
             self.take_snapshot(segments, offset)
 
     def begin_save(self) -> dict[str, ProducerState]:
-        """Return the snapshots that are due: path and content."""
+        """Hand the snapshots that are due to a checkpoint, and return them by the paths of their files.
+
+        The checkpoint must then call `end_save` or `cancel_save`.
+        """
         if not self._due:
             return {}
         assert not self._saving
@@ -316,18 +354,19 @@ class LogProducers:
         return {snapshot_path(self._folder, offset): state for offset, state in self._saving.items()}
 
     def end_save(self, segments: Segments, *, log_start_offset: int, synced_end_offset: int) -> list[str]:
-        """The snapshots are durable: return the paths of those that are no longer needed."""
+        """Note that the snapshots of `begin_save` are durable, and return the paths of the snapshots to delete."""
         known = sorted({*self._snapshots, *self._saving})
         self._saving = NOTHING
         first = segments[0].base_offset if len(segments) else 0
         kept = {segment.base_offset for segment in segments}
         kept.update([offset for offset in known if offset <= synced_end_offset][-SNAPSHOTS_KEPT:])
         kept.update([offset for offset in known if offset <= first][-1:])
-        kept.update([offset for offset in known if offset <= log_start_offset][-1:])  # a segment may soon begin there
+        # Shortening may soon make a segment begin at the log start.
+        kept.update([offset for offset in known if offset <= log_start_offset][-1:])
         kept.update(offset for offset in known if offset > synced_end_offset)
         self._snapshots = tuple(offset for offset in known if offset in kept)
         return [snapshot_path(self._folder, offset) for offset in known if offset not in kept]
 
     def cancel_save(self) -> None:
-        """Make the snapshots due again."""
+        """Make the snapshots of `begin_save` due again, because the checkpoint has failed to write them."""
         self._due, self._saving = {**self._saving, **self._due}, NOTHING

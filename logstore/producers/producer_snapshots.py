@@ -1,9 +1,10 @@
-"""Snapshots of a log's producer state: files `%020d.snapshot`, named as Kafka's by the offset up to which they are
-valid.
+"""The files `%020d.snapshot`, which store a log's producer state.
 
-A snapshot is a cache of the log: without it the state is rebuilt from an older one and more batches. Invariant: none is
-beyond the end of its log, since it would count as valid once the log has grown again. So snapshots are deleted durably
-before the log is truncated, and recovery deletes those beyond the end.
+As in Kafka, a snapshot is named by its offset, and covers the batches below that offset. A snapshot is only a cache of
+the log: if it is missing, the state is rebuilt from an older snapshot and more batches.
+
+Invariant: no snapshot is beyond the end of its log, because it would count as valid once the log has grown again. So
+snapshots are deleted durably before the log is truncated, and recovery deletes the snapshots beyond the log's end.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ def snapshot_path(folder: str, offset: int) -> str:
 
 
 def snapshot_offsets(names: Iterable[str]) -> list[int]:
-    """The offsets of the snapshots among the file names of a folder, ascending."""
+    """Return the offsets of the snapshots among the file names of a folder, ascending."""
     return sorted(
         int(name[:STEM_LENGTH])
         for name in names

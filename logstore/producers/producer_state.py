@@ -1,23 +1,27 @@
-"""What a log remembers of its idempotent producers: for each producer id, its epoch and last five batches.
+"""What a log remembers of its idempotent producers: for each producer id, its epoch and its last five batches.
 
-Pure values without files or clocks. S13: a (producer id, epoch, sequence) gets at most one offset (KIP-98, KIP-360).
-The leader calls `check` before it writes; leader, follower and recovery call `learn` for each batch in the log, so
-their states agree below the same offset.
+The module uses no files and no clocks. It upholds S13: a (producer id, epoch, sequence) gets at most one offset
+(KIP-98, KIP-360). The leader calls `check` before it writes. Leader, follower and recovery call `learn` for each batch
+in the log, so their states agree below the same offset.
 
-An unknown producer must begin with sequence 0, unless this log may have forgotten it: it expired, there were too many
-producers, or its records were deleted before this replica was made. Then any sequence is accepted, as in Kafka since
-KIP-360. Kafka accepts any sequence from every unknown producer. Here that would allow the log to refuse the first of
-two batches in flight and write the second one; the first one would then be refused for ever, or librdkafka would take
-it for written (S1). So a producer that may be forgotten cannot begin above a sequence that was refused.
-Kafka's clients treat DUPLICATE_SEQUENCE_NUMBER as success without an offset, so the answer requires that the sequences
-are in `ProducerEntry.run`.
+An unknown producer must begin with sequence 0, unless this log may have forgotten it. A log forgets a producer when the
+producer expires, when there are too many producers, or when its records were deleted before this replica was made. Then
+any sequence is accepted, as in Kafka since KIP-360.
 
-A producer expires `producer.id.expiration.ms` after its last append. Kafka compares its newest record's timestamp with
-the wall clock; here a monotonic clock counts (S20), so neither clock jumps nor old timestamps turn a retry into a
-second record. The time starts again with each restart. A producer with an open transaction is never forgotten (T1).
+Kafka accepts any sequence from every unknown producer. Here that would let the log refuse the first of two batches in
+flight and write the second. The first batch would then be refused for ever, or librdkafka would take it for written
+(S1). For the same reason, a producer that may have been forgotten can't begin above a sequence that was refused.
+Kafka's clients treat DUPLICATE_SEQUENCE_NUMBER as a success without an offset, so that answer is given only for
+sequences that were certainly written (`ProducerEntry.run`).
 
-A marker takes no sequence: sequences go on after a marker of the same epoch, and begin at 0 after one of a higher
-epoch, which fences the older ones (T4). The batches of a group coordinator have no sequences either.
+A producer expires `producer.id.expiration.ms` after its last append. Kafka compares the timestamp of the producer's
+newest record with the wall clock. Kraft uses a monotonic clock (S20), so that neither a clock jump nor an old timestamp
+turns a retry into a second record. The time starts again with each restart. A producer with an open transaction is
+never forgotten (T1).
+
+A marker takes no sequence. After a marker of the same epoch, the sequences go on. A marker of a higher epoch fences the
+older epochs (T4), and the sequences begin at 0 again. The batches that a group coordinator writes for a transaction
+have no sequences either.
 """
 
 from __future__ import annotations
@@ -40,9 +44,12 @@ if TYPE_CHECKING:
     from wire.record_batch import RecordBatch
 
 BATCHES_REMEMBERED: Final = 5
-"""The most requests that a client may have in flight with ordering (max.in.flight.requests.per.connection)."""
+"""How many of a producer's last batches are remembered.
+
+This is the most requests that an idempotent client may have in flight (max.in.flight.requests.per.connection).
+"""
 PRODUCERS_MAX: Final = 10_000
-"""Producers per log: about 12 MB. Those with the oldest last append are forgotten first."""
+"""The most producers that one log remembers, in about 12 MB. Those that have been idle longest are forgotten first."""
 RUN_MAX: Final = SEQUENCE_MAX // 2
 UNKNOWN_RUN: Final = -1
 UNPLACED: Final = -1
@@ -52,7 +59,10 @@ ANYTHING_FORGOTTEN: Final = 2**63 - 1
 # Kafka's file also begins with version (1 or 2) and CRC32C of the rest; it holds one batch per producer.
 SNAPSHOT_VERSION: Final = 1001
 TRANSACTIONS_VERSION: Final = 1002
-"""Only for logs with transactions, so that releases without them can read the snapshots of all others."""
+"""The version of a snapshot that includes transactions.
+
+Only logs with transactions use it, so that a release without transactions can read the snapshots of all other logs.
+"""
 _SNAPSHOT_HEAD: Final = struct.Struct(">hIqI")  # version crc forgotten_up_to producers
 _PRODUCER: Final = struct.Struct(">qhiB")  # producer_id epoch run batches
 _BATCH: Final = struct.Struct(">iiqqq")
@@ -61,7 +71,7 @@ _CRC_END: Final = 6
 
 
 class SnapshotError(ValueError):
-    """The bytes are no intact snapshot."""
+    """The bytes are not an intact snapshot of a producer state."""
 
 
 class ProducedBatch(NamedTuple):
@@ -75,7 +85,11 @@ class ProducedBatch(NamedTuple):
 
 
 class CoordinatorWrites(NamedTuple):
-    """What coordinators wrote in a producer's name: its last marker, and its last batch without a sequence."""
+    """The last writes that coordinators made in a producer's name: markers, and a group's offsets in a transaction.
+
+    `coordinator_epoch` and `marker_offset` belong to the last marker. `last_offset` and `timestamp_ms` belong to the
+    last write of either kind.
+    """
 
     coordinator_epoch: int
     marker_offset: int
@@ -87,11 +101,14 @@ NO_WRITES: Final = CoordinatorWrites(NO_COORDINATOR_EPOCH, UNPLACED, UNPLACED, -
 
 
 class ProducerEntry(NamedTuple):
-    """One producer: the last batches of its newest epoch, oldest first; none if only coordinators wrote in it.
+    """What the log remembers of one producer: its newest epoch, and its last batches in that epoch, oldest first.
 
-    `run`: the number of consecutive sequences in the log up to the newest one, at most half of all sequences.
-    UNKNOWN_RUN: this log may have forgotten batches of the epoch, so any sequence may be the next.
-    `last_append_ms`: the time of the last append, by the owner's monotonic clock.
+    `batches` is empty if only coordinators have written in that epoch. `last_append_ms` is the time of the last append,
+    by the monotonic clock.
+
+    `run` is the number of consecutive sequences, ending with the newest, that are known to be in the log. It is at most
+    half of all sequences, because sequences wrap around. UNKNOWN_RUN means that the log may have forgotten batches of
+    this epoch, so that any sequence may come next.
     """
 
     epoch: int
@@ -111,12 +128,16 @@ class ProducerEntry(NamedTuple):
         return (self.batches[-1].last_sequence + 1) & SEQUENCE_MAX if self.batches else 0
 
     def duplicate_of(self, batch: RecordBatch) -> ProducedBatch | None:
-        """Find the remembered batch with the same sequences."""
+        """Return the remembered batch that has the same first and last sequence as `batch`, or None."""
         sequences = batch.base_sequence, batch.last_sequence
         return next((known for known in self.batches if known[:2] == sequences), None)
 
     def has_written(self, batch: RecordBatch) -> bool:
-        """Whether the batch was certainly written, before the remembered ones: all its sequences are in the run."""
+        """Return whether `batch` was certainly written, but before the batches that are still remembered.
+
+        That is so if all its sequences are within `run`, and older than those of the remembered batches.
+        """
+        # Sequences wrap around, so they are compared by their distance back from the next sequence.
         first_back = (self.next_sequence - batch.base_sequence) & SEQUENCE_MAX
         last_back = (self.next_sequence - batch.last_sequence) & SEQUENCE_MAX
         remembered = (self.next_sequence - self.batches[0].base_sequence) & SEQUENCE_MAX
@@ -131,16 +152,23 @@ class ProducerState:
     def __init__(
         self, entries: dict[int, ProducerEntry] | None = None, *, forgotten_up_to: int = NOTHING_FORGOTTEN
     ) -> None:
-        """`forgotten_up_to`: the greatest producer id that was ever forgotten here."""
+        """Begin with these producers, by producer id.
+
+        `forgotten_up_to` is the greatest producer id that this log may have forgotten. An unknown producer with an id
+        up to that value may continue with any sequence.
+        """
         self.entries = entries if entries is not None else {}
         self.forgotten_up_to = forgotten_up_to
         self.transactions: Transactions | None = None
-        """None until the log has a transactional batch."""
+        """The log's transactions, or None until the log has a transactional batch."""
         self._refused: dict[int, tuple[int, int]] = {}
-        """By producer id, until the log has a batch of it: the epoch and the lowest sequence of refused batches."""
+        """The epoch and the lowest sequence of each producer's refused batches (see `note_refused`), by producer id.
+
+        An entry is removed as soon as the log has a new batch of that producer.
+        """
 
     def copy(self) -> ProducerState:
-        """An independent copy; the entries are shared immutable values."""
+        """Return an independent copy of the state. The copy shares the entries, which are immutable."""
         other = ProducerState(dict(self.entries), forgotten_up_to=self.forgotten_up_to)
         other.transactions = None if self.transactions is None else self.transactions.copy()
         return other
@@ -149,7 +177,7 @@ class ProducerState:
         return self.transactions is not None and producer_id in self.transactions.open
 
     def accepts_any_sequence(self, producer_id: int, epoch: int) -> bool:
-        """Whether this log may have forgotten the producer's last batch of this epoch."""
+        """Return whether the producer may use any sequence, as the log may have forgotten its batches of `epoch`."""
         known = self.entries.get(producer_id)
         if known is None:
             return producer_id <= self.forgotten_up_to
@@ -160,9 +188,11 @@ class ProducerState:
     def check(self, batches: Sequence[RecordBatch]) -> list[ProducedBatch] | None:
         """Return None if `batches` may be appended, or their places in the log if all of them are duplicates.
 
-        RefusedError, nothing may be written: OUT_OF_ORDER_SEQUENCE_NUMBER (a gap, or duplicates together with new
-        batches), DUPLICATE_SEQUENCE_NUMBER (written too long ago to know the offset), INVALID_PRODUCER_EPOCH (fenced by
-        a newer epoch), INVALID_TXN_STATE (not a part of its producer's open transaction).
+        Otherwise raise a RefusedError, and nothing may be written:
+        - OUT_OF_ORDER_SEQUENCE_NUMBER if sequences are missing, or if duplicates come together with new batches.
+        - DUPLICATE_SEQUENCE_NUMBER if a batch was written so long ago that its offset is forgotten.
+        - INVALID_PRODUCER_EPOCH if a newer epoch has fenced the producer.
+        - INVALID_TXN_STATE if the producer has an open transaction, and a batch is not a part of it.
         """
         if len(batches) == 1:
             duplicate = self._duplicate(batches[0], self.entries.get(batches[0].producer_id))
@@ -175,7 +205,11 @@ class ProducerState:
         return duplicates
 
     def note_refused(self, batch: RecordBatch) -> None:
-        """Remember a batch that its producer will send again, if the log would accept those behind it."""
+        """Remember a refused batch that its producer will send again, so that later batches can't overtake it (S1).
+
+        This is needed only while the log accepts any sequence from the producer. Otherwise `check` refuses the later
+        batches anyway.
+        """
         producer_id, epoch = batch.producer_id, batch.producer_epoch
         if batch.base_sequence < 0 or not self.accepts_any_sequence(producer_id, epoch):
             return
@@ -191,10 +225,11 @@ class ProducerState:
             raise _out_of_order(f"{_producer_name(batch)} is out of order: the next sequence is {refused[1]}")
 
     def check_marker(self, marker: Marker, *, bumps_epoch: bool) -> None:
-        """Raise INVALID_PRODUCER_EPOCH or TRANSACTION_COORDINATOR_FENCED for an outdated marker.
+        """Raise INVALID_PRODUCER_EPOCH or TRANSACTION_COORDINATOR_FENCED if the marker is out of date.
 
-        `bumps_epoch`: the marker has a higher epoch than its transaction (KIP-890). An open transaction of the marker's
-        own epoch is then the next one, which a late copy of the marker must not end.
+        `bumps_epoch` says that the marker has a higher epoch than the transaction that it ends (KIP-890). An open
+        transaction with the marker's own epoch is then the producer's next transaction, which a late copy of the marker
+        must not end.
         """
         known = self.entries.get(marker.producer_id)
         if known is None:
@@ -222,6 +257,7 @@ class ProducerState:
             )
 
     def _duplicates(self, batches: Sequence[RecordBatch]) -> list[ProducedBatch] | None:
+        # A batch may continue an earlier batch of the same append. `ahead` has the entries as they would be by then.
         ahead: dict[int, ProducerEntry] = {}
         duplicates = []
         for batch in batches:
@@ -238,7 +274,10 @@ class ProducerState:
         return duplicates
 
     def _duplicate(self, batch: RecordBatch, known: ProducerEntry | None) -> ProducedBatch | None:
-        """Find the place of `batch` in the log; None if it is the next one. Raises as `check`."""
+        """Return the place of `batch` in the log if it is a duplicate, or None if it may be appended.
+
+        `known` is the entry of its producer. Raise the errors that `check` describes for a wrong sequence or epoch.
+        """
         if batch.producer_id < 0:
             return None
         if known is None:
@@ -267,9 +306,10 @@ class ProducerState:
     # ---- batches in the log
 
     def expects(self, producer_id: int, epoch: int, base_sequence: int) -> bool:
-        """Whether a batch is the next one of its producer, the first one of an epoch, or has no producer.
+        """Return whether a batch header has the producer fields that one would expect next in the log.
 
-        An intact log may contain other batches too, if producers were forgotten or their batches compacted away.
+        That is so for the producer's next sequence, for sequence 0 of a new epoch, and for a batch without a producer.
+        False does not prove damage, because producers may have been forgotten, or their batches compacted away.
         """
         if producer_id < 0:
             return epoch < 0 and base_sequence < 0
@@ -279,7 +319,7 @@ class ProducerState:
         return base_sequence == 0 and (known is None or epoch > known.epoch)
 
     def learn(self, producer_id: int, epoch: int, batch: ProducedBatch, *, now_ms: int) -> None:
-        """Add a batch that is in the log, whatever `check` would say."""
+        """Remember a batch that is in the log as its producer's newest batch, even if `check` would refuse it."""
         known = self.entries.get(producer_id)
         if known is None:
             self._make_space()
@@ -288,7 +328,7 @@ class ProducerState:
         self.entries[producer_id] = entry_after(known, epoch, batch, last_append_ms=now_ms)
 
     def learn_transactional(self, producer_id: int, epoch: int, batch: ProducedBatch, *, now_ms: int) -> None:
-        """Add a batch of a transaction, from its producer or from a group coordinator."""
+        """Remember a transactional batch of a producer or group coordinator, and open its transaction if needed."""
         if batch.base_sequence >= 0:
             self.learn(producer_id, epoch, batch, now_ms=now_ms)
         else:
@@ -298,7 +338,7 @@ class ProducerState:
         self._used_transactions().begin(producer_id, batch.base_offset, now_ms=now_ms)
 
     def learn_marker(self, marker: Marker, *, offset: int, timestamp_ms: int, now_ms: int) -> Abort | None:
-        """Add a marker; returns the transaction that it aborts, if any."""
+        """Remember a marker, and end its producer's transaction. Return the `Abort` if a transaction was aborted."""
         writes = CoordinatorWrites(marker.coordinator_epoch, offset, offset, timestamp_ms)
         self._learn_coordinated(marker.producer_id, marker.producer_epoch, writes, now_ms)
         return self._used_transactions().end(marker.producer_id, offset, commits=marker.commits)
@@ -338,7 +378,7 @@ class ProducerState:
         return self._forget([key for key in self._forgettable() if self.entries[key].last_append_ms < before_ms])
 
     def accept_unknown_producers(self) -> None:
-        """Accept any sequence from unknown producers (KIP-360), because compaction removed batches."""
+        """Accept any sequence from unknown producers (KIP-360), because compaction may have removed their batches."""
         self.forgotten_up_to = ANYTHING_FORGOTTEN
 
     def forget_oldest(self, count: int) -> int:
@@ -356,7 +396,7 @@ class ProducerState:
     # ---- snapshots
 
     def render(self) -> bytes:
-        """The content of a snapshot file; equal states give equal bytes."""
+        """Return the content of a snapshot file. Equal states give equal bytes."""
         parts = [b""]
         for producer_id, entry in sorted(self.entries.items()):
             parts.append(_PRODUCER.pack(producer_id, entry.epoch, entry.run, len(entry.batches)))
@@ -404,7 +444,7 @@ class ProducerState:
 
 
 def entry_after(known: ProducerEntry | None, epoch: int, batch: ProducedBatch, *, last_append_ms: int) -> ProducerEntry:
-    """A producer's entry after one more batch."""
+    """Return a producer's entry after `batch` was appended. `known` is the entry before, or None for a new producer."""
     run = ((batch.last_sequence - batch.base_sequence) & SEQUENCE_MAX) + 1
     if known is None or known.epoch != epoch or not known.batches:
         return ProducerEntry(epoch, (batch,), run, last_append_ms, NO_WRITES if known is None else known.coordinated)
@@ -426,7 +466,7 @@ def _check_epoch(batch: RecordBatch, known: ProducerEntry) -> None:
 
 
 def _unplaced(batch: RecordBatch) -> ProducedBatch:
-    """The batch without offsets, which are not assigned yet."""
+    """Describe a batch that is not appended yet, with UNPLACED for its offsets."""
     return ProducedBatch(batch.base_sequence, batch.last_sequence, UNPLACED, UNPLACED, batch.max_timestamp)
 
 

@@ -1,8 +1,10 @@
 """Bring a producer state up to date from the batch headers of a log.
 
-Markers are read whole. If another header is not what its producer would send next, the CRC of its batch is checked,
-since a bit may have flipped (S13). Where offsets are lost (S18), any open transaction may have lost its marker, and the
-next marker of its producer may be that of another transaction: so its records up to there count as aborted (T1).
+Markers are read whole, and other batches only by their header. If a header is not what its producer would send next,
+the CRC of the batch is checked, because a bit may have flipped (S13).
+
+Where offsets are lost through damage (S18), any open transaction may have lost its marker, and the producer's next
+marker may belong to another transaction. So the records of all open transactions up to there count as aborted (T1).
 """
 
 from __future__ import annotations
@@ -25,7 +27,10 @@ if TYPE_CHECKING:
 
 
 class BrokenHeadersError(RefusedError):
-    """KAFKA_STORAGE_ERROR: damage that is not in the segment's gaps yet hides a part of the producer state."""
+    """A KAFKA_STORAGE_ERROR: the producer state can't be rebuilt, because a segment has newly found damage.
+
+    The caller should record the damage as a gap, which the next replay skips.
+    """
 
     def __init__(self, segment: Segment, broken: BrokenBatchError) -> None:
         super().__init__(ErrorCode.KAFKA_STORAGE_ERROR, f"{segment.file.path} is damaged: {broken}")
@@ -42,7 +47,10 @@ def note_batch(
     *,
     now_ms: int,
 ) -> Abort | None:
-    """Add a batch with a producer id, of which a marker must be whole; returns the transaction that it aborts."""
+    """Update `state` with a batch that has a producer id. Return the `Abort` if the batch aborts a transaction.
+
+    For a marker, `batch` must be the whole RecordBatch. For other batches the header is enough.
+    """
     attributes = batch.attributes
     if attributes & CONTROL_BIT:
         assert isinstance(batch, RecordBatch)
@@ -60,13 +68,13 @@ def note_batch(
 
 
 class Replay:
-    """One pass over the headers from `start_offset`, below which `state` is valid."""
+    """One pass over a log's batch headers that updates `state`, which must cover the batches below `start_offset`."""
 
     def __init__(self, state: ProducerState, start_offset: int, segments: Sequence[Segment], *, now_ms: int) -> None:
         self.state = state
         self.start_offset = start_offset
         self.batches = 0
-        """The number of batches with a producer id."""
+        """The number of batches with a producer id that the pass has read."""
         self.aborts: list[Abort] = []
         self._segments = segments
         self._now_ms = now_ms
@@ -74,9 +82,13 @@ class Replay:
         self._may_have_holes = any(segment.may_have_holes for segment in segments)
 
     def run(self, end_offset: int, end_position: int | None) -> None:
-        """Read up to `end_offset`, in the last segment up to `end_position`. Raises OSError, BrokenHeadersError."""
+        """Update the state with the batches up to `end_offset`. Raises OSError, and BrokenHeadersError at new damage.
+
+        If `end_position` is given, the last segment is read only up to that byte.
+        """
         state, due_offset = self.state, self.start_offset
-        if due_offset < end_offset or end_position is None:  # else recovery has not reached the snapshot yet
+        # This is skipped if recovery begins its scan at or before the snapshot, and so has not reached it yet.
+        if due_offset < end_offset or end_position is None:
             self._forget_removed_transactions(end_position)
         before: dict[int, tuple[Segment, BatchHead]] = {}
         for segment, head in _heads(self._segments, due_offset, end_offset, end_position):
@@ -86,9 +98,11 @@ class Replay:
             due_offset = head.next_offset
             batch: RecordBatch | BatchHead = head
             if head.attributes & CONTROL_BIT:
+                # A marker's outcome is in its record, so the header is not enough.
                 batch = _intact_batch(segment, head)
             elif not self._is_expected(head):
                 _intact_batch(segment, head)
+                # The flipped bit may also be in the producer's previous header, which set the expectation.
                 if head.producer_id in before:
                     _intact_batch(*before[head.producer_id])
             if head.producer_id >= 0:
@@ -116,7 +130,10 @@ class Replay:
             self.aborts.append(abort)
 
     def _abort_at_loss(self, offset: int, next_offset: int) -> None:
-        """Abort the open transactions at missing offsets, unless compaction removed these."""
+        """Abort all open transactions if the missing offsets [offset, next_offset) were lost and not compacted away.
+
+        The lost batches may have included the markers of these transactions (T1).
+        """
         transactions = self.state.transactions
         if transactions is None:
             return
@@ -126,7 +143,11 @@ class Replay:
                 self._keep(transactions.end(producer_id, min(lost, default=offset), commits=False))
 
     def _forget_removed_transactions(self, end_position: int | None) -> None:
-        """Drop a snapshot's open transactions that have no batch left, if their marker may be gone too."""
+        """Drop the transactions that are open in the snapshot, but have no batch left in the log before `start_offset`.
+
+        This applies only if compaction or a deletion may have removed their markers too, in which case they would stay
+        open for ever.
+        """
         transactions, segments = self.state.transactions, self._segments
         if transactions is None or not segments:
             return
@@ -148,9 +169,10 @@ def _intact_batch(segment: Segment, head: BatchHead) -> RecordBatch:
 def _heads(
     segments: Sequence[Segment], offset: int, end_offset: int, end_position: int | None
 ) -> Iterator[tuple[Segment, BatchHead]]:
-    """Yield the batch headers from `offset` to `end_offset`, without the gaps; raises BrokenHeadersError at new damage.
+    """Yield (segment, header) for the batches from `offset` to `end_offset`, and skip the known gaps.
 
-    In the last segment it stops at `end_position`, after which there may be a torn tail.
+    In the last segment the walk stops at `end_position`, because a torn write may follow there. Raise
+    BrokenHeadersError at new damage.
     """
     for segment in segments if offset < end_offset else ():
         if segment.next_offset <= offset or segment.base_offset >= end_offset:

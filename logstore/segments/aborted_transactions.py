@@ -1,10 +1,12 @@
-"""The index of the transactions whose abort marker is in one segment, `%020d.txnindex`.
+"""The index `%020d.txnindex`, which lists the transactions whose abort marker is in one segment.
 
-It is a cache of the log, but no lookup could notice a missing entry, and a reader would get aborted records (T1). So
-the file proves itself: its header says how many entries it has and up to which offset they are complete, and the header
-and each entry have a CRC that also covers their place. `log/aborts.py` reads from the log what the file does not prove.
-New entries stay in memory until `flush`. Invariant: the file describes only synced batches, and is cut durably before
-the log is, so it never describes batches that others have replaced.
+The index is only a cache of the log. But a lookup could not notice a missing entry, and a reader would then get aborted
+records (T1). So the file's header says how many entries the file has, and up to which offset they are complete. The
+header and each entry have a CRC, which also covers the segment's base offset and the number of the row. `log/aborts.py`
+reads from the log whatever the file does not cover. New entries stay in memory until `flush`.
+
+Invariant: the file describes only synced batches, and it is truncated durably before the log is. So it never describes
+batches that other batches have replaced.
 """
 
 from __future__ import annotations
@@ -32,7 +34,11 @@ ROW_BYTES: Final = _FIELDS.size + 4
 
 
 class Abort(NamedTuple):
-    """An aborted transaction. All transactions that began below `stable_offset` have ended with its marker."""
+    """An aborted transaction, as an entry of the index.
+
+    Every transaction that began below `stable_offset` has ended at or before `marker_offset`, so a search for the
+    aborts of lower offsets can stop at this entry.
+    """
 
     marker_offset: int
     producer_id: int
@@ -41,27 +47,34 @@ class Abort(NamedTuple):
 
 
 class BrokenIndexError(Exception):
-    """The file lacks an entry, or a CRC does not match."""
+    """The index file is missing, lacks an entry or has a wrong CRC, so it must be rebuilt from the log."""
 
 
 class AbortIndex:
-    """Entries in the order of their markers. All methods but `add` and `complete` may raise OSError."""
+    """The aborted transactions of one segment, in the order of their markers.
+
+    The older entries are in the file, and the newer entries in memory. All methods except `add` and `complete` may
+    raise OSError.
+    """
 
     __slots__ = ("_base_offset", "_flushed", "_stem", "_storage", "_tail", "end_offset", "is_complete", "stable_offset")
 
     def __init__(self, storage: Storage, stem: str, base_offset: int) -> None:
-        """`stem` is the segment's path without its suffix."""
+        """Begin with an index that is not loaded. `stem` is the segment's path without its suffix."""
         self._storage = storage
         self._stem = stem
         self._base_offset = base_offset
         self._flushed = 0
         self._tail: list[Abort] = []
         self.end_offset = base_offset
-        """The file has the entries of all markers below this offset."""
+        """The offset up to which the file is complete: it has the entries of all abort markers below this offset."""
         self.stable_offset = 0
-        """No transaction that began below this offset ends in a later segment."""
+        """An offset below which all transactions have ended within this segment or before it.
+
+        A search for the aborts of lower offsets therefore needs no later segment.
+        """
         self.is_complete = False
-        """Whether file and memory together have all entries of the segment."""
+        """Whether the file and the memory together have all entries of the segment."""
 
     @property
     def path(self) -> str:
@@ -70,7 +83,10 @@ class AbortIndex:
     # ---- reading
 
     def load(self) -> None:
-        """Read the header; a missing file proves nothing. Raises BrokenIndexError."""
+        """Read the file's header, and drop the entries in memory. Raise BrokenIndexError if the file is damaged.
+
+        A missing or empty file covers no offsets. It does not mean that the segment has no aborts.
+        """
         self._forget()
         status = self._storage.status(self.path)
         if status is None or not status.size_bytes:
@@ -88,13 +104,13 @@ class AbortIndex:
             yield self._tail[index]
 
     def _flushed_below(self, offset: int) -> int:
-        """The number of entries in the file whose marker is below `offset`."""
+        """Return the number of entries in the file whose marker is below `offset`."""
         if offset >= self.end_offset:
             return self._flushed
         return bisect_left(range(self._flushed), offset, key=lambda index: next(self._rows(index + 1, 1))[0])
 
     def _rows(self, first: int, count: int) -> Iterator[_Fields]:
-        """Yield checked rows of the file; row 0 is the header."""
+        """Yield `count` rows of the file from the row `first` on, with their CRCs checked. Row 0 is the header."""
         try:
             handle = self._storage.open_read_only(self.path)
         except FileNotFoundError:
@@ -115,19 +131,23 @@ class AbortIndex:
     # ---- writing
 
     def complete(self, aborts: Iterable[Abort] = ()) -> None:
-        """Set all entries from `end_offset` to the end of the segment."""
+        """Mark the index as complete. `aborts` must be all entries that the file lacks, from `end_offset` on."""
         self._tail = list(aborts)
         self.is_complete = True
 
     def add(self, abort: Abort) -> None:
-        """Add the entry of an appended marker; an incomplete index gets it from the log later."""
+        """Add the entry for an abort marker that was just appended.
+
+        An incomplete index ignores the entry, because it reads the marker from the log when it is completed.
+        """
         if self.is_complete:
             self._tail.append(abort)
 
     def flush(self, synced_end_offset: int, *, stable_offset: int = 0) -> None:
-        """Write the entries below `synced_end_offset`; without space or descriptors they stay in memory.
+        """Write the entries below `synced_end_offset` to the file, without a sync.
 
-        `stable_offset`: given for a segment that is no longer active.
+        If space or descriptors are lacking, the entries stay in memory. The caller passes `stable_offset` only for a
+        segment that is not the active segment.
         """
         if not self.is_complete or (synced_end_offset <= self.end_offset and stable_offset <= self.stable_offset):
             return
@@ -164,7 +184,7 @@ class AbortIndex:
         self._cut_file(self._row(0, (VERSION, count, self.end_offset, 0)), (count + 1) * ROW_BYTES)
 
     def clear(self) -> None:
-        """Empty a broken index, durably."""
+        """Empty a broken index durably, so that the next lookup rebuilds it from the log."""
         self._forget()
         self._cut_file(b"", 0)
 
@@ -179,7 +199,8 @@ class AbortIndex:
         handle = self._storage.open(self.path)
         try:
             if status.size_bytes < size_bytes:
-                header, size_bytes = b"", 0  # a full disk left it unfinished, and may have no space for a header
+                # A full disk has left the file unfinished. Empty it, because there may be no space for a header.
+                header, size_bytes = b"", 0
             self._storage.truncate(handle, size_bytes)
             write_fully(self._storage, handle, header, 0)
             self._storage.fsync(handle)

@@ -1,7 +1,7 @@
-"""Read the batches of a segment file: headers only, or whole batches with every CRC checked.
+"""Read the batches of a segment file: either the headers only, or whole batches with every CRC checked.
 
-Reads go through windows of bounded size. Bytes that are no batch raise BrokenBatchError; recovery decides whether they
-are a torn tail or damage (S18).
+The file is read in windows of bounded size. Bytes that are not a valid batch raise BrokenBatchError, and recovery
+decides whether they are a torn write or damage (S18).
 """
 
 import re
@@ -13,7 +13,7 @@ from wire.errors import RefusedError
 from wire.record_batch import HEADER_BYTES, RecordBatch, read_header
 
 ReadAt = Callable[[int, int], bytes]
-"""(size_bytes, position) -> at most that many bytes."""
+"""A function that reads from a file. It takes (size_bytes, position), and returns at most that many bytes."""
 
 # base_offset batch_length leader_epoch magic crc attributes last_offset_delta base_timestamp max_timestamp producer_id
 # producer_epoch base_sequence
@@ -23,15 +23,17 @@ _Head = tuple[int, int, int, int, int, int, int, int, int, int, int, int]
 _EXTENT: Final = struct.Struct(">qi4xb6xi")
 _Extent = tuple[int, int, int, int]
 LENGTH_END: Final = 12
+"""The bytes of a batch up to the end of its length field. The length counts only the bytes after them."""
 BATCH_LENGTH_MIN: Final = HEADER_BYTES - LENGTH_END
 WINDOW_BYTES: Final = 8 << 10
 SCAN_BYTES: Final = 1 << 20
 OFFSET_SPAN: Final = 2**31
+"""The limit on the offsets of one segment, because the indexes store relative offsets as signed 32-bit numbers."""
 BASE_OFFSET_BYTES: Final = 8
 
 
 class BrokenBatchError(Exception):
-    """The bytes at `position` are no intact batch."""
+    """The bytes at `position` of a segment file are not an intact batch."""
 
     def __init__(self, position: int, reason: str) -> None:
         super().__init__(f"byte {position}: {reason}")
@@ -77,10 +79,11 @@ def walk_heads(
 def find_head(
     read_at: ReadAt, position: int, end: int, *, indexed_offset: int, offset: int, walk_bytes_max: int
 ) -> BatchHead | None:
-    """Find the batch that holds `offset`, from the one at `position`, which begins or ends with `indexed_offset`.
+    """Return the header of the batch that holds `offset`, walking forward from an entry of the offset index.
 
-    This is the quick way through batches in perfect order. None after a hole, at damage and beyond `walk_bytes_max`:
-    `walk_heads` distinguishes those.
+    The walk begins at `position`, where the batch must begin or end with `indexed_offset`. This is the fast path for
+    batches with consecutive offsets. It returns None at a hole, at damage and after `walk_bytes_max` bytes. The caller
+    then uses `walk_heads`, which distinguishes these cases.
     """
     window, window_start, last_position = b"", position, position + walk_bytes_max
     unpack, expected = _EXTENT.unpack_from, -1
@@ -121,7 +124,10 @@ def head_at(window: bytes, at: int, position: int, end: int) -> BatchHead:
 
 
 def check_offset(position: int, base_offset: int, expected_offset: int, *, may_have_holes: bool) -> None:
-    """Compare a base offset with the expected one, since the batch's CRC does not cover it."""
+    """Raise BrokenBatchError if a batch's base offset is not the expected offset. A log with holes may skip ahead.
+
+    The check is needed because the batch's CRC does not cover the base offset.
+    """
     if base_offset < expected_offset or (base_offset != expected_offset and not may_have_holes):
         raise BrokenBatchError(position, f"offset {base_offset} where {expected_offset} is due")
 
@@ -135,10 +141,10 @@ def scan_batches(
     end_offset: int | None = None,
     may_have_holes: bool,
 ) -> Iterator[tuple[int, RecordBatch]]:
-    """Yield (position, batch) from `position` to `end`, with every CRC and offset checked.
+    """Yield (position, batch) from `position` to `end`. Raise BrokenBatchError at a wrong CRC or offset.
 
-    `may_have_holes`: the log is or was compacted, so offsets may be missing between batches. `end_offset`: the last
-    batch ends there or before; None if unknown.
+    `may_have_holes` means that the log is or was compacted, so that offsets may be missing between batches. No batch
+    may end beyond `end_offset`, which is None if the end is unknown.
     """
     window = b""
     window_start = position
@@ -165,7 +171,11 @@ def scan_batches(
 
 
 def check_hole(read_at: ReadAt, position: int, end: int, batch: RecordBatch | BatchHead, expected_offset: int) -> None:
-    """Raise BrokenBatchError if the hole exceeds a segment's offsets, or if the next batch has an offset inside it."""
+    """Raise BrokenBatchError if the hole before `batch` comes from a damaged base offset, and not from compaction.
+
+    That is so if the hole is larger than a segment can be, or if the next batch is intact and begins before `batch`
+    ends.
+    """
     if batch.next_offset - expected_offset >= OFFSET_SPAN:
         raise BrokenBatchError(position, f"offset {batch.base_offset}, too far beyond {expected_offset}")
     after = position + batch.size_bytes
@@ -184,13 +194,16 @@ def _whole_batch(window: bytes, at: int) -> RecordBatch | None:
 
 
 def _announced_size(read_at: ReadAt, position: int, end: int) -> int:
-    """The size in the header of the batch at `position`; BrokenBatchError if the file is shorter."""
+    """Return the size that the header at `position` gives for its batch. Raise BrokenBatchError if it exceeds `end`."""
     header = read_at(min(HEADER_BYTES, end - position), position)
     return head_at(header, 0, position, end).size_bytes
 
 
 def intact_batch_at(read_at: ReadAt, position: int, end: int, expected_offset: int) -> int | None:
-    """The base offset of the batch at `position`; None unless it is intact and may follow `expected_offset`."""
+    """Return the base offset of the batch at `position`, or None if there is no intact batch with a plausible offset.
+
+    A plausible base offset is at least `expected_offset`, and less than `OFFSET_SPAN` beyond it.
+    """
     header = read_at(min(HEADER_BYTES, end - position), position)
     try:
         head = head_at(header, 0, position, end)
@@ -203,10 +216,13 @@ def intact_batch_at(read_at: ReadAt, position: int, end: int, expected_offset: i
 
 
 def find_intact_batch(read_at: ReadAt, position: int, end: int, expected_offset: int) -> tuple[int, int] | None:
-    """Find the first intact batch at or after `position` that may follow `expected_offset`: (position, base offset).
+    """Return (position, base offset) of the first intact batch at or after `position`, or None if there is none.
 
-    The search tries every byte, because the length of a damaged batch may be wrong.
+    The batch must have a plausible offset, as in `intact_batch_at`. The search tries every byte, because the length
+    field of a damaged batch may be wrong.
     """
+    # The pattern finds what looks like a header: the upper four bytes of a plausible base offset, its lower four bytes,
+    # a length that is not negative, the leader epoch, and the magic byte 2.
     high = struct.pack(">q", expected_offset)[:4], struct.pack(">q", expected_offset + OFFSET_SPAN)[:4]
     choice = b"|".join(re.escape(prefix) for prefix in dict.fromkeys(high))
     candidate = re.compile(b"(?=(?:" + choice + b").{4}[\\x00-\\x7f].{3}.{4}\\x02)", re.DOTALL)
@@ -218,5 +234,6 @@ def find_intact_batch(read_at: ReadAt, position: int, end: int, expected_offset:
                 return position + found.start(), base_offset
         if len(window) < HEADER_BYTES:
             return None
+        # The windows overlap, so that a header on their border is found too.
         position += len(window) - HEADER_BYTES + 1
     return None

@@ -1,6 +1,7 @@
-"""Gaps: the damaged byte ranges of a segment (S18), and the file `damaged-ranges` that lists them.
+"""Gaps, which are the damaged byte ranges of a segment (S18), and the file `damaged-ranges` that lists them.
 
-`log/damage.py` finds gaps and marks the log as damaged.
+A gap is not a hole: a hole is a range of offsets without records in an intact log, as after compaction. `log/damage.py`
+finds gaps and marks the log as damaged.
 """
 
 from typing import Final, NamedTuple
@@ -14,7 +15,7 @@ FILE_NAME: Final = "damaged-ranges"
 
 
 class Gap(NamedTuple):
-    """Bytes [position, end_position) of a segment, and the offsets [offset, next_offset) lost with them."""
+    """The damaged bytes [position, end_position) of a segment, and the offsets [offset, next_offset) lost with them."""
 
     segment_base_offset: int
     position: int
@@ -24,9 +25,10 @@ class Gap(NamedTuple):
 
 
 def next_intact(read_at: ReadAt, position: int, end: int, expected_offset: int) -> tuple[int, int] | None:
-    """Find the next intact batch after the broken one at `position`: (position, base offset).
+    """Return (position, base offset) of the next intact batch after the broken batch at `position`, or None.
 
-    The search begins where the broken batch ends according to its header, since its payload may contain anything.
+    The first place to try is where the broken batch ends according to its header, because its records may contain bytes
+    that look like a batch. Only if no intact batch begins there, every byte is tried.
     """
     try:
         header = read_at(min(HEADER_BYTES, end - position), position)
@@ -40,9 +42,9 @@ def next_intact(read_at: ReadAt, position: int, end: int, expected_offset: int) 
 
 
 def save_gaps(storage: Storage, folder: str, gaps: list[Gap]) -> None:
-    """Write the list of gaps; raises OSError.
+    """Replace the folder's file of gaps, or delete the file if `gaps` is empty. Raises OSError.
 
-    Without space or descriptors nothing is written, and readers find the gaps again.
+    If space or descriptors are lacking, nothing is written. Readers then find the gaps again after a restart.
     """
     try:
         if gaps:

@@ -1,8 +1,8 @@
-"""Offset -> position in a segment, Kafka's `.index`: 8-byte entries of relative offset and byte position.
+"""Kafka's `.index` file, which maps offsets to positions in a segment, in entries of 8 bytes.
 
-An entry holds the last offset of a batch and the batch's position, as `kafka-dump-log` checks; earlier versions wrote
-the first offset. There is at most one entry per `index_interval_bytes`, and a lookup walks the log from the entry at or
-before its offset.
+An entry holds the last offset of a batch and the batch's position, as `kafka-dump-log` expects. Files of earlier
+releases have the batch's first offset instead. There is at most one entry per `index_interval_bytes`, so a lookup walks
+the log from the last entry at or before its offset.
 """
 
 import struct
@@ -12,14 +12,14 @@ from logstore.segments.sparse_index import SparseIndex
 
 
 class OffsetIndex(SparseIndex):
-    """Keys are offsets relative to the segment's base, values byte positions; both signed 32-bit as in Kafka."""
+    """An index from offsets, relative to the segment's base offset, to byte positions. Both are signed 32-bit."""
 
     ENTRY = struct.Struct(">ii")
     SUFFIX = ".index"
     __slots__ = ()
 
     def offset_before(self, position: int) -> int:
-        """The relative offset of the last entry at or before `position`; 0 if there is none."""
+        """Return the relative offset of the last entry at or before the byte `position`, or 0 if there is none."""
         count = bisect_right(range(len(self)), position, key=lambda index: self._entries(index, 1)[0][1])
         return self._entries(count - 1, 1)[0][0] if count else 0
 

@@ -1,8 +1,10 @@
 """One segment: a log file of batches with its indexes, `%020d.log/.index/.timeindex/.txnindex`.
 
-An append is one pwrite at `size_bytes`; after a failed write the segment truncates the file (S19). Lookups check every
-index entry against the log, and rebuild both indexes if one is wrong. Invariants: batches follow each other from byte 0
-to `size_bytes`, except across `gaps` (damage, S18); their offsets lie in [base_offset, next_offset).
+An append is one pwrite at `size_bytes`. If the write runs out of space, the segment truncates what was written (S19). A
+lookup checks the index entry that it uses against the log, and rebuilds the offset and time indexes if it is wrong.
+
+Invariants: the batches follow each other from byte 0 to `size_bytes`, except at the damaged ranges in `gaps` (S18).
+Their offsets lie in [base_offset, next_offset).
 """
 
 from __future__ import annotations
@@ -33,15 +35,18 @@ if TYPE_CHECKING:
 LOG_SUFFIX: Final = ".log"
 NO_TIMESTAMP: Final = -1
 UNKNOWN: Final = -(2**62)
+"""The value of a timestamp or position that the segment has not read from its files yet."""
 INDEX_SLACK: Final = 8
-"""A lookup that walks more index intervals than this has found missing entries. One batch may span several
-intervals."""
+"""The number of index intervals that a lookup may walk before it concludes that the index lacks entries.
+
+The number is above 1 because one batch may span several intervals.
+"""
 
 
 class PlacedBatch:
-    """A batch of an append: its position in the buffer, its offsets and its greatest timestamp.
+    """One batch of an append: its position in the buffer, its assigned offsets and its greatest timestamp.
 
-    It is no NamedTuple, because compiled code would have to call the interpreter to make one.
+    This is not a NamedTuple, because compiled code would have to call the interpreter to create one.
     """
 
     __slots__ = ("base_offset", "last_offset", "max_timestamp_ms", "position")
@@ -103,10 +108,11 @@ class Segment:
     # ---- writing
 
     def append(self, buffer: Bytes, placed: list[PlacedBatch], *, next_offset: int) -> None:
-        """Write the whole buffer at the end with one call.
+        """Write the whole buffer at the end of the file with one system call, and index its batches.
 
-        RefusedError(KAFKA_STORAGE_ERROR): no space, no free descriptor, or an unreadable index; nothing was written.
-        OSError for any other failure: the directory is offline, and the bytes may or may not be on disk.
+        Raise KAFKA_STORAGE_ERROR if there is no space, no free descriptor, or an unreadable index. Nothing was written
+        then. Any other failure raises OSError and takes the directory offline, and the bytes may or may not be on the
+        disk.
         """
         if self._indexed_position == UNKNOWN:
             self._load_state_or_refuse()
@@ -137,9 +143,11 @@ class Segment:
             self._add_to_indexes(position, last_offset)
 
     def _add_to_indexes(self, position: int, last_offset: int) -> None:
-        """Add an entry to both indexes, the time index first, so that they cover the same batches.
+        """Add an entry for this batch to the time index and to the offset index.
 
-        After an OSError the next batch gets the entry: a written batch stays written.
+        The time index comes first because it may have to read its file, which can fail. Then neither index gets the
+        entry, so that both cover the same batches, and the next batch tries again. The OSError is swallowed because the
+        batch is written already, so its append must not fail.
         """
         try:
             self._note_timestamp()
@@ -195,7 +203,7 @@ class Segment:
         self._max_timestamp_ms = NO_TIMESTAMP
 
     def flush_indexes(self) -> None:
-        """Write both indexes to their files, with the greatest timestamp so far."""
+        """Write the new entries of the offset and time indexes, and an entry for the greatest timestamp so far."""
         if self._indexed_position != UNKNOWN:
             with contextlib.suppress(OSError):
                 self._note_timestamp()
@@ -206,11 +214,11 @@ class Segment:
 
     @property
     def first_timestamp_ms(self) -> int:
-        """The first batch's greatest timestamp, at most the file's modification time; NO_TIMESTAMP if empty or damaged
-        there.
+        """The time from which the segment's age counts, which is the greatest timestamp of its first batch.
 
-        The segment's age counts from it. The limit is for timestamps in the future, which would keep the segment
-        active.
+        A timestamp that is read from the file is limited to the file's modification time, because a timestamp in the
+        future would keep the segment from rolling by age. The value is NO_TIMESTAMP if the segment is empty or begins
+        with damage.
         """
         if self._first_timestamp_ms == UNKNOWN:
             try:
@@ -224,7 +232,7 @@ class Segment:
 
     @property
     def max_timestamp_ms(self) -> int:
-        """The greatest timestamp; NO_TIMESTAMP if no batch has one."""
+        """The greatest timestamp in the segment, or NO_TIMESTAMP if no batch has a timestamp."""
         if self._max_timestamp_ms == UNKNOWN:
             self.load_state()
         return self._max_timestamp_ms
@@ -235,7 +243,10 @@ class Segment:
         return status.modified_ms if status else 0
 
     def load_state(self) -> None:
-        """Read timestamps and the end of the index after a start; rebuild incomplete or wrong indexes."""
+        """Read the greatest timestamp and the last indexed position from the files, as the first use must do.
+
+        Rebuild the indexes if they are incomplete or wrong.
+        """
         try:
             is_sound = self._learn_from_indexes()
         except (BrokenBatchError, _IndexError):
@@ -247,7 +258,7 @@ class Segment:
             self.rebuild_indexes()
 
     def _learn_from_indexes(self) -> bool:
-        """Load the state from the indexes and the batches after their last entries; False if an index is wrong."""
+        """Load the state from the last index entries and the batches after them. Return False if an index is wrong."""
         entry, latest = self.offset_index.last() or (0, 0), self.time_index.last()
         self._indexed_position = entry[1]
         self._max_timestamp_ms, relative = latest or (NO_TIMESTAMP, 0)
@@ -260,8 +271,10 @@ class Segment:
             if head is None or head.max_timestamp_ms != latest[0]:
                 return False
         for head in self.heads(entry[1], self._base_offset_at(entry)):
+            # The time index must cover every batch that the offset index covers.
             if head.position == entry[1] > 0 and head.max_timestamp_ms > self._max_timestamp_ms:
                 return False
+            # A batch this far beyond the last entry should have an entry of its own.
             if head.position - entry[1] > self.index_interval_bytes:
                 return False
             self.note_batch(head.position, head.next_offset - 1, head.max_timestamp_ms)
@@ -276,16 +289,23 @@ class Segment:
                     self.note_batch(head.position, head.next_offset - 1, head.max_timestamp_ms)
             self.flush_indexes()
         except OSError:
-            self._forget_state()  # an incomplete walk gives too small a timestamp, and retention would delete too early
+            # An incomplete walk may give too small a greatest timestamp, and retention would then delete too early.
+            self._forget_state()
             raise
 
     def cut_to(self, position: int, next_offset: int) -> None:
-        """End the segment at `position`, durably; the indexes first, since a lookup repairs one that is too short."""
+        """Truncate the segment at `position`, durably.
+
+        The indexes are truncated first, because a crash in between then leaves short indexes, which a lookup repairs.
+        """
         self.forget_from(position, next_offset)
         self.cut(position)
 
     def forget_from(self, position: int, next_offset: int) -> None:
-        """Remove indexes, timestamps and gaps beyond `position`, where the file ends."""
+        """Make the segment end at `position` without changing the log file.
+
+        This removes the index entries and gaps from there on, and drops the cached timestamps.
+        """
         self.size_bytes = position
         self.next_offset = next_offset
         self.offset_index.truncate_to_position(position)
@@ -299,13 +319,14 @@ class Segment:
         self._indexed_position = UNKNOWN
 
     def begin_scan(self, position: int, next_offset: int) -> None:
-        """Prepare for recovery, which calls `note_batch` for each batch from `position` on.
+        """Prepare the segment for recovery, which then calls `note_batch` for each batch from `position` on.
 
-        Drops clean pages, so that recovery reads from the disk: the page cache may hold data that a failed sync lost
-        (S3).
+        The cached pages are dropped so that recovery reads from the disk, because the page cache may hold data that a
+        failed sync has lost (S3).
         """
         self.disk.storage.drop_clean_pages(self.disk.open_files.handle(self.file), position)
         self.aborts.truncate_to(next_offset)
+        # Load the state as if the segment ended at `position`, because the bytes after it are not checked yet.
         size_bytes, gaps = self.size_bytes, self.gaps
         self.forget_from(position, next_offset)
         self.size_bytes = position
@@ -330,10 +351,9 @@ class Segment:
         self.disk.storage.read_ahead(self.disk.open_files.handle(self.file), size_bytes, position)
 
     def heads(self, position: int, offset: int) -> Iterator[BatchHead]:
-        """Yield the batch headers from the batch at `position`, whose base offset is `offset`, to the end; skips the
-        gaps.
+        """Yield the batch headers from `position` to the end of the segment, and skip the known gaps.
 
-        Raises BrokenBatchError at damage that is not in `gaps`.
+        `offset` is the base offset of the batch at `position`. Raise BrokenBatchError at damage that is not in `gaps`.
         """
         walk = partial(walk_heads, self.read_at, end_offset=self.next_offset, may_have_holes=self.may_have_holes)
         for gap in self.gaps:
@@ -344,7 +364,11 @@ class Segment:
         yield from walk(position, self.size_bytes, offset)
 
     def start_for_timestamp(self, timestamp_ms: int) -> tuple[int, int]:
-        """(position, offset) of a batch; no batch before it reaches `timestamp_ms`."""
+        """Return the position and base offset of the batch at which a search for `timestamp_ms` can begin.
+
+        All earlier batches have only timestamps below `timestamp_ms`.
+        """
+        # The second round uses the rebuilt index, if the first round has found a wrong entry.
         for _ in range(2):
             entry = self.time_index.floor(timestamp_ms)
             if entry is None:
@@ -363,7 +387,11 @@ class Segment:
         return scan_batches(self.read_at, position, end, offset, end_offset=end_offset, may_have_holes=holes)
 
     def locate(self, offset: int) -> BatchHead | None:
-        """Find the batch that holds `offset`, or the first after it; None if the segment ends before."""
+        """Return the header of the batch that holds `offset`, or of the first batch after it.
+
+        Return None if the segment has no such batch. Raise BrokenBatchError at damage that is not in `gaps`.
+        """
+        # Try the index, then the rebuilt index, and at last walk from the start of the file.
         for _ in range(2):
             entry = self.offset_index.floor(offset - self.base_offset) or (0, 0)
             try:
@@ -373,6 +401,7 @@ class Segment:
         return self._walk_to(offset, None)
 
     def _walk_to(self, offset: int, entry: tuple[int, int] | None) -> BatchHead | None:
+        """Find the batch for `locate`, walking from an index entry. Raise _IndexError if the index is wrong."""
         position = entry[1] if entry else 0
         if position >= self.size_bytes > 0:
             raise _IndexError
@@ -400,10 +429,10 @@ class Segment:
         return None
 
     def _base_offset_at(self, entry: tuple[int, int]) -> int:
-        """The base offset of the batch that an offset index entry points to; _IndexError if the log has another batch
-        there.
+        """Return the base offset of the batch that an entry of the offset index points to.
 
-        An entry holds the last offset of its batch; earlier versions wrote the first.
+        Raise _IndexError if the log has no batch or another batch at that position. An entry holds the last offset of
+        its batch, but files of earlier releases have the first offset, so both are accepted.
         """
         relative, position = entry
         if not any(entry):

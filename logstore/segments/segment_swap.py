@@ -1,14 +1,18 @@
-"""Replace segments by the cleaned segment made from them; a crash leaves either the old ones or the new one.
+"""Replace segments by a compacted or shortened copy, so that a crash leaves either the old segments or the copy.
 
-The cleaner writes and syncs `{base}.log.cleaned` and two indexes. The rename to `{base}-{next}.swap` commits the
-replacement: recovery completes a `.swap` file, whose name holds the offsets it replaces, and deletes `.cleaned` files.
-Then the old files are renamed to `.deleted`, and the new ones get their final names. This relies on the order of
-changes within one folder, which journaling file systems keep.
-Invariant: no checkpoint names a position in a replaced segment (see `CompactionState.written_point`).
+Compaction takes these steps, which rely on the file system to keep the order of changes within one folder, as
+journaling file systems do:
+1. The cleaner writes and syncs `{base}.log.cleaned` and two indexes. Recovery deletes `.cleaned` files.
+2. The log file is renamed to `{base}-{next}.swap`. This commits the replacement, because recovery completes a `.swap`
+   file, whose name has the offsets that it replaces.
+3. The old files are renamed to `.deleted`, and the new files get their final names.
 
-The rest of a shortened segment has a later base offset, and is renamed to `{old base}-{base}.rest`. It counts once the
-old log file is gone; while that is there, recovery deletes the rest. A checkpoint may name the old segment, since no
-other gets its name: recovery then reads the log from its start.
+Invariant: no checkpoint names a position in a segment that compaction replaces (see `CompactionState.written_point`).
+
+Shortening copies the last part of a segment, which is called the rest and has a later base offset. The rest is renamed
+to `{old base}-{base}.rest`. Recovery deletes the rest if the old log file still exists, and otherwise completes the
+replacement. In this case a checkpoint may name the old segment, because no other segment gets that name. Recovery then
+scans the log from its start.
 """
 
 from __future__ import annotations
@@ -40,17 +44,23 @@ def stem(folder: str, base_offset: int) -> str:
 
 
 def swap_path(folder: str, base_offset: int, next_offset: int) -> str:
-    """The path of a cleaned log file that replaces the offsets [base_offset, next_offset)."""
+    """Return the temporary path of a cleaned log file that replaces the offsets [base_offset, next_offset)."""
     return f"{stem(folder, base_offset)}-{next_offset:020d}.swap"
 
 
 def rest_path(folder: str, old_base_offset: int, base_offset: int) -> str:
-    """The path of a log file with the batches from `base_offset` on of the segment at `old_base_offset`."""
+    """Return the temporary path of a shortened copy of the segment that begins at `old_base_offset`.
+
+    The copy has that segment's batches from `base_offset` on.
+    """
     return f"{stem(folder, old_base_offset)}-{base_offset:020d}.rest"
 
 
 def take_place(storage: Storage, folder: str, swap: str, base_offset: int) -> None:
-    """Rename a swapped log file and its indexes to their final names; the log rebuilds an index that a crash lost."""
+    """Rename the log file `swap` and its `.cleaned` indexes to their final names.
+
+    A missing index is skipped, because a segment rebuilds an index that was lost in a crash.
+    """
     storage.rename(swap, stem(folder, base_offset) + LOG_SUFFIX)
     for suffix in _INDEX_SUFFIXES:
         path = stem(folder, base_offset) + suffix

@@ -1,7 +1,7 @@
 """The segments of one log, in order.
 
-Invariants: base offsets strictly increase; each segment ends at or before the next one's base offset; the last one is
-active.
+Invariants: the base offsets strictly increase, and each segment ends at or before the base offset of the next segment.
+The last segment is the active segment.
 """
 
 from bisect import bisect_left, bisect_right
@@ -48,7 +48,7 @@ class Segments:
         yield from segments[index:]
 
     def holds(self, run: Sequence[Segment]) -> bool:
-        """Whether these very segments are in the list, one after the other."""
+        """Return whether the list still contains these very segment objects, one after the other."""
         index = bisect_left(self._segments, run[0].base_offset, key=lambda segment: segment.base_offset)
         found = self._segments[index : index + len(run)]
         return len(found) == len(run) and all(one is other for one, other in zip(found, run, strict=True))
@@ -62,7 +62,7 @@ class Segments:
         self._segments[index : index + len(run)] = [segment]
 
     def replace_first(self, rest: Segment) -> None:
-        """Replace the first segment by one with its last offsets."""
+        """Replace the first segment by `rest`, a shortened copy that begins later and ends at the same offset."""
         assert self._segments[0].base_offset < rest.base_offset < rest.next_offset == self._segments[0].next_offset
         self._segments[0] = rest
 
@@ -80,11 +80,11 @@ class Segments:
 
 
 def discard_segments(disk: Disk, segments: Iterable[Segment]) -> None:
-    """Rename the files to `.deleted` now, in this order, and unlink them in the background."""
+    """Delete segments: rename their files to `.deleted` now, in the given order, and unlink them in the background."""
     hidden = []
     for segment in segments:
         segment.close()
-        # The index of aborts first: a later segment of this name would take it for its own.
+        # The index of aborts goes first. If a crash left it behind, a later segment of this name would use it.
         for path in (segment.aborts.path, segment.file.path, segment.offset_index.path, segment.time_index.path):
             try:
                 disk.storage.rename(path, path + DELETED_SUFFIX)

@@ -1,8 +1,8 @@
-"""A sorted file of fixed-size entries, the base of both indexes of a segment.
+"""A sorted file of fixed-size entries, which is the base of a segment's offset index and time index.
 
 New entries stay in memory until `flush` writes them at a checkpoint or a roll, so an append makes no system call here.
-Lookups bisect the file with pread and keep no descriptor open. An index is a cache of the log: recovery writes lost
-entries again, and the segment checks every lookup against the log and rebuilds a wrong index.
+Lookups bisect the file with pread and keep no descriptor open. An index is only a cache of the log: recovery writes
+lost entries again, and the segment checks every lookup against the log and rebuilds a wrong index.
 """
 
 import struct
@@ -14,11 +14,14 @@ from logstore.storage import TRANSIENT_ERRORS, Storage, write_fully
 Entry = tuple[int, int]
 PAGE_ENTRIES = 512
 PAGES_MAX: Final = 64
-"""So many indexes of a process keep the page that they read last."""
+"""The number of indexes in a process that may cache the page which they read last. It bounds the memory."""
 
 
 class _Page(NamedTuple):
-    """Entries of the file, and the range of keys whose floor is among them; no end means the end of the file."""
+    """Cached entries of an index file, which can answer `floor` for the keys from `first_key` to `last_key`.
+
+    `last_key` is None if the page reaches the end of the file.
+    """
 
     data: bytes
     first_key: int
@@ -29,7 +32,7 @@ _with_page: Final["deque[SparseIndex]"] = deque()
 
 
 class SparseIndex:
-    """Entries (key, value) with strictly increasing keys."""
+    """A list of (key, value) entries with strictly increasing keys. The newest entries may be in memory only."""
 
     ENTRY: ClassVar[struct.Struct]
     SUFFIX: ClassVar[str]
@@ -37,13 +40,15 @@ class SparseIndex:
     __slots__ = ("_flushed", "_last_flushed", "_page", "_stem", "_storage", "_tail")
 
     def __init__(self, storage: Storage, stem: str) -> None:
-        """`stem` is the segment's path without its suffix."""
+        """Create the index without reading its file. `stem` is the segment's path without its suffix."""
         self._storage = storage
         self._stem = stem
         self._flushed = -1
+        """The number of entries in the file, or -1 until the file's size is read."""
         self._last_flushed: Entry | None = None  # a cache, so that appends do not open the file
         self._page: _Page | None = None
         self._tail: bytearray | None = None
+        """The packed entries that are not in the file yet."""
 
     @property
     def path(self) -> str:
@@ -53,7 +58,7 @@ class SparseIndex:
         return self._flushed_entries() + (len(self._tail) // self.ENTRY.size if self._tail else 0)
 
     def _flushed_entries(self) -> int:
-        """The number of whole entries in the file; the next flush overwrites a torn one at its end."""
+        """Return the number of whole entries in the file. The next flush overwrites a torn entry at the file's end."""
         if self._flushed < 0:
             status = self._storage.status(self.path)
             self._flushed = status.size_bytes // self.ENTRY.size if status else 0
@@ -123,7 +128,7 @@ class SparseIndex:
         self._flushed = count
 
     def flush(self) -> None:
-        """Write the entries in memory to the file; without space or descriptors they stay in memory."""
+        """Write the new entries to the file, without a sync. If space or descriptors are lacking, do nothing."""
         if not self._tail:
             return
         flushed = self._flushed_entries()
@@ -161,7 +166,10 @@ class SparseIndex:
         return entry
 
     def _floor_in(self, data: bytes | bytearray, key: int) -> Entry | None:
-        """`floor` among the entries of `data`, which may be all since the last checkpoint."""
+        """Return the last entry in `data` whose key is at most `key`, or None.
+
+        The search bisects the packed bytes, because `data` may hold all entries since the last checkpoint.
+        """
         unpack, size = self.ENTRY.unpack_from, self.ENTRY.size
         low, high = 0, len(data) // size
         while low < high:

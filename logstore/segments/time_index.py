@@ -1,7 +1,8 @@
-"""Timestamp -> offset in a segment, Kafka's `.timeindex`: 12-byte entries of timestamp and relative offset.
+"""Kafka's `.timeindex` file, which maps timestamps to offsets in a segment, in entries of 12 bytes.
 
-An entry (t, o) means: no record up to offset o has a timestamp above t, and the batch that holds o reached t. o is the
-last offset of that batch; earlier versions wrote its first. Timestamps in the index strictly increase (S20).
+An entry (t, o) means that t is the greatest timestamp up to offset o, and that the batch with offset o has that
+timestamp. The offset is the last offset of that batch, or its first offset in files of earlier releases. The timestamps
+in the index strictly increase, even if those of the records do not (S20).
 """
 
 import struct
@@ -10,7 +11,7 @@ from logstore.segments.sparse_index import SparseIndex
 
 
 class TimeIndex(SparseIndex):
-    """Keys are milliseconds, values offsets relative to the segment's base."""
+    """An index from timestamps in milliseconds to offsets, which are relative to the segment's base offset."""
 
     ENTRY = struct.Struct(">qi")
     SUFFIX = ".timeindex"
