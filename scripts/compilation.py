@@ -51,6 +51,7 @@ MODULES: Final = (
     "broker.batch_checks",
     "broker.disks.kernel_syncs",
     "broker.fetches.fetch_sessions",
+    "broker.fetches.fetch_set",
     "broker.job_threads",
     "broker.fetches.partition_fetches",
     "broker.fetches.refills",

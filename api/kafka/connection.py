@@ -38,7 +38,7 @@ from broker.access.identity import ANONYMOUS, UNPROVEN_FOLLOWER, Identity
 from broker.access.quota_usage import quota_client
 from broker.calls.messages import CALLS_MECHANISM, RECORDS_MECHANISM
 from broker.event_log import logger
-from broker.fetches.partition_fetches import FetchSet  # noqa: TC001 - the compiler needs it
+from broker.fetches.fetch_set import FetchSet  # noqa: TC001 - the compiler needs it
 from broker.fetches.refills import WINDOW_REQUESTS
 from broker.metrics import FOLLOWERS
 from kraft.peers.connection import watch_for_dead_peer

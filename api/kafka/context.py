@@ -20,8 +20,9 @@ from broker.access.listener_security import OPEN, ListenerSecurity
 from broker.access.read_rights import ReadRights
 from broker.event_log import logger
 from broker.fetches.fetch_sessions import EPOCH_MAX, FetchSessions
+from broker.fetches.fetch_set import FetchSet
 from broker.fetches.fetch_values import Follower
-from broker.fetches.partition_fetches import FetchSet, PartitionFetches
+from broker.fetches.partition_fetches import PartitionFetches
 from broker.node import Node
 from broker.shares.sessions import ShareSessions
 from metadata.image import Broker, Endpoint

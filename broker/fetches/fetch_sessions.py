@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from broker.access.identity import Identity
+from broker.fetches.fetch_set import FetchedPartition, FetchSet
 from broker.fetches.fetch_values import FetchResult, Follower
-from broker.fetches.partition_fetches import FetchedPartition, FetchSet
 from wire.errors import ErrorCode, RefusedError
 
 NO_SESSION: Final = 0

@@ -194,7 +194,7 @@ def test_a_follower_that_is_killed_in_its_wait_leaves_the_in_sync_replicas_in_ti
     play(cluster, story)
 
 
-def test_s7_a_follower_with_a_partition_that_is_due_in_seconds_still_hears_of_changes(cluster):
+def test_s7_a_follower_with_a_partition_that_is_due_in_seconds_still_gets_a_new_log_start(cluster):
     """A throttle makes a partition wait so long."""
 
     async def story(idle: Idle) -> None:

@@ -25,8 +25,9 @@ from api.kafka.leaders import NO_LEADER, NOT_LEADING, code_by_name, current_lead
 from broker.access.identity import UNPROVEN_FOLLOWER, node_principal
 from broker.access.quota_usage import quota_client
 from broker.fetches.fetch_sessions import FULL_EPOCH, NO_SESSION, FetchMetadata, FetchSession, has_changed, note_sent
+from broker.fetches.fetch_set import FetchedPartition, FetchSet, TopicKey
 from broker.fetches.fetch_values import FetchBounds, Follower, ReadPosition
-from broker.fetches.partition_fetches import Answers, FetchedPartition, FetchSet, TopicKey
+from broker.fetches.partition_fetches import Answers
 from broker.replication.replica import Fetched
 from broker.steps import Pace, runs
 from logstore.log_answers import OffsetOutOfRangeError

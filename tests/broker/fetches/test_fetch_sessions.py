@@ -6,8 +6,8 @@ import pytest
 
 from broker.async_purgatory import AsyncPurgatory
 from broker.fetches.fetch_sessions import EPOCH_MAX, STALE_AFTER_S, FetchMetadata, FetchSessions, has_changed, note_sent
+from broker.fetches.fetch_set import FetchedPartition, FetchSet
 from broker.fetches.fetch_values import FetchResult, Follower, ReadPosition
-from broker.fetches.partition_fetches import FetchedPartition, FetchSet
 from broker.replication.replica import Fetched
 from logstore.log_answers import LogSlice
 from wire.errors import ErrorCode, RefusedError

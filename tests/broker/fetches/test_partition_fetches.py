@@ -7,8 +7,9 @@ from uuid import UUID
 import pytest
 
 from broker.async_purgatory import AsyncPurgatory
+from broker.fetches.fetch_set import FetchSet
 from broker.fetches.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
-from broker.fetches.partition_fetches import FetchSet, PartitionFetches
+from broker.fetches.partition_fetches import PartitionFetches
 from broker.fetches.refills import WAIT_S_MAX
 from broker.replication.divergence import EpochEnd
 from broker.replication.replica import Fetched

@@ -1,0 +1,261 @@
+"""The partitions that a client fetches, and which of them have changed since they were last read.
+
+A set watches its partitions in the purgatory, and wakes the fetch that waits for them. `partition_fetches.py` reads it.
+"""
+
+from collections.abc import Iterable, Iterator
+from uuid import UUID
+
+from broker.access.identity import Identity
+from broker.async_purgatory import AsyncPurgatory
+from broker.fetches.fetch_values import Follower, ReadPosition
+from broker.fetches.refills import Refills
+from broker.replication.replica import Fetched, Replica
+
+TopicKey = UUID | str
+"""The topic's id, or in older protocol versions its name, which is looked up at every read (S17)."""
+
+
+class FetchWait:
+    """What a set needs of the fetch that waits for it. As a `Protocol` it would make each compiled call slower."""
+
+    __slots__ = ("is_idle",)
+
+    def __init__(self, *, is_idle: bool) -> None:
+        self.is_idle = is_idle
+        """Whether this is the long wait of a follower that has nothing to copy."""
+
+    def on_change(self) -> None:
+        """Read the changed partitions soon."""
+        raise NotImplementedError
+
+    def end_soon(self) -> None:
+        """Answer at the next turn of the loop, also without records."""
+        raise NotImplementedError
+
+    def finish(self) -> None:
+        """Answer with the available records."""
+        raise NotImplementedError
+
+
+class FetchedPartition:
+    """One partition of a `FetchSet`: its position, its replica, and what the client knows of it."""
+
+    __slots__ = (
+        "_fetch_set",
+        "index",
+        "position",
+        "replica",
+        "sent_high_watermark",
+        "sent_log_start_offset",
+        "topic",
+    )
+
+    def __init__(self, fetch_set: "FetchSet", topic: TopicKey, index: int, position: ReadPosition) -> None:
+        self._fetch_set = fetch_set
+        self.topic = topic
+        self.index = index
+        self.position = position
+        self.replica: Replica | None = None
+        self.sent_high_watermark = -1
+        self.sent_log_start_offset = -1
+
+    def is_behind(self, fetched: Fetched) -> bool:
+        """Whether the client has yet to be sent this high watermark or log start."""
+        return (
+            fetched.high_watermark != self.sent_high_watermark or fetched.log_start_offset != self.sent_log_start_offset
+        )
+
+    def count_if_at_rest(self, follower: Follower) -> bool:
+        """Count the follower's fetch without a read, if it has all records and offsets; returns whether it has."""
+        replica, position = self.replica, self.position
+        if (
+            replica is None
+            or not self.sent_high_watermark == replica.high_watermark == position.fetch_offset
+            or self.sent_log_start_offset != replica.log.log_start_offset
+            or not replica.is_up_to_end(follower.broker_id, position.current_leader_epoch, position.fetch_offset)
+        ):
+            return False
+        replica.on_fetch_repeated(follower.broker_id)
+        return True
+
+    def on_change(self) -> None:
+        """Something changed that a waiting fetch must read."""
+        self._fetch_set.unread.setdefault(self)
+        waiting = self._fetch_set.waiting
+        if waiting is not None and waiting.is_idle:
+            waiting.end_soon()
+        elif waiting is not None:
+            waiting.on_change()
+
+    def on_quiet_change(self) -> None:
+        """Something changed that can wait for the next answer, unless that is seconds away."""
+        fetched, follower, replica, position = self._fetch_set, self._fetch_set.follower, self.replica, self.position
+        if (
+            follower is not None
+            and replica is not None
+            and replica.is_up_to_end(follower.broker_id, position.current_leader_epoch, position.fetch_offset)
+        ):
+            fetched.moved[self] = None
+        else:
+            fetched.unread.setdefault(self)
+        if fetched.waiting is not None and fetched.waiting.is_idle:
+            fetched.waiting.end_soon()
+
+
+class FetchSet:
+    """The partitions that a client fetches repeatedly, and which of them may have changed.
+
+    Exists for one request, or as a fetch session (KIP-227) until `close`.
+    """
+
+    def __init__(
+        self, purgatory: AsyncPurgatory, *, follower: Follower | None, identity: Identity | None = None
+    ) -> None:
+        """`identity`: the consumer; None for a follower, which may read everything."""
+        self.follower = follower
+        self.identity = identity
+        self.committed_only = False
+        self.unread: dict[FetchedPartition, None] = {}
+        """Partitions that may have changed since their last read, the longest waiting first."""
+        self.moved: dict[FetchedPartition, None] = {}
+        """Partitions of which a follower has all records, and lacks only the latest high watermark or log start."""
+        self.refills = Refills()
+        self.read_all_at_s = 0.0
+        self.waiting: FetchWait | None = None
+        self._topics: dict[TopicKey, dict[int, FetchedPartition]] = {}
+        self._purgatory = purgatory
+        self._is_watching = False
+        self._count = 0
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[FetchedPartition]:
+        for partitions in self._topics.values():
+            yield from partitions.values()
+
+    @property
+    def topics(self) -> Iterable[TopicKey]:
+        return self._topics
+
+    @property
+    def is_follower_session(self) -> bool:
+        """Whether a follower keeps this set between its requests; ask before a fetch waits, which watches it too."""
+        return self.follower is not None and self._is_watching
+
+    def add(self, topic: TopicKey, positions: Iterable[tuple[int, ReadPosition]]) -> None:
+        """Fetch these partitions, or continue them at new positions."""
+        partitions, unread = self._topics.setdefault(topic, {}), self.unread
+        for index, position in positions:
+            partition = partitions.get(index)
+            if partition is None:
+                partition = partitions[index] = FetchedPartition(self, topic, index, position)
+                self._count += 1
+            else:
+                partition.position = position
+            unread[partition] = None
+        if not partitions:
+            del self._topics[topic]
+
+    def drop(self, topic: TopicKey, indexes: Iterable[int]) -> None:
+        """Stop fetching these partitions; no effect on others."""
+        partitions = self._topics.get(topic)
+        if partitions is None:
+            return
+        for index in indexes:
+            if (partition := partitions.pop(index, None)) is not None:
+                self._count -= 1
+                self.unread.pop(partition, None)
+                self.moved.pop(partition, None)
+                self._unwatch(partition)
+                self._report_departure(partition, is_disconnected=False)
+        if not partitions:
+            del self._topics[topic]
+
+    def look_up_again(self, topic: TopicKey) -> None:
+        """Look up the partitions of a topic again at the next read, which a waiting fetch does at once."""
+        for partition in self._topics[topic].values():
+            self.set_replica(partition, None)
+            partition.on_change()
+
+    def end(self, *, is_disconnected: bool) -> None:
+        """The client stops fetching; `is_disconnected`: its connection has ended."""
+        for partition in self:
+            self._report_departure(partition, is_disconnected=is_disconnected)
+        self.close()
+
+    def _report_departure(self, partition: FetchedPartition, *, is_disconnected: bool) -> None:
+        if self.follower is not None and partition.replica is not None:
+            partition.replica.on_follower_left(self.follower.broker_id, is_disconnected=is_disconnected)
+
+    def close(self) -> None:
+        """Stop watching the partitions."""
+        if self._is_watching:
+            for partition in self:
+                self._unwatch(partition)
+        self._is_watching = False
+        self.waiting = None
+
+    def set_isolation(self, *, committed_only: bool) -> None:
+        """Set how far a consumer reads; each request of a session says it again."""
+        if committed_only != self.committed_only:
+            if self.waiting is not None:
+                self.waiting.finish()
+            self.committed_only = committed_only
+            self.mark_all_unread()
+
+    def mark_all_unread(self) -> None:
+        for partition in self:
+            self.unread.setdefault(partition)
+
+    def begin_full_read(self, now_s: float) -> None:
+        """Have this request read all partitions, except those for which a read would only show that the follower lives.
+
+        Most partitions of a large cluster are at rest, and reading them would be most of its work.
+        """
+        self.read_all_at_s, follower = now_s, self.follower
+        for partition in self:
+            if partition not in self.unread and (follower is None or not partition.count_if_at_rest(follower)):
+                self.unread[partition] = None
+
+    def on_read(self, partition: FetchedPartition, *, had_its_turn: bool, has_more: bool) -> None:
+        """A partition was read: without more records it is skipped until it changes."""
+        if had_its_turn or not has_more:
+            self.unread.pop(partition, None)
+        if has_more:
+            self.unread.setdefault(partition)  # behind the others, or where it was
+
+    def watch(self) -> None:
+        """Watch the partitions, including those added later."""
+        if not self._is_watching:
+            self._is_watching = True
+            for partition in self:
+                self._watch(partition)
+
+    def set_replica(self, partition: FetchedPartition, replica: Replica | None) -> None:
+        """Set the replica from which the partition is read; None if there is none."""
+        if partition.replica is not replica:
+            self._unwatch(partition)
+            partition.replica = replica
+            if self._is_watching:
+                self._watch(partition)
+
+    def _watch(self, partition: FetchedPartition) -> None:
+        replica, purgatory = partition.replica, self._purgatory
+        if replica is None:
+            return
+        if self.follower is None:
+            purgatory.watch(replica.high_watermark_key, partition.on_change)
+        else:
+            # A follower gets a new high watermark with the next records, or at the end of its wait.
+            purgatory.watch(replica.log_end_key, partition.on_change)
+            purgatory.watch(replica.high_watermark_key, partition.on_quiet_change)
+
+    def _unwatch(self, partition: FetchedPartition) -> None:
+        replica, purgatory = partition.replica, self._purgatory
+        if replica is None or not self._is_watching:
+            return
+        purgatory.unwatch(replica.high_watermark_key, partition.on_change)
+        purgatory.unwatch(replica.high_watermark_key, partition.on_quiet_change)
+        purgatory.unwatch(replica.log_end_key, partition.on_change)
