@@ -1,21 +1,23 @@
-"""The Raft core, on top of pysyncobj's SyncObj. One thread owns it and makes all calls.
+"""The Raft core, on top of pysyncobj's SyncObj. One thread owns the core and makes all calls.
 
-Layers, bottom to top: the library with readable names (pinned_syncobj.py), elections (elections.py), replication
-(replication.py), changes of the voters (voter_changes.py), and in this module proposals, applying, snapshots, failure
-and the order of one tick. Every node runs a core: an observer is a node that its set of voters does not name.
+The core is a chain of subclasses. From bottom to top they are the library with readable names (pinned_syncobj.py),
+elections (elections.py), replication (replication.py), and changes of the voters (voter_changes.py). This module adds
+proposals, applying, snapshots, failure and the order of one tick. Every node runs a core: an observer is a node that is
+not in its own set of voters.
 
 Contract with the driver
-- `transport` is a pysyncobj `Transport` with two more methods, `flush` and `peer`. `send(node, message)` only queues,
-  and returns False if it did not. The transport sends queued messages when the core calls `flush()`, after it has
-  synced whatever they acknowledge. `ready` is always True. The transport drops messages that are not as in
-  raft_messages.py.
+- `transport` is a pysyncobj `Transport` with two more methods, `flush` and `peer`. `send(node, message)` only queues
+  the message, and returns False if it could not. The transport sends queued messages when the core calls `flush()`,
+  which the core does after it has synced whatever they acknowledge. `ready` is always True. The transport drops
+  messages that do not have the form of raft_messages.py.
 - The transport calls `self._onNodeConnected(Voter(id))`, `self._onNodeDisconnected(...)` and
   `self._onMessageReceived(Voter(id), message)` for any node, on the core's thread and never from inside `send` or
   `flush`. `tick()` must run soon afterwards; one tick may serve many messages.
-- `tick()` runs at least every 50 ms, and soon after any message, connection or proposal. It returns True if it must run
-  again at once. It never raises: the core reports a fatal error once to `on_failure`, then ignores all calls.
-- The core runs callbacks at the end of `tick()`. They may call `propose` and `barrier`, not `tick`. A
-  callback that raises is a fatal error.
+- `tick()` runs soon after any message, connection or proposal, and at the core's next deadline (raft_member.py). It
+  returns True if it must run again at once. It never raises: the core reports a fatal error once to `on_failure`, then
+  ignores all calls.
+- The core runs callbacks at the end of `tick()`. They may call `propose` and `barrier`, not `tick`. A callback that
+  raises is a fatal error.
 """
 
 import logging
@@ -51,9 +53,9 @@ from kraft.voters import Voter
 from wire.errors import ErrorCode, RefusedError
 
 APPLY_ENTRIES_MAX = 1_000
-"""Entries applied per tick, so that heartbeats and votes do not wait for a long log."""
+"""The most entries that one tick applies, so that heartbeats and votes do not wait for a long log."""
 UNCOMMITTED_ENTRIES_MAX = 20_000
-"""The leader refuses proposals beyond this, so that its memory is bounded while it has no majority."""
+"""With this many uncommitted entries the leader refuses proposals, so that its memory is bounded without a majority."""
 
 logger = logging.getLogger(__name__)
 
@@ -89,6 +91,8 @@ class StampingTransport:
 
 
 class Core(VoterChanges):
+    """One node's Raft state: it takes proposals and messages, and applies committed commands to the state machine."""
+
     def __init__(
         self,
         config: QuorumConfig,
@@ -100,20 +104,23 @@ class Core(VoterChanges):
         on_role_change: Callable[[RoleChange], None] = lambda _: None,
         on_failure: Callable[[BaseException], None] = lambda _: None,
     ) -> None:
-        """Open the metadata directory and restore the state machine; raises DamagedError, WrongVotersError, OSError, or
-        what the state machine raises.
+        """Open the metadata directory, and restore the state machine from the snapshot and the committed entries.
 
-        `on_applied` gets the last applied index, at most once per tick, after the outcomes of that tick's proposals.
+        Raises DamagedError, WrongVotersError, OSError, or what the state machine raises. `on_applied` gets the last
+        applied index, at most once per tick, after the outcomes of that tick's proposals.
         """
         self.config = config
         self.state_machine = state_machine
         self.failure: BaseException | None = None
         self.fetched_index = 0
-        """The state machine got up to this entry from log_follower.py, and takes no earlier one (V12)."""
+        """The last entry that the state machine got from fetching/log_follower.py instead of from this core. The core
+        does not apply entries up to this index again, because the node's image must never go back (V12)."""
         self.peer = transport.peer
         self._on_applied, self._on_role_change, self._on_failure = on_applied, on_role_change, on_failure
         self._waiting: dict[int, tuple[int, OnOutcome]] = {}
+        """The open proposals by the index of their entry: the entry's term, and the callback for the outcome."""
         self._outcomes: list[tuple[OnOutcome, object, QuorumError | RefusedError | None]] = []
+        """The callbacks to run at the end of this tick, each with its answer and its error."""
         self._open_barriers: list[OnOutcome] = []
         self._snapshot_index = 1
         self._applied_bytes = 0
@@ -145,10 +152,11 @@ class Core(VoterChanges):
             self.journal.close()
             raise
         if not self.others:
+            # A sole voter has no leader to wait for, so it campaigns without an election timeout.
             self.campaign_at = self.now()
 
     def _library_config(self) -> SyncObjConf:
-        """The library's settings; `journalFile` is the journal object (see kraft/pinned_syncobj.py)."""
+        """Return pysyncobj's settings. `journalFile` is the journal object, not a name (kraft/pinned_syncobj.py)."""
         config = self.config
         return SyncObjConf(
             autoTick=False,
@@ -166,6 +174,7 @@ class Core(VoterChanges):
         )
 
     def _recover(self, snapshot: Snapshot | None) -> None:
+        """Restore the snapshot and apply the committed entries after it, at the start. Raises WrongVotersError."""
         if snapshot is not None:
             self.restore(snapshot)
         self.committed = max(self.committed, self.applied)
@@ -177,12 +186,14 @@ class Core(VoterChanges):
         if was_voter and not self.voters.is_logged and self.directories.keys() != self.config.voters.keys():
             raise WrongVotersError(self.config.voters, self.directories)
         if self.journal.last_term > self.current_term:
-            self.store_term(self.journal.last_term, self.config.node_id)  # an older file: it may have voted then
+            # The file with the term and vote is older than the journal. This node may have voted in the journal's last
+            # term, so it stores a vote for itself, which keeps it from voting a second time.
+            self.store_term(self.journal.last_term, self.config.node_id)
 
     # Tick
 
     def tick(self) -> bool:
-        """Run one tick, as the module's contract says. True: call again at once."""
+        """Do the work that is due: sync, send, campaign, commit and apply. Return True if more work is due at once."""
         if self.failure is not None or self._is_closed:
             return False
         try:
@@ -201,6 +212,8 @@ class Core(VoterChanges):
         before it counts its own entries towards a commit (S16).
         """
         self._open_barriers = []
+        # Sending before the sync lets the followers write while the leader syncs. But `flush` sends everything that is
+        # queued, so it must wait if an acknowledgement of unsynced entries is among the messages.
         if not self.owes_sync:
             self.replicate()
             self.links.flush()
@@ -216,7 +229,10 @@ class Core(VoterChanges):
         self._run_callbacks()
 
     def on_message(self, voter: Voter, message: RaftMessage) -> None:
-        """Handle a message that the transport has validated."""
+        """Handle a Raft message that the transport has validated.
+
+        Messages are dropped if the sender has another history (S22) or belongs to another quorum (V9).
+        """
         if self.failure is not None or self._is_closed or self.foreign.ignores(voter.id, message, self.now()):
             return
         if (lineage := self.lineage) is not None and lineage.conflicts_with(message.get("lineage")):
@@ -241,7 +257,7 @@ class Core(VoterChanges):
     }
 
     def _run_callbacks(self) -> None:
-        """Run the callbacks of this tick."""
+        """Report the results of this tick: first the outcomes of proposals, then the applied index, then a new role."""
         outcomes, self._outcomes = self._outcomes, []
         for outcome, answer, error in outcomes:
             outcome(answer, error)
@@ -257,10 +273,11 @@ class Core(VoterChanges):
     # Proposals
 
     def propose(self, command: bytes, outcome: OnOutcome) -> None:
-        """Append a command if this node leads; otherwise call `outcome(None, NotLeader)` at once.
+        """Append a command if this node leads, and call `outcome` with the state machine's answer when it is applied.
 
-        Raises RefusedError, with nothing appended: MESSAGE_TOO_LARGE above config.command_bytes_max,
-        THROTTLING_QUOTA_EXCEEDED while too many entries are uncommitted.
+        A node that does not lead calls `outcome(None, NotLeader)` at once. Raises RefusedError, with nothing appended:
+        MESSAGE_TOO_LARGE above `config.command_bytes_max`, and THROTTLING_QUOTA_EXCEEDED while too many entries are
+        uncommitted.
         """
         if len(command) > self.config.command_bytes_max:
             raise RefusedError(
@@ -279,17 +296,22 @@ class Core(VoterChanges):
         self.append(EntryKind.APPLICATION, command, outcome)
 
     def barrier(self, outcome: OnOutcome) -> None:
-        """Call `outcome` with an index once this leader has applied everything acknowledged before this call."""
+        """Call `outcome` with an index once this leader has applied everything acknowledged before this call.
+
+        The barrier is an empty entry. Its commit proves that a majority still followed this leader after the call.
+        """
         if not self.is_leader:
             outcome(None, NotLeader(self.leader_id))
             return
-        # Barriers share an entry only within a tick: an older entry may have been acknowledged before this call.
+        # The barriers of one tick share an entry: `_all_of` keeps this list, and sees the callbacks that are added
+        # later. An entry of an earlier tick proves nothing, because followers may have acknowledged it before this
+        # call.
         self._open_barriers.append(outcome)
         if len(self._open_barriers) == 1:
             self.append(EntryKind.NO_OP, b"", _all_of(self._open_barriers, self.journal.last_index + 1))
 
     def skip(self, count: int, outcome: OnOutcome) -> None:
-        """Append `count` empty entries, and call `outcome` with the last one's index once it is applied."""
+        """Append `count` empty entries, and call `outcome` with the index of the last entry once it is applied."""
         if not self.is_leader:
             outcome(None, NotLeader(self.leader_id))
             return
@@ -307,11 +329,11 @@ class Core(VoterChanges):
         return index
 
     def settle(self, outcome: OnOutcome, answer: object, error: QuorumError | RefusedError | None) -> None:
-        """Call `outcome` at the end of the tick."""
+        """Schedule the call `outcome(answer, error)` for the end of the tick."""
         self._outcomes.append((outcome, answer, error))
 
     def _state_changed(self, old_state: int, _new_state: int) -> None:
-        """The library's callback: a deposed leader ends its open proposals with OutcomeUnknown."""
+        """End the open proposals with OutcomeUnknown if this node stops leading. pysyncobj calls this at a new role."""
         if old_state == LEADER:
             self._abandon_waiting()
 
@@ -324,7 +346,7 @@ class Core(VoterChanges):
     # Applying
 
     def apply_committed(self) -> None:
-        """Apply the next committed entries; any exception is fatal."""
+        """Apply up to `APPLY_ENTRIES_MAX` committed entries, and queue their outcomes. Any exception is fatal."""
         last = min(self.committed, self.applied + APPLY_ENTRIES_MAX)
         if last == self.applied:
             return
@@ -338,6 +360,7 @@ class Core(VoterChanges):
                 self._outcomes.append((outcome, answer, None))
 
     def _apply(self, command: bytes, index: int) -> object:
+        """Apply one entry, and return the answer for its proposer. For a change of the voters, that is its index."""
         kind = command[0]
         if kind == EntryKind.APPLICATION:
             return self.state_machine.apply(index, command[1:]) if index > self.fetched_index else None
@@ -352,12 +375,13 @@ class Core(VoterChanges):
             raise DamagedError(self.disk.path(JOURNAL_FILE), f"entry {index} is of a kind ({kind}) of a later release")
         self.applied = index
         self.follow_voters()
-        # After a restart of the whole cluster nodes need the committed voters before any new commit.
+        # Store the commit index with the next sync. After a restart of the whole cluster, the nodes must know the
+        # committed voters before they can commit anything new.
         self.journal.mark_commit_index()
         return index
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Replace the state machine's state by a durable snapshot."""
+        """Take the state, the voters and the applied index from a snapshot that is already on disk."""
         if snapshot.index > self.fetched_index:
             self.state_machine.restore(snapshot.index, snapshot.state)
         self.directories = dict(snapshot.directories)
@@ -368,10 +392,11 @@ class Core(VoterChanges):
         self._applied_bytes = 0
 
     def compact(self) -> None:
-        """Take a snapshot if enough was applied since the last one, then drop entries that it covers."""
+        """Take a snapshot if enough was applied since the last snapshot, then drop the entries that it covers."""
         is_due = self.applied - self._snapshot_index >= self.config.snapshot_entries
         if not is_due and self._applied_bytes < self.config.snapshot_journal_bytes:
             return
+        # Fetching has brought the state machine beyond `applied`, so its state would not match the snapshot's index.
         if self.applied < self.fetched_index:
             return
         term = self.journal.term_at(self.applied)
@@ -385,6 +410,11 @@ class Core(VoterChanges):
         self.journal.compact_to(self._first_index_to_retain())
 
     def _first_index_to_retain(self) -> int:
+        """Return where the journal should begin after a snapshot.
+
+        Some entries below the snapshot stay, so that a follower that is a little behind does not need the whole
+        snapshot. They are at most `retained_entries`, and fill at most a quarter of `snapshot_journal_bytes`.
+        """
         first = max(self.journal.first_index, self._snapshot_index - self.config.retained_entries)
         retained_bytes = 0
         for command, index, _term in reversed(self.journal.entries_between(first, self._snapshot_index)):
@@ -396,15 +426,16 @@ class Core(VoterChanges):
     # Failure and close
 
     def _fail(self, failure: BaseException) -> None:
-        """Stop for good and end all open proposals with OutcomeUnknown."""
+        """Stop the core for good, end all open proposals with OutcomeUnknown, and call `on_failure`."""
         self.failure = failure
-        if not isinstance(failure, OtherHistoryError | UnreadableStateError):  # no bugs: the owner says what happened
+        # These two errors are not bugs, so they get no traceback. The owner of the core reports what has happened.
+        if not isinstance(failure, OtherHistoryError | UnreadableStateError):
             logger.critical("metadata quorum of node %d failed", self.config.node_id, exc_info=failure)
         self._settle_all()
         self._call_safely(self._on_failure, failure)
 
     def halt(self) -> None:
-        """Ignore all further calls and write nothing more, as after a failure."""
+        """Stop the core as a failure does, but do not call `on_failure`. It then ignores calls and writes nothing."""
         self.failure = OutcomeUnknown("this node has left the quorum")
         self._settle_all()
 
@@ -437,7 +468,7 @@ class Core(VoterChanges):
 
     @property
     def is_leader(self) -> bool:
-        """Whether this node is the leader of its term; a later term may have another one until a `barrier` returns."""
+        """Whether this node is the leader of its term. Only a `barrier` proves that no later term has a leader."""
         return self.state == LEADER and self.failure is None and not self._is_closed
 
     @property
@@ -466,7 +497,10 @@ class Core(VoterChanges):
 
     @property
     def lineage(self) -> Lineage | None:
-        """That of the applied entries; None before the first one, when this node may join any quorum."""
+        """The lineage that the applied entries have, which says to which quorum this node belongs.
+
+        It is None while the node has applied nothing but the empty entry 1. Such a node may join any quorum.
+        """
         return self.voter_sets.applied.lineage if self.last_applied > 1 else None
 
     @property
@@ -474,10 +508,10 @@ class Core(VoterChanges):
         return self.committed
 
     def committed_entries(self, from_index: int, max_bytes: int) -> tuple[list[tuple[int, bytes]], int] | None:
-        """Applied commands from `from_index` on as (index, command), and the next index to fetch.
+        """Return the applied commands from `from_index` on as (index, command), and the next index to fetch.
 
-        At least one entry if there is any, whatever `max_bytes` says. None: the entries are compacted, use the
-        snapshot.
+        The result covers at least one entry if there is any, even if that entry exceeds `max_bytes`. Returns None if
+        the entries are compacted away, so that the observer must fetch the snapshot.
         """
         if from_index <= self.journal.first_index:
             return None
@@ -489,8 +523,14 @@ class Core(VoterChanges):
         return commands, applied[-1][1] + 1
 
     def contradicts_observer(self, applied_index: int, command_index: int, command_crc: int) -> bool:
-        """Whether an observer that has applied this much, and this command last, has another history (S22)."""
-        # Once the voters are in the log, they may have elected another leader although this one seems followed (S24).
+        """Whether an observer has applied metadata of another history than this voter's log (S22).
+
+        The observer has applied the entries up to `applied_index`, and its last command has `command_index` and
+        `command_crc`. The histories differ if this log has another command at that index, or if the observer is ahead
+        of a leader that a majority follows.
+        """
+        # Once the voters are in the log, an observer that is ahead proves nothing: the other voters may have taken this
+        # leader for dead and elected another leader, although `is_followed` is still true (S24).
         if self.is_followed and not self.voters.is_logged and self.journal.last_index < applied_index:
             return True
         if not self.journal.first_index < command_index <= self.applied:
@@ -499,12 +539,12 @@ class Core(VoterChanges):
         return entry[0] != EntryKind.APPLICATION or crc32c(entry[1:]) != command_crc
 
     def snapshot_for_observer(self) -> tuple[int, bytes]:
-        """(last applied index, the state machine's snapshot at it)."""
+        """Return the last applied index, and a new snapshot of the state machine at that index."""
         return self.applied, self.state_machine.snapshot()
 
 
 def _all_of(outcomes: list[OnOutcome], index: int) -> OnOutcome:
-    """One outcome for the barriers that share an entry."""
+    """Return one callback that passes `index`, or the error that it gets, to every callback in `outcomes`."""
 
     def outcome(_answer: object, error: QuorumError | RefusedError | None) -> None:
         for waiting in outcomes:

@@ -1,4 +1,4 @@
-"""Reads the status of a core, on its thread."""
+"""Builds the `QuorumStatus` of a core. Call these functions on the core's thread only."""
 
 from uuid import UUID
 
@@ -8,7 +8,7 @@ from kraft.voters import Voter
 
 
 def status_of(core: Core) -> QuorumStatus:
-    """The quorum as this core sees it."""
+    """Return the state of the quorum as this core sees it."""
     return QuorumStatus(
         node_id=core.config.node_id,
         term=core.term,

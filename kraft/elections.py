@@ -1,18 +1,22 @@
-"""Elections: pre-vote, votes and the leader lease. The layer of the core above the library, which counts the votes.
+"""Elections: pre-votes, votes and the leader's lease. This is the lowest layer of the core above pysyncobj.
+
+A pre-vote asks the other voters whether they would vote for this node, and changes no term. When the node has won it,
+the library starts the real election and counts the votes.
 
 Invariants
-- A voter raises its term only after a majority granted its pre-vote: they have no leader, and their logs are not ahead
-  (Raft thesis 9.6). So a voter that was disconnected does not depose the leader when it returns.
+- A voter raises its term only after a majority has granted its pre-vote. Those voters have no leader, and their logs
+  are not ahead (Raft thesis 9.6). So a voter that was disconnected does not depose the leader when it returns.
 - A voter ignores candidates for the minimum election timeout after contact with a leader, and so does a leader in
-  contact with a majority (thesis 4.2.3). The exception is a leader with the sign of death (peers/deaths.py). A false
-  sign at a minority deposes no leader, because the other voters still refuse the pre-vote (S24, L3).
-- A candidate counts a vote once per term, and only that of a voter of its own set with that set's directory. Only such
-  a voter campaigns.
-- V6: once the voters are in the log, a node votes whatever its own set says, which may be older than the candidate's.
-  Before that, a voter without its committed directory does not vote (kraft/voter_directories.py).
+  contact with a majority (thesis 4.2.3). A voter does not wait if the leader has the sign of death (peers/deaths.py). A
+  false sign at a minority deposes no leader, because the other voters still refuse the pre-vote (S24, L3).
+- A candidate counts each vote once per term. It counts only the voters of its own set, and only if they have the
+  directory that the set names. A node campaigns only if it is such a voter itself.
+- V6: once the voters are in the log, a node votes whatever its own set says, because that set may be older than the
+  candidate's. Before that, a voter without its committed directory does not vote (kraft/voter_directories.py).
 - V7: only voters count for the leader's lease.
-- In its first elections a process waits for all connected voters, and yields to one that has committed more than its
-  own log holds: a majority that was put back from a backup then gets the newer metadata of the others (S22).
+- In its first elections, a process waits for the answers of all connected voters. It withdraws if one of them has
+  committed more than its own log holds. So a majority that was put back from a backup gets the newer metadata of the
+  other voters (S22).
 - Term and vote are durable before any reply that depends on them (S16).
 """
 
@@ -28,38 +32,45 @@ from kraft.voter_set import VoterSet, VoterSets
 from kraft.voters import Voter
 
 PATIENT_ROUNDS = 3
-"""How many pre-votes after a start wait for the answers of all connected voters."""
+"""The number of pre-votes after a start that wait for all connected voters, not only for a majority (S22)."""
 OBSERVER_HEARTBEAT_S = 1.0
 OBSERVER_TIMEOUT_S = 3.0
 """An observer forgets a leader that is silent for this long."""
 TURN_S = 0.05
 """After the death of a leader the voters campaign in the order of their ids, this far apart, so that no vote splits."""
 REPEAT_S = 0.1
-"""Then they repeat a pre-vote after this time, since the other voters may not have seen the sign at the first one."""
+"""After the death of a leader a voter repeats its pre-vote this soon, because the others may see the sign later."""
 
 
 class Elections(PinnedSyncObj):
-    """A subclass sets `config`, `journal`, `voter_sets` and `voters` before it calls the constructor."""
+    """The layer of the core that campaigns and votes.
+
+    A subclass must set `config`, `journal`, `voter_sets` and `voters` before it calls the constructor.
+    """
 
     config: QuorumConfig
     journal: DurableJournal
     voter_sets: VoterSets
     voters: VoterSet
-    """The set that counts. Any thread may read it."""
+    """The voters that count for elections and commits: the last set in the log (V3). Any thread may read it."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self.leader_contact_at = -math.inf
         self._pre_votes: set[int] | None = None
+        """The ids of the voters that have granted this node's current pre-vote; None if no pre-vote is under way."""
         self._awaited: set[Voter] = set()
+        """The voters whose answers the current pre-vote waits for, even if it has a majority (`PATIENT_ROUNDS`)."""
         self._patient_rounds = PATIENT_ROUNDS
         self._has_won_pre_vote = False
         self._votes: tuple[int, set[int]] = (0, set())
         self._resigned_term = -1
         self._hurries_until = -math.inf
-        """Set by the sign of the leader's death, and reset by the next message of a leader."""
+        """Until this time the node repeats pre-votes every `REPEAT_S`, because its leader has the sign of death. The
+        next message of a leader resets it to minus infinity."""
         self.may_campaign = True
-        """False while the driver still asks the other nodes whether this quorum was replaced by a recovery."""
+        """Whether this node may start a pre-vote. The driver sets it to False after a start, until it has dialed the
+        other nodes, because a recovery may have replaced this quorum meanwhile."""
 
     @property
     def is_voter(self) -> bool:
@@ -67,11 +78,11 @@ class Elections(PinnedSyncObj):
 
     @property
     def has_committed_directory(self) -> bool:
-        """Whether this node is a voter with the directory that its set names."""
+        """Whether this node is in its set of voters, and still has the metadata directory that the set names for it."""
         return self.voters.has(self.config.node_id, self.journal.directory_id.bytes)
 
     def is_from_committed_directory(self, voter: Voter, message: RaftMessage) -> bool:
-        """Whether the sender is a voter with the directory that this node's set names."""
+        """Whether the sender is in this node's set of voters, and has the directory that the set names for it."""
         return self.voters.has(voter.id, message["directory"])
 
     def is_majority(self, voters: int) -> bool:
@@ -97,13 +108,14 @@ class Elections(PinnedSyncObj):
         self._campaign_if_winnable()
 
     def _patience_s(self) -> float:
-        """How long this node waits for its leader's next message."""
+        """Return how long this node waits for the leader's next message before it gives the leader up."""
         return self.election_timeout_s() if self.is_voter else OBSERVER_TIMEOUT_S
 
     def on_deaths(self, dead_ids: Collection[int]) -> None:
-        """If the leader has the sign of death, give it up and campaign without the election timeout.
+        """If the leader is among `dead_ids`, give it up and campaign without waiting for the election timeout.
 
-        Not before the voters are in the log: until then `Core.contradicts_observer` relies on the leader's lease.
+        This does nothing before the voters are in the log, because until then `Core.contradicts_observer` relies on the
+        leader's lease.
         """
         leader = self.leader
         if leader is None or leader.id not in dead_ids or not self.voter_sets.applied.is_logged:
@@ -117,7 +129,8 @@ class Elections(PinnedSyncObj):
     def hasten_first_election(self) -> None:
         """Let the voter with the smallest id campaign as soon as it has links to a majority of a new cluster.
 
-        The others would only wait for their election timeouts, and still do so if it does not win.
+        A new cluster then has a leader without waiting for an election timeout. If that voter does not win, the other
+        voters campaign at their timeouts as usual.
         """
         is_first = self.current_term == 0 and self.config.node_id == min(self.voters.members)
         if is_first and self._pre_votes is None and self.is_majority(1 + len(self.connected & self.others)):
@@ -135,19 +148,26 @@ class Elections(PinnedSyncObj):
             self.campaign_at = -math.inf
 
     def tick_library(self) -> None:
-        """Let the library campaign if the pre-vote was won, count matches, apply, send heartbeats, compact."""
+        """Run one tick of pysyncobj, which advances the commit index, applies entries, sends heartbeats and compacts.
+
+        The library may start an election in this tick only if this node has won a pre-vote.
+        """
         if self._has_won_pre_vote:
             self.library_tick()
             self._has_won_pre_vote = False
             return
-        # The library reads the clock again, and would campaign without a pre-vote, also on an observer.
+        # Hide the deadline during the library's tick. The library reads the clock again, and if the deadline has just
+        # passed, it would campaign without a pre-vote, even on an observer.
         campaign_at, self.campaign_at = self.campaign_at, math.inf
         self.library_tick()
         self.campaign_at = campaign_at
 
     def has_leader_contact(self) -> bool:
-        """Whether this node had contact with the leader, or as the leader with a majority, within the minimum election
-        timeout. A leader does not count a voter whose link is closed, since that voter may take it for dead.
+        """Whether the leader's lease holds at this node, so that the node ignores candidates.
+
+        A follower must have had a message of the leader within the minimum election timeout, and no sign of its death
+        since. A leader must have had answers of a majority within that time. It does not count a voter whose link is
+        closed, because that voter may take it for dead. A resignation ends the lease.
         """
         since = self.now() - self.config.election_timeout_min_s
         if self._resigned_term == self.current_term:
@@ -159,11 +179,11 @@ class Elections(PinnedSyncObj):
         return self.leader_contact_at > since and self._hurries_until == -math.inf
 
     def leader_silent_ms(self) -> int:
-        """Time since the last message of a leader; 0 if there was none."""
+        """Return the time since the last message of a leader, or 0 if this node has never had such a message."""
         return 0 if self.leader_contact_at == -math.inf else int(1000 * (self.now() - self.leader_contact_at))
 
     def adopt_term(self, term: int) -> None:
-        """Become a follower without a leader in a higher term."""
+        """Store a higher term, and become a follower that knows no leader in that term yet."""
         assert term > self.current_term
         self.store_term(term, None)
         if self.state != FOLLOWER:
@@ -174,7 +194,7 @@ class Elections(PinnedSyncObj):
         self._has_won_pre_vote = False
 
     def accept_leader(self, voter: Voter, term: int) -> None:
-        """Become a follower of this leader, whose term is not below the current one."""
+        """Follow `voter` as the leader, and restart the election timeout. `term` must not be below the current term."""
         if term > self.current_term:
             self.store_term(term, None)
         if self.state != FOLLOWER:
@@ -194,11 +214,14 @@ class Elections(PinnedSyncObj):
         self._announce_resignation(successor.id)
 
     def on_resigned(self, _voter: Voter, message: RaftMessage) -> None:
+        """Forget the leader that has stepped down, and campaign at once if it has named this node as its successor."""
         if message["term"] != self.current_term or self.state != FOLLOWER or self.has_resigned(message["term"]):
             return
         self._end_leadership()
         if message["successor"] == self.config.node_id:
-            self._announce_resignation(self.config.node_id)  # the pre-vote may overtake the leader's own message
+            # Repeat the announcement, because this node's pre-vote may reach a voter before the leader's own message
+            # does. That voter would still follow the leader, and refuse the pre-vote.
+            self._announce_resignation(self.config.node_id)
             self.campaign_at = -math.inf
 
     def has_resigned(self, term: int) -> bool:
@@ -215,6 +238,7 @@ class Elections(PinnedSyncObj):
             self.links.send(node, {"type": "resigned", "term": self.current_term, "successor": successor_id})
 
     def on_pre_vote(self, voter: Voter, message: RaftMessage) -> None:
+        """Answer whether this node would vote for the sender in the proposed term. No term or vote is stored."""
         granted = (
             message["term"] > self.current_term
             and self.state != LEADER
@@ -225,23 +249,30 @@ class Elections(PinnedSyncObj):
             self._make_way_for(voter)
         answer = {"type": "response_pre_vote", "term": self.current_term}
         if not granted and self.has_committed_directory:
+            # From these fields the candidate sees whether its log lacks committed entries (S22).
             answer |= {"commit_index": self.committed, "last_log_term": self.journal.last_term}
         self.links.send(voter, answer | {"campaign_term": message["term"], "granted": granted})
 
     def _make_way_for(self, candidate: Voter) -> None:
-        """Give the candidate time to win. If two pre-votes have crossed, the voter with the larger id withdraws."""
+        """Postpone this node's own campaign, so that a candidate whose pre-vote it has granted has time to win.
+
+        If both nodes have a pre-vote under way, the node with the larger id withdraws, so that the vote does not split.
+        """
         self.campaign_at = max(self.campaign_at, self.now() + REPEAT_S + TURN_S)
         if candidate.id < self.config.node_id:
             self._pre_votes = None
 
     def on_response_pre_vote(self, voter: Voter, message: RaftMessage) -> None:
         if message["term"] > self.current_term:
-            # Otherwise the voters would refuse a candidate with an old term for ever, even if only its log is complete.
+            # A pre-vote raises no term. Without this step, the voters would refuse a candidate with an old term for
+            # ever, even if it is the only voter whose log is complete.
             self.adopt_term(message["term"])
             return
         if self._pre_votes is None or message["campaign_term"] != self.current_term + 1:
             return
         journal = self.journal
+        # The other voter has committed entries that this log lacks. Withdraw, even if a majority would grant the
+        # pre-vote, because that majority may have been put back from a backup (S22).
         if message.get("commit_index", 0) > journal.last_index and message.get("last_log_term", 0) >= journal.last_term:
             self._pre_votes = None
             self._patient_rounds = PATIENT_ROUNDS
@@ -264,12 +295,17 @@ class Elections(PinnedSyncObj):
         self.links.send(voter, {"type": "response_vote", "term": self.current_term})
 
     def _may_vote_for(self, voter: Voter, message: RaftMessage) -> bool:
-        """Whether this node takes the candidate, and the candidate's log is up to date (Raft 5.4.1)."""
+        """Whether this node may vote for the candidate at all, and the candidate's log is not behind (Raft 5.4.1)."""
         theirs = (message["last_log_term"], message["last_log_index"])
         ours = (self.journal.last_term, self.journal.last_index)
         return self._takes_candidate(voter, message) and theirs >= ours
 
     def _takes_candidate(self, voter: Voter, message: RaftMessage) -> bool:
+        """Whether the voters' directories allow this node to vote for the sender.
+
+        That is always so once either node has the voters in its log, because the candidate then checks who votes for it
+        (V6). Before that, both nodes must have their committed directories.
+        """
         if self.voters.is_logged or ("lineage" in message and message["lineage"].quorum_id):
             return True
         return self.has_committed_directory and self.is_from_committed_directory(voter, message)
@@ -281,6 +317,7 @@ class Elections(PinnedSyncObj):
             or not self.is_from_committed_directory(voter, message)
         ):
             return
+        # The library only counts messages, so a vote that arrives twice must be filtered out here.
         if self._votes[0] != self.current_term:
             self._votes = (self.current_term, set())
         if voter.id not in self._votes[1]:

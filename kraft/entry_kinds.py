@@ -4,7 +4,10 @@ from enum import IntEnum
 
 
 class EntryKind(IntEnum):
-    """0 and 1 are pysyncobj's; its 2 (membership) and 3 (version) are pickle and stay unused."""
+    """What a log entry holds: a command of the state machine, nothing, or a change of the voters.
+
+    The numbers 0 and 1 are pysyncobj's. Its kinds 2 (membership) and 3 (version) hold pickles, and stay unused.
+    """
 
     APPLICATION = 0
     NO_OP = 1

@@ -20,7 +20,10 @@ class NotLeader(QuorumError):  # noqa: N818 - the name is the answer, as in Kafk
 
 
 class OutcomeUnknown(QuorumError):  # noqa: N818 - the name is the answer
-    """The proposal may be committed: the leader lost its leadership, or the timeout passed, after it was appended."""
+    """The proposal or request may or may not have taken effect.
+
+    For example, the leader lost its leadership or the timeout passed after the proposal was appended.
+    """
 
 
 class PeerUnavailable(QuorumError):  # noqa: N818 - the name is the answer
@@ -28,10 +31,11 @@ class PeerUnavailable(QuorumError):  # noqa: N818 - the name is the answer
 
 
 class OtherHistoryError(Exception):
-    """The quorum goes on from other metadata than this node has applied, so the node must start again (S22).
+    """The quorum's log does not continue the metadata that this node has applied, so the node must start again (S22).
 
-    `gives_up_journal`: an operator has accepted the quorum's history, and this node's own is to be set aside first.
-    `generation`: that of the quorum, if it was recovered from a lost majority.
+    `gives_up_journal` is True if an operator has accepted the quorum's history. This node must then set its own journal
+    aside before it starts again. `generation` is the quorum's generation, if the quorum was recovered from a lost
+    majority.
     """
 
     def __init__(self, reason: str, *, gives_up_journal: bool = False, generation: int | None = None) -> None:
@@ -77,4 +81,4 @@ class DamagedError(Exception):
 
 
 class UnreadableStateError(Exception):
-    """The state machine refuses an intact entry or snapshot that another release wrote; the message says what to do."""
+    """The state machine can't read an intact entry or snapshot of another release. The message says what to do."""

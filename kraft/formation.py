@@ -24,13 +24,14 @@ from kraft.voter_directories import encode_changes, formation
 
 FILE_NAMES = (snapshot_file.FILE_NAME, term_and_vote_file.FILE_NAME, journal_file.FILE_NAME)
 BASE_ENTRY: Entry = (EntryKind.NO_OP.prefix, 1, 0)
-"""Every log starts with this empty entry, so two logs always have a common one."""
+"""Every log starts with this empty entry, so two logs always have an entry in common."""
 
 
 def open_journal(config: QuorumConfig, disk: Disk, *, new_id: Callable[[], UUID] = uuid4) -> DurableJournal:
-    """Open the journal, after formatting an empty directory; raises DamagedError."""
+    """Open the journal, and format the directory first if it is empty. Raises DamagedError."""
     term_and_vote = TermAndVote.load(disk)
     if disk.read(journal_file.FILE_NAME) is None:
+        # Term 0 without a vote is what a crash during formatting leaves. Anything else shows that a journal existed.
         if term_and_vote is not None and (term_and_vote.term, term_and_vote.voted_for) != (0, None):
             raise DamagedError(disk.path(journal_file.FILE_NAME), "the journal is missing")
         term_and_vote = format_voter(config, disk, new_id=new_id)
@@ -40,14 +41,15 @@ def open_journal(config: QuorumConfig, disk: Disk, *, new_id: Callable[[], UUID]
 
 
 def format_voter(config: QuorumConfig, disk: Disk, *, new_id: Callable[[], UUID] = uuid4) -> TermAndVote:
-    """Create both files durably."""
+    """Create the file with the term and vote, and then the journal, both durably."""
     initial = config.initial_directories
     if initial is not None and initial[config.node_id] != config.directory_id:
         raise DamagedError(disk.path(journal_file.FILE_NAME), "formation.properties names another directory")
     term_and_vote = TermAndVote(disk, 0, None)
     term_and_vote.store(0, None)
     if initial is None:
-        # Not config.directory_id: if only this directory was lost, that id is still committed.
+        # The journal gets a new id, not `config.directory_id`. If the node has lost only this directory, the quorum
+        # still has that id as committed, and would count the node as a voter although its log is empty.
         DurableJournal.create(disk, new_id(), [BASE_ENTRY], 1)
         return term_and_vote
     payload = EntryKind.VOTER_DIRECTORIES.prefix + encode_changes(formation(initial))
@@ -56,7 +58,10 @@ def format_voter(config: QuorumConfig, disk: Disk, *, new_id: Callable[[], UUID]
 
 
 def set_journal_aside(directory: Path, folder_name: str) -> None:
-    """Move the files of a node that does not run into a new folder beneath them; it then joins with an empty log."""
+    """Move the snapshot, the term and vote, and the journal into a new folder inside the metadata directory.
+
+    The node must not be running. At its next start it joins the quorum with an empty log.
+    """
     move_files(directory, FILE_NAMES, folder_name)
 
 

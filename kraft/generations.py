@@ -1,8 +1,8 @@
 """The quorum's part in the recovery from a lost majority: which survivor's log goes on, and its new generation.
 
-Each survivor reports its `Standing`. The one with the best log replaces it by one snapshot, in which it is the only
-voter. Index and term jump far beyond all that the lost voters can have reached (V10), and the new lineage keeps the
-two quorums apart if those return (V9).
+Each survivor reports its `Standing`. The survivor with the best log replaces that log by one snapshot, in which it is
+the only voter. Index and term jump far beyond all that the lost voters can have reached (V10). If the lost voters
+return, the new lineage keeps the two quorums apart (V9).
 """
 
 from collections.abc import Iterable
@@ -24,7 +24,7 @@ TERM_JUMP: Final = 10**6
 
 
 class Standing(Struct, frozen=True, kw_only=True, tag="standing"):
-    """What one node has of the quorum's log."""
+    """One node's report on its log, voters and links, from which a recovery chooses the log that goes on."""
 
     node_id: int
     directory: bytes
@@ -37,17 +37,17 @@ class Standing(Struct, frozen=True, kw_only=True, tag="standing"):
     term_ends: tuple[tuple[int, int], ...]
     """(term, last index) of each term in the log, from the last committed entry on."""
     linked: tuple[int, ...] = ()
-    """The nodes to which it has a link."""
+    """The ids of the nodes to which the reporting node has a link."""
     has_tried_all: bool = True
-    """Whether it has dialed every node that it knows since its start."""
+    """Whether the reporting node has dialed every node that it knows at least once since its start."""
 
     def term_at(self, index: int) -> int | None:
-        """The term of an entry from `commit_index` on; None beyond the log's end."""
+        """Return the term of the entry at `index`, or None beyond the log's end. Valid from `commit_index` on."""
         return next((term for term, last_index in self.term_ends if index <= last_index), None)
 
 
 class WholeLog(NamedTuple):
-    """The state machine's snapshot, and the commands of the entries after it, committed or not, by index."""
+    """A node's whole log: a snapshot of the state machine, and each later (index, command), committed or not."""
 
     state: bytes
     commands: list[tuple[int, bytes]]
@@ -55,10 +55,11 @@ class WholeLog(NamedTuple):
 
 
 def standing_of(core: "Core") -> Standing:
-    """Read a core's standing, on its thread."""
+    """Return this node's report for a recovery. Call it on the core's thread."""
     entries = core.journal.entries_between(core.committed, core.journal.last_index)
     ends = [(term, max(index for _, index, _ in run)) for term, run in groupby(entries, key=lambda entry: entry[2])]
-    is_fetched = core.fetched_index > core.journal.last_index  # it has the state, but no entries
+    # An observer that has fetched the log has the state but no entries, so it knows no term for them.
+    is_fetched = core.fetched_index > core.journal.last_index
     return Standing(
         node_id=core.config.node_id,
         directory=core.journal.directory_id.bytes,
@@ -73,7 +74,11 @@ def standing_of(core: "Core") -> Standing:
 
 
 def best_standing(survivors: Iterable[Standing]) -> Standing:
-    """Of the logs that hold every entry that a survivor knows to be committed, the most recent one (Raft 5.4.1)."""
+    """Return the survivor whose log a recovery should continue.
+
+    Only logs that hold every entry that any survivor knows to be committed qualify. Of these logs, the most recent log
+    wins (Raft 5.4.1). In a tie, a node that may vote is preferred, and then the smallest node id.
+    """
     survivors = list(survivors)
     latest = max(survivors, key=lambda one: (one.commit_index, one.term_ends[0]))
     index, term = latest.commit_index, latest.term_at(latest.commit_index)
@@ -82,7 +87,7 @@ def best_standing(survivors: Iterable[Standing]) -> Standing:
 
 
 def whole_log_of(core: "Core") -> WholeLog:
-    """Read a core's log, on its thread."""
+    """Return the core's state and the commands that it has not applied yet. Call it on the core's thread."""
     entries = core.journal.entries_between(core.last_applied + 1, core.journal.last_index)
     commands = [(index, command[1:]) for command, index, _ in entries if command[0] == EntryKind.APPLICATION]
     return WholeLog(core.state_machine.snapshot(), commands, max(core.journal.last_index, core.last_applied))

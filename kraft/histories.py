@@ -1,8 +1,8 @@
-"""Detects that a leader's log and this voter's are of two histories, which Raft itself rules out.
+"""Detects that a leader's log and this voter's log have different histories, which Raft itself rules out.
 
-That happens when an operator puts a majority of metadata directories back from a backup: they go on from an earlier
-entry, and use the same indexes and terms for other commands. So the comparison reads the commands too. A voter ignores
-a leader of another history for a while, and the history of the majority wins. No log is changed (S22).
+That happens when an operator puts a majority of metadata directories back from a backup. These voters go on from an
+earlier entry, and use the same indexes and terms for other commands. So the comparison reads the commands too. A voter
+ignores a leader of another history for a while, and the history of the majority wins. No log is changed (S22).
 
 Pure: no disk, no clock, no network.
 """
@@ -19,11 +19,14 @@ DIGEST_ENTRY_BYTES: Final = 256
 IGNORED_S: Final = 10.0
 """A voter of another history is ignored for this long, or until it connects again."""
 LEADS_S: Final = 2.0
-"""It counts as a leader for this long after its last entries."""
+"""A voter of another history is reported as a leader for this long after it has last sent entries or a snapshot."""
 
 
 def digest_up_to(journal: DurableJournal, index: int) -> tuple[int, int]:
-    """The first index and the CRC of the last entries up to `index`. A journal's first entry may lack its command."""
+    """Return (first index, CRC) for the last few commands up to `index`, so that a follower can compare its log.
+
+    The journal's first entry is left out, because after a snapshot it may be a placeholder without the real command.
+    """
     first = max(journal.first_index + 1, index - DIGEST_ENTRIES + 1)
     return first, _digest(journal, first, index)
 
@@ -33,7 +36,11 @@ def _digest(journal: DurableJournal, first: int, last: int) -> int:
 
 
 def contradicts(message: RaftMessage, journal: DurableJournal, commit_index: int) -> bool:
-    """Whether these entries or this snapshot of a leader can't be of the journal's history."""
+    """Whether a leader's message, with entries or a snapshot chunk, shows that its history differs from the journal's.
+
+    That is so if the leader lacks an entry that this voter knows to be committed, or has another command at the same
+    index and term. Uncommitted entries of different terms are normal in Raft, and do not count.
+    """
     if message["type"] == "snapshot_chunk":
         return _differs_in_term(journal, commit_index, message["snapshot_index"], message["snapshot_term"])
     lacks_committed = message.get("last_log_index", commit_index) < commit_index
@@ -47,6 +54,7 @@ def _differs_in_term(journal: DurableJournal, commit_index: int, index: int, ter
 
 
 def _differs_before(message: RaftMessage, journal: DurableJournal, commit_index: int) -> bool:
+    """Whether the leader's entries up to `prev_log_index` contradict the journal, judged by their term and digest."""
     index, term = message["prev_log_index"], message["prev_log_term"]
     if journal.term_at(index) != term:
         return _differs_in_term(journal, commit_index, index, term)
@@ -67,25 +75,28 @@ def _differs_in_entries(message: RaftMessage, journal: DurableJournal, commit_in
 
 
 class ForeignVoters:
-    """The voters that were found to have another history; `now_s` is monotonic time."""
+    """Remembers the voters that have led with another history, so that the core ignores them for a while.
+
+    All `now_s` are monotonic time.
+    """
 
     def __init__(self) -> None:
         self._found_s: dict[int, float] = {}
         self._leader: tuple[int, float] | None = None
 
     def add(self, node_id: int, now_s: float) -> bool:
-        """Note a leader of another history; returns whether that is news."""
+        """Note that this node leads with another history. Return True if the node was not noted already."""
         is_new = node_id not in self._found_s
         self._found_s[node_id] = now_s
         self._leader = node_id, now_s
         return is_new
 
     def remove(self, node_id: int) -> None:
-        """Forget a voter that has connected again, maybe with other files."""
+        """Forget a voter that has connected again, because it may have restarted with other files."""
         self._found_s.pop(node_id, None)
 
     def ignores(self, node_id: int, message: RaftMessage, now_s: float) -> bool:
-        """Whether to drop this message of a voter."""
+        """Whether to drop a message, because its sender was found to have another history in the last `IGNORED_S`."""
         found_s = self._found_s.get(node_id)
         if found_s is None or now_s - found_s > IGNORED_S:
             return False

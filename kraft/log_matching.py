@@ -1,7 +1,7 @@
 """Append a leader's entries to a follower's log by the log matching rule (Raft, section 5.3).
 
-Only this module truncates a follower's log. Invariants: it never drops an entry that matches the leader's, in whatever
-order messages arrive, nor a committed one. The caller has checked that both logs are of one history (histories.py).
+Only this module truncates a follower's log. Invariants: it never drops a committed entry or an entry that matches the
+leader's, in whatever order messages arrive. The caller has checked that both logs have one history (histories.py).
 """
 
 from collections.abc import Sequence
@@ -19,21 +19,28 @@ class Match:
 
 @dataclass(frozen=True, slots=True)
 class Mismatch:
-    """The follower lacks the entry before the new ones. The logs agree at most up to `agreed_at_most`, in `term`."""
+    """The follower lacks the entry that comes before the leader's new entries, so it has appended nothing.
+
+    The two logs agree at most up to the index `agreed_at_most`. `term` is the follower's term at that index.
+    """
 
     agreed_at_most: int
     term: int
 
 
 def are_contiguous(prev_index: int, entries: Sequence[Entry]) -> bool:
-    """Whether the entries have the indexes after `prev_index`."""
+    """Whether the indexes of the entries are `prev_index + 1`, `prev_index + 2` and so on, without a gap."""
     return all(entry[1] == prev_index + 1 + position for position, entry in enumerate(entries))
 
 
 def match_entries(
     journal: DurableJournal, commit_index: int, prev_index: int, prev_term: int, entries: Sequence[Entry]
 ) -> Match | Mismatch:
-    """Make the journal equal to the leader's from `prev_index` on, or return where the two can still agree."""
+    """Append the leader's entries that follow `prev_index`, in place of any entries that conflict with them.
+
+    Returns `Match` on success. If the journal has no entry with `prev_index` and `prev_term`, it stays unchanged, and
+    the `Mismatch` says up to where the two logs can still agree.
+    """
     if prev_index <= commit_index:
         # Every leader has all committed entries, so the logs agree here.
         covered = commit_index - prev_index
@@ -53,6 +60,7 @@ def match_entries(
 
 def _append_missing(journal: DurableJournal, commit_index: int, entries: Sequence[Entry]) -> None:
     for position, (_command, index, term) in enumerate(entries):
+        # Truncate only at a real conflict. A late message may be shorter than what this node has acknowledged since.
         if journal.term_at(index) == term:
             continue
         if index <= journal.last_index:

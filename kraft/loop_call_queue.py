@@ -1,7 +1,7 @@
 """A queue of calls from other threads into one event loop.
 
-Each `loop.call_soon_threadsafe` costs a system call and contention for the interpreter lock; this queue needs one for a
-whole burst of calls.
+Each `loop.call_soon_threadsafe` costs a system call and contention for the interpreter lock. This queue pays that cost
+once for a whole burst of calls.
 
 Invariants: calls run on the loop in the order of `put`; calls after the loop is closed are dropped. The wake-up flag is
 cleared before the queue is read, so no call is missed.
@@ -15,7 +15,7 @@ from typing import Any
 
 
 class LoopCallQueue:
-    """`put` and `wake` may be called from any thread; the calls run on `loop`."""
+    """Runs functions on `loop` for other threads. Any thread may use `call`, `put` and `wake`."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -28,7 +28,7 @@ class LoopCallQueue:
         self.wake()
 
     def put(self, function: Callable[..., object], *arguments: Any) -> None:
-        """Queue a call; the same thread must call `wake` soon."""
+        """Queue a call without waking the loop. The same thread must call `wake` soon."""
         self._calls.append((function, arguments))
 
     def wake(self) -> None:

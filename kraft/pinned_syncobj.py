@@ -1,8 +1,8 @@
 """pysyncobj 0.3.17's SyncObj with readable names for its private attributes, which only this module uses.
 
-Used from the library: candidacy, counting votes, advancing the commit index, the resignation of a leader without a
-majority, the heartbeat's timing and the order of one tick. Replaced: journal, transport, serializer, forwarding,
-pickled commands and the apply path.
+The library starts elections, counts votes, advances the commit index, makes a leader without a majority resign, times
+the heartbeats, and orders the steps of one tick. Kraft replaces its journal, transport and serializer, its forwarding
+and pickling of commands, and the code that applies entries.
 
 tests/kraft/test_pinned_privates.py checks that the pinned version has every private name.
 """
@@ -38,7 +38,10 @@ T = TypeVar("T")
 
 
 class Private(property, Generic[T]):
-    """A private attribute of SyncObj. A tick reads dozens of them, so a read runs no Python code."""
+    """A property that gives a private attribute of SyncObj a readable name.
+
+    The getter is an `attrgetter`, which runs no Python code, because one tick reads dozens of these attributes.
+    """
 
     def __init__(self, name: str) -> None:
         self.name = private_name = PREFIX + name
@@ -55,14 +58,14 @@ class Private(property, Generic[T]):
 
 
 class PinnedSyncObj(SyncObj):  # type: ignore[misc]  # pysyncobj has no type hints
-    """The library's object; a subclass implements the hooks at the end."""
+    """pysyncobj's SyncObj with readable names. A subclass implements the hooks, such as `on_message` and `compact`."""
 
     state: Private[int] = Private("raftState")
     leader: Private[Voter | None] = Private("raftLeader")
     current_term: Private[int] = Private("raftCurrentTerm")
     voted_for: Private[int | None] = Private("votedForNodeId")
     campaign_at: Private[float] = Private("raftElectionDeadline")
-    """When the library starts an election, in the time of `now`."""
+    """The election deadline: the time on the clock of `now` at which the library starts an election."""
     committed: Private[int] = Private("raftCommitIndex")
     applied: Private[int] = Private("raftLastApplied")
     others: Private[set[Voter]] = Private("otherNodes")
@@ -87,7 +90,7 @@ class PinnedSyncObj(SyncObj):  # type: ignore[misc]  # pysyncobj has no type hin
 
     @staticmethod
     def now() -> float:
-        """Monotonic seconds, from the clock that the library's timers use."""
+        """Return the time in monotonic seconds, from the clock that the library's timers use."""
         now: float = pysyncobj.syncobj.monotonicTime()
         return now
 
@@ -112,7 +115,10 @@ class PinnedSyncObj(SyncObj):  # type: ignore[misc]  # pysyncobj has no type hin
         super()._SyncObj__onBecomeLeader()
 
     def library_tick(self) -> None:
-        """Campaign, advance the commit index, apply, send heartbeats, compact; the last three by the hooks below."""
+        """Run one tick of the library: campaign if due, advance the commit index, apply, send heartbeats and compact.
+
+        For the last three steps it calls the hooks `apply_committed`, `send_heartbeats` and `compact`.
+        """
         self._onTick(0.0)
 
     # Hooks, which the library calls and a subclass implements
@@ -156,7 +162,7 @@ class PinnedSyncObj(SyncObj):  # type: ignore[misc]  # pysyncobj has no type hin
         self.compact()
 
     def _checkCommandsToApply(self) -> None:
-        """Do nothing: `Core.propose` appends proposals."""
+        """Turn off the library's own queue of commands, because `Core.propose` appends proposals directly."""
 
     def _SyncObj__doApplyCommand(self, _command: bytes) -> None:
         raise AssertionError("the library's apply path unpickles commands")

@@ -21,7 +21,7 @@ from kraft.threaded_quorum import ThreadedQuorum
 __all__ = ["MetadataQuorum", "QuorumStatus", "RaftQuorum", "RequestHandler", "RoleChange", "VoterStatus"]
 
 RequestHandler = Callable[[int, bytes], Awaitable[bytes]]
-"""Handles a request of another node: (node id, payload) -> payload. Runs on the node's loop, in its own task."""
+"""Handles a request of another node: (node id, payload) -> answer. It runs on the node's loop, in its own task."""
 
 
 class MetadataQuorum(Protocol):
@@ -33,10 +33,10 @@ class MetadataQuorum(Protocol):
 
     @property
     def is_followed(self) -> bool:
-        """Whether this node leads and a majority had contact with it within the minimum election timeout, so that they
-        ignore every candidate.
+        """Whether this node leads, and a majority has answered it within the minimum election timeout.
 
-        This is no proof: voters that take this node for dead elect another one sooner (S24). A `barrier` is one.
+        Those voters normally ignore every candidate. Yet this does not prove that no other node leads, because voters
+        that take this node for dead elect another leader sooner (S24). Only a `barrier` proves it.
         """
 
     @property
@@ -45,7 +45,7 @@ class MetadataQuorum(Protocol):
 
     @property
     def foreign_leader_id(self) -> int | None:
-        """A leader that this voter does not follow, since its log is of another history (S22); else None."""
+        """The id of a leader that this voter ignores because their logs have different histories (S22), or None."""
 
     @property
     def term(self) -> int:
@@ -61,7 +61,7 @@ class MetadataQuorum(Protocol):
 
     @property
     def unlinked_since_s(self) -> Mapping[int, float]:
-        """The nodes that are dead or may be, with the loop's time at which their link was closed."""
+        """The loop's time at which the link closed, for each node that has lost its link and is or may be dead."""
 
     @property
     def failure(self) -> BaseException | None:
@@ -76,50 +76,53 @@ class MetadataQuorum(Protocol):
     async def propose(self, command: bytes, *, timeout_s: float) -> object:
         """Commit and apply a command, and return the state machine's answer.
 
-        Raises NotLeader (nothing was appended), OutcomeUnknown (the command may be committed: retry with the same
-        command id), or RefusedError (MESSAGE_TOO_LARGE, or THROTTLING_QUOTA_EXCEEDED with too many open; nothing was
-        appended).
+        Raises NotLeader if nothing was appended. Raises OutcomeUnknown if the command may be committed: retry with the
+        same command id. Raises RefusedError, with nothing appended, if the command is too long (MESSAGE_TOO_LARGE) or
+        too many proposals are open (THROTTLING_QUOTA_EXCEEDED).
         """
 
     async def wait_applied(self, index: int, *, timeout_s: float) -> None:
-        """Return when this node has applied `index`, and the loop has run what the state machine posted until then.
+        """Wait until this node has applied the entry at `index`.
 
-        Raises TimeoutError, or OutcomeUnknown if the member stops.
+        The calls that the state machine has posted to the node's loop up to that entry have then run too. Raises
+        TimeoutError, or OutcomeUnknown if the member stops.
         """
 
     async def barrier(self, *, timeout_s: float) -> int:
-        """Return when this leader has applied everything that was acknowledged before the call, with that index.
+        """Wait until this leader has applied everything that was acknowledged before the call, and return that index.
 
         Call it before acting as the controller, and before a linearizable read. Raises NotLeader or OutcomeUnknown.
         """
 
     async def skip(self, count: int, *, timeout_s: float) -> None:
-        """Commit `count` empty entries, so that no command gets their indexes; `timeout_s` is for each few thousand.
+        """Commit `count` empty entries, so that no command gets their indexes.
 
-        Raises NotLeader or OutcomeUnknown.
+        The entries are committed in parts of a few thousand, and `timeout_s` applies to each part. Raises NotLeader or
+        OutcomeUnknown.
         """
 
     async def log_voters(self, quorum_id: UUID) -> None:
-        """Have the configured voters written to the log soon, with this origin; raises NotLeader, OutcomeUnknown.
+        """Ask the leader to write the configured voters to the log soon, with `quorum_id` as the quorum's origin.
 
-        Only then can they change. Call it when no node of an older release is left.
+        The voters can change only once they are in the log. Older releases can't read that entry, so call this when no
+        node of an older release is left. Raises NotLeader or OutcomeUnknown.
         """
 
     async def change_voter(self, node_id: int, *, is_voter: bool, timeout_s: float) -> int:
-        """Make a node a voter or an observer, and return the index at which that is committed.
+        """Make a node a voter or an observer, and return the index at which that change is committed.
 
-        Raises NotLeader, also after a leader has resigned so that its successor can remove it; OutcomeUnknown; or
-        RefusedError with nothing changed (`VoterChanges.change_voter`).
+        Raises NotLeader, OutcomeUnknown, or RefusedError with nothing changed (`VoterChanges.change_voter`). A leader
+        that is asked to remove itself resigns and raises NotLeader, so that its successor can remove it.
         """
 
     async def resign(self) -> bool:
         """Hand the leadership to another voter; False if this node does not lead, or no voter can take over."""
 
     async def standing(self) -> Standing:
-        """What this node has of the log, for a recovery; raises OutcomeUnknown."""
+        """Return this node's report on its log, voters and links, for a recovery. Raises OutcomeUnknown."""
 
     async def whole_log(self) -> WholeLog:
-        """The state and all later commands, committed or not, for a recovery; raises OutcomeUnknown."""
+        """Return the applied state and all later commands, committed or not, for a recovery. Raises OutcomeUnknown."""
 
     async def begin_generation(self, *, index: int, term: int, state: bytes, quorum_id: UUID) -> int:
         """Replace the log by this state, with this node as the only voter, and return the new generation.
@@ -128,7 +131,11 @@ class MetadataQuorum(Protocol):
         """
 
     def status(self) -> QuorumStatus:
-        """The member's status. Term and leader are current; the rest is up to 0.25 s behind a change, else 0.75 s."""
+        """Return this member's view of the quorum, without waiting for the quorum's thread.
+
+        The term and the leader are current. The other fields are up to 0.25 s old after a new commit, and up to 0.75 s
+        old otherwise.
+        """
 
     def on_role_change(self, callback: Callable[[RoleChange], None]) -> None:
         """Register a callback for every change of term or leader, in order."""
@@ -137,33 +144,36 @@ class MetadataQuorum(Protocol):
         """Register a callback for a fatal error, called once with `failure`."""
 
     def watch_for_deaths(self) -> None:
-        """Look for the sign of death from now on (peers/deaths.py), and replace a leader that has it at once."""
+        """Start to look for the sign of death at other nodes (peers/deaths.py), and replace a dead leader at once."""
 
     def doubt_death(self, node_id: int) -> None:
-        """Ignore the signs of a node for a while, because one has misled another node."""
+        """Ignore the signs of death of `node_id` for a while, because another node has seen a false sign (L3)."""
 
     def on_deaths_change(self, callback: Callable[[frozenset[int]], None]) -> None:
-        """Register a callback that gets the nodes with the sign of death, when they or `unlinked_since_s` change."""
+        """Register a callback that gets the ids of the nodes with the sign of death.
+
+        It is called whenever these ids or `unlinked_since_s` change.
+        """
 
     async def request(self, node_id: int, payload: bytes, *, timeout_s: float) -> bytes:
-        """Send a request to the handler of a node, which may be this one, and return its answer.
+        """Send a request to the handler of a node, which may be this node, and return the answer.
 
-        Raises PeerUnavailable (the node did not start it), OutcomeUnknown (no answer in time, the link was lost, or the
-        handler raised), or RefusedError (the payload is too long).
+        Raises PeerUnavailable if the node did not start the request, and RefusedError if the payload is too long.
+        Raises OutcomeUnknown if no answer came in time, the link was lost, or the handler raised.
         """
 
     def on_request(self, handler: RequestHandler) -> None:
-        """Set the handler of other nodes' requests; without one they end in PeerUnavailable."""
+        """Set the handler for the requests of other nodes. Until it is set, their requests end in PeerUnavailable."""
 
     def set_peer_endpoint(self, node_id: int, host: str, port: int) -> None:
-        """Set the peer address under which a node is registered."""
+        """Note the address of the peer listener with which a broker has registered, and keep a link to that broker."""
 
     def forget_peer(self, node_id: int) -> None:
         """Stop dialing a node that left the cluster, unless it is a voter."""
 
 
 class RaftQuorum(ThreadedQuorum):
-    """A member on its own thread so that it and the node's loop do not delay each other."""
+    """A node's `MetadataQuorum`. Raft has its own thread, so Raft and the node's loop can't delay each other."""
 
     def __init__(self, config: QuorumConfig, state_machine: StateMachine) -> None:
         super().__init__(config, lambda reports: RaftMember(config, state_machine, reports))

@@ -16,13 +16,16 @@ class StateMachine(Protocol):
     """Applies the committed commands, on the quorum's thread only. Any exception is fatal for the node."""
 
     def apply(self, index: int, command: bytes) -> object:
-        """Apply one committed command and return the answer of `propose`. Indexes rise, with gaps."""
+        """Apply one committed command and return the answer of `propose`.
+
+        The indexes rise with gaps, because the quorum's own entries never reach the state machine.
+        """
 
     def snapshot(self) -> bytes:
         """Encode the state for `restore`."""
 
     def restore(self, index: int, snapshot: bytes) -> None:
-        """Replace the state by that of a snapshot, taken after `index` was applied."""
+        """Replace the state by the content of a snapshot, which was taken after the entry `index` was applied."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,11 +39,11 @@ class PeerTls:
 
 @dataclass(frozen=True, slots=True)
 class QuorumConfig:
-    """The configuration of one member.
+    """The configuration of one member of the quorum.
 
-    `voters` maps node ids to the (host, port) of their peer listeners. They are the voters until the log names some
-    (kraft/voter_set.py), and from then on only first contacts. `listen` is the address that this node binds;
-    `directory` holds only the journal, the term and vote, the snapshot and a lock.
+    `voters` maps node ids to the (host, port) of their peer listeners. These nodes are the voters until the log has a
+    set of voters (kraft/voter_set.py). From then on they are only the nodes to dial first. `listen` is the address that
+    this node binds. `directory` holds only the journal, the term and vote, the snapshot and a lock.
     """
 
     cluster_id: str
@@ -50,21 +53,22 @@ class QuorumConfig:
     listen: tuple[str, int]
     directory: str
     initial_directories: Mapping[int, UUID] | None = None
-    """The directory id of every voter, only while `--format` forms a new cluster. A voter that lost its journal would
-    vote with it, and the cluster could lose committed metadata (S16)."""
+    """The directory id of every voter, set only while `--format` forms a new cluster. If it were set later, a voter
+    that has lost its journal would vote again at once, and the cluster could lose committed metadata (S16)."""
     tls: PeerTls | None = None
     advertised: tuple[str, int] | None = None
-    """Where other nodes reach this one, if that is neither its entry in `voters` nor `listen`."""
+    """The address at which other nodes reach this node, if that is neither its entry in `voters` nor `listen`."""
     may_vote: bool = True
     """Whether the leader may make this node a voter."""
     claims_members: bool = True
-    """Whether its hello says that the dialed node is a member of its quorum, which can stop that node (V14). A copy
-    for a drill must not, since another cluster may run at the addresses that it remembers."""
+    """Whether this node's hello says that the dialed node is a member of its quorum. That claim can stop the dialed
+    node (V14). So a copy of a cluster for a drill sets False, because another cluster may run at the addresses that the
+    copy remembers."""
 
     election_timeout_min_s: float = 0.4
-    """Also how long a voter ignores candidates after contact with a leader."""
+    """The shortest election timeout. A voter also ignores candidates for this long after contact with a leader."""
     election_timeout_max_s: float = 0.8
-    """Two election rounds fit into 2 s."""
+    """The longest election timeout, chosen so that two rounds of an election fit into 2 s."""
     heartbeat_interval_s: float = 0.1
     leader_fallback_s: float = 2.0
     """A leader without contact with a majority for this long resigns."""
@@ -77,7 +81,7 @@ class QuorumConfig:
     """Entries kept below a snapshot, for followers that are a little behind."""
     snapshot_chunk_bytes: int = 256 * 1024
     append_bytes_max: int = 1024 * 1024
-    """The bytes of commands in one append_entries message."""
+    """The most bytes of commands in one append_entries message."""
     command_bytes_max: int = 512 * 1024
 
     def __post_init__(self) -> None:
@@ -94,5 +98,5 @@ class QuorumConfig:
 
     @property
     def address(self) -> tuple[str, int]:
-        """Where other nodes reach this one."""
+        """The address at which other nodes reach this node's peer listener."""
         return self.advertised or self.voters.get(self.node_id, self.listen)

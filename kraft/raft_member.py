@@ -32,15 +32,21 @@ from kraft.voter_changes import OnOutcome
 from wire.errors import ErrorCode, RefusedError
 
 IDLE_TICK_S: Final = 0.2
-"""The longest time without a tick. The core's deadlines have their own timer."""
+"""The longest time between two ticks, unless `ALONE_TICK_S` applies. A deadline of the core brings a tick sooner."""
 ALONE_TICK_S: Final = 2.0
+"""The longest time between two ticks of an idle observer or sole voter."""
 SHORTEST_PAUSE_S: Final = 0.005
 STATUS_CHANGED_S: Final = 0.05
+"""The shortest time between two reports of the status, if the term, leader, commit index or applied index is new."""
 STATUS_UNCHANGED_S: Final = 0.5
 
 
 class RaftMember:
-    """Used on the quorum's thread only, except that any thread may read its integers."""
+    """The driver of the Raft core: it connects the core to the transport, ticks it, and reports its events.
+
+    Use it on the quorum's thread only, except that any thread may read its integers. `MetadataQuorum` describes the
+    methods that take an `outcome`.
+    """
 
     def __init__(self, config: QuorumConfig, state_machine: StateMachine, reports: MemberReports) -> None:
         self._loop = asyncio.get_running_loop()
@@ -122,7 +128,7 @@ class RaftMember:
             await self.transport.stop()
 
     def wake(self) -> None:
-        """Tick the core after the current callbacks of the loop."""
+        """Schedule one tick of the core after the loop's current callbacks, so that a burst of events shares a tick."""
         if not self._is_tick_due:
             self._is_tick_due = True
             self._loop.call_soon(self._tick)
@@ -176,6 +182,7 @@ class RaftMember:
             self._give_up(error)
             return
         self._is_stopped = True
+        # The snapshot on disk is of the new generation, so the core must write nothing more to its old journal.
         self.core.halt()
         outcome(generation, None)
 
@@ -185,6 +192,7 @@ class RaftMember:
         return replace(status, term=self.term, leader_id=self.leader_id, refused_links=links, member_claims=claims)
 
     def _yield_to(self, node_id: int, generation: int) -> None:
+        """Stop this member, because a peer belongs to a later generation. The node then sets its journal aside."""
         if not self._is_stopped:
             reason = f"node {node_id} is of the quorum's generation {generation}, which a recovery has begun"
             self._give_up(OtherHistoryError(reason, gives_up_journal=True, generation=generation))
@@ -195,7 +203,7 @@ class RaftMember:
         self._reports.failed(error)
 
     def _share_quorum(self) -> None:
-        """Give the transport what has changed in the core."""
+        """Pass the core's lineage and voters to the transport, and whether there is a leader, if any has changed."""
         core, has_leader = self.core, self.leader_id is not None
         seen = core.lineage, core.voters, core.voter_sets.applied, has_leader
         if seen != self._quorum_seen:
@@ -205,7 +213,11 @@ class RaftMember:
             self._status_at_s = -math.inf
 
     def _check_only_voter(self) -> None:
-        """Fail if a peer knows later voters. No change passes without the only voter, so its log is an older copy."""
+        """Stop this sole voter with OlderCopyError if a peer knows a later set with other voters.
+
+        No change of the voters can be committed without the sole voter. So if the voter lacks such a change, its
+        directory must be an older copy.
+        """
         own = self.core.voters
         for hello in filter(None, map(self.transport.hello_of, self.transport.connected_ids())):
             later = hello.logged_voters
@@ -222,7 +234,8 @@ class RaftMember:
             self._follower = None
         if not core.others and core.has_committed_directory:
             self._check_only_voter()
-        # A quorum that has lost its majority may have been recovered without this voter.
+        # A quorum that has lost its majority may have been recovered without this voter. So after a start, the voter
+        # dials all known nodes before it campaigns, and learns of a later generation from them.
         core.may_campaign = not core.others or core.term == 0 or self._has_had_leader or self.transport.has_tried_all
         core.hasten_first_election()
         if core.tick():

@@ -12,11 +12,11 @@ from kraft.voter_set import Lineage
 
 Index = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 Entry = tuple[Annotated[bytes, msgspec.Meta(min_length=1)], Index, Index]
-"""(kind byte + command, index, term), as pysyncobj keeps them."""
+"""A log entry: (kind byte + command, index, term), in the order that pysyncobj uses."""
 
 
 class RaftMessage(TypedDict):
-    """Any message; `REQUIRED_KEYS` lists the keys of each type. `directory` is the sender's directory id."""
+    """A Raft message of any type. `REQUIRED_KEYS` lists each type's keys. `directory` is the sender's directory id."""
 
     type: Literal[
         "append_entries",
@@ -38,9 +38,9 @@ class RaftMessage(TypedDict):
     prev_log_term: NotRequired[Index]
     entries: NotRequired[list[Entry]]
     digest: NotRequired[tuple[Index, Index]]
-    # next_node_idx: on success the follower's entries below next_node_idx are durable and equal to the leader's; else
-    # `rejected` is the prev_log_index that did not match (0: the leader's term is old), and the logs can agree at most
-    # up to the entry before next_node_idx, with terms up to hint_term
+    # next_node_idx, a follower's answer. On success, the follower's entries below `next_node_idx` are durable and equal
+    # to the leader's. Otherwise `rejected` is the `prev_log_index` that did not match, or 0 if the leader's term is
+    # old. The logs can then agree only below `next_node_idx`, and only in entries with terms up to `hint_term`.
     success: NotRequired[bool]
     next_node_idx: NotRequired[Index]
     rejected: NotRequired[Index]
@@ -54,11 +54,11 @@ class RaftMessage(TypedDict):
     # request_vote, pre_vote (with the `term` of the election that the sender would start)
     last_log_index: NotRequired[Index]
     last_log_term: NotRequired[Index]
-    # response_pre_vote: `term` is the responder's, `campaign_term` that of the request; a refusal may
-    # have the responder's `commit_index` and `last_log_term`
+    # response_pre_vote: `term` is the responder's term, and `campaign_term` is the term of the request. A refusal may
+    # also have the responder's `commit_index` and `last_log_term`.
     campaign_term: NotRequired[Index]
     granted: NotRequired[bool]
-    # resigned: the leader of `term` has stepped down, and this voter is to campaign at once
+    # resigned: the leader of `term` has stepped down, and the voter with the id `successor` should campaign at once
     successor: NotRequired[Index]
 
 
@@ -76,5 +76,5 @@ REQUIRED_KEYS: Final[dict[str, frozenset[str]]] = {
 
 
 def lacks_keys(message: RaftMessage) -> list[str]:
-    """The required keys that the message lacks."""
+    """Return the keys that the message's type requires and that the message lacks."""
     return sorted(REQUIRED_KEYS[message["type"]] - message.keys())

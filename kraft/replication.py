@@ -4,10 +4,10 @@ Invariants
 - A follower acknowledges only entries that match the leader's log; `Core.tick` syncs them before it sends the answer.
 - A follower commits only entries that match: at most up to the last entry that the leader's message covers.
 - A leader counts an answer only in its own term, and only from the sender's committed directory.
-- A snapshot never replaces a log that already has its last entry.
+- A snapshot never replaces a log that already has the snapshot's last entry.
 - A follower takes nothing from a leader of another history (S22).
-- V5: observers get committed entries only. A voter that got its own removal before that is committed would stop
-  campaigning, although it may be the only one that can win.
+- V5: observers get committed entries only. Otherwise a voter could get the entry that removes it before that entry is
+  committed. It would stop campaigning, although it may be the only voter that can win.
 """
 
 import logging
@@ -30,18 +30,21 @@ from kraft.voter_set import Peer
 from kraft.voters import Voter
 
 PROBE_BYTES = 64 * 1024
-"""Every heartbeat repeats an unanswered probe, so a probe is small."""
+"""The most bytes of entries in a probe. A probe is small, because every heartbeat repeats it until it is answered."""
 
 logger = logging.getLogger(__name__)
 
 
 class Replication(Elections):
-    """A subclass sets `disk`, `directories`, `peer` and `restore` too."""
+    """The layer of the core that copies the leader's log to the followers.
+
+    A subclass must set `disk`, `directories`, `peer` and `restore`, besides the attributes that `Elections` needs.
+    """
 
     disk: Disk
     peer: Callable[[int], Peer | None]
     directories: dict[int, UUID]
-    """The committed directory of each configured voter, as applied."""
+    """The committed directory id of each configured voter, according to the applied entries."""
     restore: Callable[[Snapshot], None]
 
     def __init__(self, *arguments: Any) -> None:
@@ -50,22 +53,27 @@ class Replication(Elections):
         self.newcomers = Newcomers()
         self.foreign = ForeignVoters()
         self.owes_sync = False
-        """Whether a queued acknowledgement needs a sync first."""
+        """Whether an acknowledgement is queued, so that the journal must be synced before any message is sent (S16)."""
         self.replicate_soon = False
         self._answered: set[Voter] = set()
-        """The followers whose answers may call for more; the others need nothing unless the log has changed."""
+        """The followers that have answered since the last `replicate`. Only they may need a message while the log's end
+        and the commit index stay the same."""
         self._replicated_through = (0, 0)
         self._incoming: IncomingSnapshot | None = None
         self._outgoing: OutgoingSnapshot | None = None
 
     def follow_voters(self, entries: Iterable[Entry] = ()) -> None:
-        """Use the journal's last set of voters, after it got these entries, lost some, or applied a set."""
+        """Make the last set of voters in the journal the set that counts (V3).
+
+        Call this after the journal has got `entries`, after it has lost entries, and after a set was applied.
+        """
         self.voter_sets.follow(self.journal, entries, applied_index=self.applied)
         if (voters := self.voter_sets.latest) is self.voters:
             return
         self.others = {Voter(node_id) for node_id in voters.members if node_id != self.config.node_id}
         self.voters = voters
         if self.state == LEADER:
+            # At each tick the library reads the last response time and the match index of every voter, new voters too.
             for voter in self.others:
                 self.last_response_at.setdefault(voter, -math.inf)
                 self.count_match(voter)
@@ -93,7 +101,10 @@ class Replication(Elections):
             self._answer(voter, next_index=result.agreed_at_most + 1, rejected=prev_index, hint_term=result.term)
 
     def _follows(self, voter: Voter, message: RaftMessage) -> bool:
-        """Accept the sender as the leader, unless it is of another history, has resigned, or is its term's second."""
+        """Accept the sender of a message as the leader, and return whether this node has done so.
+
+        The sender is refused if its log has another history, if it has resigned, or if its term has another leader.
+        """
         if contradicts(message, self.journal, self.committed):
             if self.foreign.add(voter.id, self.now()):
                 logger.error("leader ignored: the metadata of node %d is of another history", voter.id)
@@ -103,7 +114,8 @@ class Replication(Elections):
         if self.has_resigned(message["term"]):
             return False
         if message["term"] == self.current_term and self.leader not in (None, voter):
-            # Only a voter whose directory was put back can vote twice. A new term ends both leaderships.
+            # A term has two leaders only if a voter has voted twice, because its directory was put back from a backup.
+            # A new term ends both leaderships.
             logger.error("two leaders in term %d: %s and %s", self.current_term, voter, self.leader)
             self.adopt_term(self.current_term + 1)
             self._answer_only_term(voter)
@@ -134,7 +146,11 @@ class Replication(Elections):
         )
 
     def _answer_only_term(self, voter: Voter) -> None:
-        """Answer a leader of an old term without a position: if it leads the new term too, it must not use one."""
+        """Reject the message of a leader of an earlier term, with this node's term but without a position in the log.
+
+        The sender may lead the new term too when the answer arrives. It would then mistake a position for the answer to
+        one of its current messages.
+        """
         self._answer(voter, next_index=0, rejected=0)
 
     def on_snapshot_chunk(self, voter: Voter, message: RaftMessage) -> None:
@@ -144,6 +160,7 @@ class Replication(Elections):
         if not self._follows(voter, message):
             return
         index, term = message["snapshot_index"], message["snapshot_term"]
+        # The log already has all that the snapshot covers. Installing it could drop later, acknowledged entries.
         if index <= self.committed or self.journal.term_at(index) == term:
             self._incoming = None
             self._acknowledge(voter, max(index, self.committed))
@@ -162,7 +179,11 @@ class Replication(Elections):
         return 0 if self._incoming is None else self._incoming.wanted_offset
 
     def _install(self, content: bytes) -> bool:
-        """Install a received snapshot: first its file, then the journal, which a start after a crash aligns with it."""
+        """Store a received snapshot and continue from it. Return False if the snapshot is damaged.
+
+        The snapshot's file is written before the journal changes. After a crash between these steps, the next start
+        aligns the journal with the snapshot.
+        """
         self._incoming = None
         snapshot = decode_snapshot(content)
         if snapshot is None:
@@ -177,17 +198,19 @@ class Replication(Elections):
     # Leader
 
     def on_elected(self) -> None:
-        """Start to probe every voter, and sync the no-op of the new term before the library counts it."""
+        """Begin to lead: probe the log of every follower, and append the empty entry of the new term."""
         self.newcomers = Newcomers()
         next_index = self.journal.last_index + 1
         self.progress = {voter: ReplicationProgress(None, next_index) for voter in self._followers()}
         self.become_leader()
+        # The library counts the leader for every entry in its log, synced or not, and may do so in this tick (S16).
         self.journal.sync()
 
     def _followers(self) -> set[Voter]:
-        """The other voters, and the connected observers once the voters are in the log.
+        """Return the nodes that the leader sends entries to: the other voters, and connected observers.
 
-        An observer that has voters in its log before this leader does must learn that its history is another one (S22).
+        Observers are included once the voters are in the log. Before that, an observer is included only if its own log
+        has voters already, because it must learn that the leader has another history (S22).
         """
         if self.voter_sets.applied.is_logged:
             return self.others | self.connected
@@ -200,7 +223,11 @@ class Replication(Elections):
         return self.progress[node]
 
     def resign(self) -> bool:
-        """Hand the leadership to the voter with the longest log; False if this node has none to hand over."""
+        """Hand the leadership to the voter with the longest log, preferring voters that have just answered.
+
+        Returns False if this node does not lead, if the voters are not in the log yet, or if no connected voter has
+        acknowledged an entry.
+        """
         if self.state != LEADER or not self.voter_sets.applied.is_logged:
             return False
         since = self.now() - self.config.election_timeout_min_s
@@ -214,7 +241,7 @@ class Replication(Elections):
         return True
 
     def on_connected(self, voter: Voter) -> None:
-        """Probe a voter again: messages on its last connection may be lost."""
+        """Probe the log of a node that has connected, because messages on its last connection may have been lost."""
         self.foreign.remove(voter.id)
         if voter in self.progress:
             self.progress[voter].probe()
@@ -223,6 +250,7 @@ class Replication(Elections):
         self.replicate_soon = True
 
     def on_next_node_idx(self, voter: Voter, message: RaftMessage) -> None:
+        """Handle a follower's answer to entries, which acknowledges or rejects them."""
         progress = self._progress_of_sender(voter, message)
         if progress is None:
             return
@@ -245,7 +273,7 @@ class Replication(Elections):
             self.replicate_soon = True
 
     def _progress_of_sender(self, voter: Voter, message: RaftMessage) -> ReplicationProgress | None:
-        """The sender's progress, or None if this node does not lead the answer's term."""
+        """Note that a follower has answered, and return its progress; None if this node does not lead that term."""
         if message["term"] > self.current_term:
             self.adopt_term(message["term"])
         if self.state != LEADER or message["term"] != self.current_term or voter not in self.progress:
@@ -254,6 +282,7 @@ class Replication(Elections):
         if progress.directory is None:
             progress.directory = message["directory"]
         elif progress.directory != message["directory"]:
+            # The follower has a new directory, so what it has acknowledged before says nothing about its log.
             progress = ReplicationProgress(message["directory"], self.journal.last_index + 1)
             self.progress[voter] = progress
         self.last_response_at[voter] = progress.answered_at = self.now()
@@ -264,7 +293,7 @@ class Replication(Elections):
         return progress
 
     def count_match(self, voter: Voter) -> None:
-        """Count the voter's match index for the commit index if it has its committed directory."""
+        """Give the library the voter's match index for the commit, or 0 if the voter lacks its committed directory."""
         progress = self._progress_of(voter)
         self.counted_match[voter] = progress.match_index if self.voters.has(voter.id, progress.directory) else 0
 
@@ -290,7 +319,7 @@ class Replication(Elections):
             self._outgoing = None
 
     def replicate(self) -> None:
-        """Send new entries and a new commit index, or what a follower's answer calls for."""
+        """As the leader, send the followers new entries and a new commit index, or what their answers call for."""
         through = (self.journal.last_index, self.committed)
         is_for_all = through != self._replicated_through or self.replicate_soon
         if self.state != LEADER or not (is_for_all or self._answered):
@@ -302,6 +331,7 @@ class Replication(Elections):
             self._replicate(node, self._progress_of(node), is_heartbeat=False)
 
     def _last_index_for(self, node: Voter) -> int:
+        """Return the last entry that the node may get. An observer gets committed entries only (V5)."""
         return self.journal.last_index if node in self.others else self.committed
 
     def _replicate(self, voter: Voter, progress: ReplicationProgress, *, is_heartbeat: bool) -> None:
@@ -318,6 +348,7 @@ class Replication(Elections):
             self._send_ahead(voter, progress, is_heartbeat=is_heartbeat)
 
     def _send_ahead(self, voter: Voter, progress: ReplicationProgress, *, is_heartbeat: bool) -> None:
+        """Send entries until the window is full, or an empty message as a heartbeat or for a new commit index."""
         has_sent = False
         while progress.next_index <= self._last_index_for(voter) and progress.window_is_open:
             if not self._send_entries(voter, progress, self.config.append_bytes_max):
@@ -349,14 +380,14 @@ class Replication(Elections):
         return True
 
     def _outgoing_snapshot(self) -> OutgoingSnapshot:
-        """A new transfer of the snapshot; all transfers share its bytes."""
+        """Return a new transfer of the stored snapshot. All transfers share one copy of the snapshot's bytes."""
         if self._outgoing is None:
             snapshot, content = read_snapshot_file(self.disk)
             self._outgoing = OutgoingSnapshot(snapshot.index, snapshot.term, content)
         return OutgoingSnapshot(self._outgoing.index, self._outgoing.term, self._outgoing.content)
 
     def forget_outgoing_snapshot(self) -> None:
-        """Send the new snapshot from now on; transfers of the old one continue."""
+        """Drop the cached snapshot, so that new transfers read the new file. Transfers under way continue."""
         self._outgoing = None
 
     def _send_chunk(self, voter: Voter, progress: ReplicationProgress, *, is_heartbeat: bool) -> None:

@@ -15,7 +15,7 @@ from enum import Enum
 
 WINDOW_MESSAGES = 64
 DENIALS_MAX = 3
-"""After this many rejections of acknowledged entries in a row the leader assumes that the follower lost them."""
+"""After this many rejections in a row of entries that it had acknowledged, a follower is taken to have lost them."""
 WINDOW_BYTES = 8 * 1024 * 1024
 
 
@@ -27,7 +27,11 @@ class Mode(Enum):
 
 @dataclass(slots=True)
 class OutgoingSnapshot:
-    """A snapshot transfer. The follower has acknowledged `offset` bytes; `is_under_way`: the next chunk was sent."""
+    """The transfer of a snapshot to one follower.
+
+    The follower has acknowledged the first `offset` bytes. `is_under_way` is True while the chunk at that offset is
+    sent but not answered.
+    """
 
     index: int
     term: int
@@ -37,7 +41,7 @@ class OutgoingSnapshot:
 
 
 class ReplicationProgress:
-    """The progress of one follower with one directory."""
+    """What the leader knows of one follower's log. A follower with a new directory gets a new progress."""
 
     def __init__(self, directory: bytes | None, next_index: int) -> None:
         self.directory = directory
@@ -45,11 +49,13 @@ class ReplicationProgress:
         self.next_index = next_index
         self.mode = Mode.PROBE
         self.is_probed = False
+        """Whether a probe was sent and is not answered yet."""
         self.snapshot: OutgoingSnapshot | None = None
         self.sent_commit_index = 0
         self.answered_at = self.heartbeat_at = -math.inf
         """The times of the follower's last answer and of the last heartbeat to it."""
         self._in_flight: deque[tuple[int, int]] = deque()
+        """The last index and the size in bytes of each message that is sent but not acknowledged."""
         self._in_flight_bytes = 0
         self._denials = 0
 
@@ -76,7 +82,10 @@ class ReplicationProgress:
             self._in_flight_bytes -= self._in_flight.popleft()[1]
 
     def on_rejection(self, rejected_index: int, agreed_at_most: int) -> None:
-        """The follower lacks the entry at `rejected_index`; the logs agree at most up to `agreed_at_most`."""
+        """Go back in the log, because the follower lacks the leader's entry at `rejected_index`.
+
+        The two logs agree at most up to `agreed_at_most`. A rejection that answers an outdated message is ignored.
+        """
         if self.mode is Mode.REPLICATE:
             if rejected_index > self.match_index:
                 self.probe()
@@ -97,7 +106,7 @@ class ReplicationProgress:
             self.match_index = 0
 
     def probe(self) -> None:
-        """Search the last common entry again, from the last acknowledged one on."""
+        """Switch to PROBE mode, which searches for the last common entry again. Messages in flight count as lost."""
         if self.mode is Mode.REPLICATE:
             self.next_index = self.match_index + 1
         self.mode = Mode.PROBE
@@ -106,7 +115,7 @@ class ReplicationProgress:
         self._clear_in_flight()
 
     def send_snapshot(self, snapshot: OutgoingSnapshot) -> None:
-        """Send a snapshot, since the follower's next entry is compacted."""
+        """Switch to SNAPSHOT mode, because the entry that the follower needs next is compacted away."""
         self.mode = Mode.SNAPSHOT
         self.snapshot = snapshot
         self._clear_in_flight()

@@ -18,7 +18,7 @@ from kraft.voter_set import VoterSet
 
 FILE_NAME = "snapshot"
 _HEADER = struct.Struct("<8sQI")
-"""Magic, bytes of the body, CRC32C of the body."""
+"""The header of the file: the magic bytes, the length of the body, and the CRC32C of the body."""
 _MAGIC = b"KRFTSNP1"
 _encoder = msgspec.msgpack.Encoder()
 
@@ -33,9 +33,10 @@ class _Body(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """A snapshot after entry `index`: the state machine's `state`, and the `voters` if the log has them.
+    """The quorum's state after the entry `index`: the state machine's `state`, and who the voters are.
 
-    Before that it has the committed directory id of each configured voter.
+    `voters` is None until the voters are in the log. Until then `directories` has the committed directory id of each
+    configured voter.
     """
 
     index: int
@@ -84,7 +85,7 @@ def read_snapshot_file(disk: Disk) -> tuple[Snapshot, bytes]:
 
 
 def store_snapshot(disk: Disk, encoded: bytes) -> None:
-    """Replace the file durably."""
+    """Replace the snapshot's file atomically and durably."""
     write_atomically(disk, FILE_NAME, encoded)
 
 
@@ -100,7 +101,7 @@ class IncomingSnapshot:
         self._data = bytearray()
 
     def add(self, offset: int, data: bytes) -> None:
-        """Add a chunk; ignored unless it starts at `wanted_offset`."""
+        """Append a chunk that starts at `wanted_offset` and fits the announced length. Ignore any other chunk."""
         if offset == len(self._data) and len(self._data) + len(data) <= self._total_bytes:
             self._data += data
 

@@ -20,7 +20,11 @@ class RoleChange:
 
 @dataclass(frozen=True, slots=True)
 class VoterStatus:
-    """One voter. `match_index`, `lag` and `silent_ms` are None unless this node leads or is that voter."""
+    """One voter, as this node sees it.
+
+    `match_index`, `lag` and `silent_ms` are None unless this node leads or is that voter. `directory_ok` is False if
+    the voter is not known to have its committed directory, without which it counts for no majority.
+    """
 
     node_id: int
     host: str
@@ -34,12 +38,12 @@ class VoterStatus:
 
 @dataclass(frozen=True, slots=True)
 class ObserverStatus:
-    """A node without a vote that answers the leader."""
+    """An observer that answers the leader, as the leader sees it. An observer keeps the log but has no vote."""
 
     node_id: int
     match_index: int
     lag: int
-    """The committed entries that it lacks."""
+    """The number of committed entries that the observer lacks."""
     silent_ms: int
     directory_id: UUID
     may_vote: bool
@@ -47,14 +51,17 @@ class ObserverStatus:
 
 @dataclass(frozen=True, slots=True)
 class MemberClaim:
-    """A node of another quorum with this cluster id has dialed this node, because that quorum lists it as a member."""
+    """The claim of another quorum with the same cluster id that this node is one of its members (V14).
+
+    A node of that quorum makes the claim in its hello when it dials this node.
+    """
 
     node_id: int
     """The node that dialed."""
     origin: bytes
-    """The origin of its quorum (peers/origins.py)."""
+    """The origin of the claiming quorum (peers/origins.py)."""
     directory_id: UUID | None = None
-    """The directory that its quorum has for this node, if it lists this node as a voter."""
+    """The directory id that the claiming quorum has for this node, if it lists this node as a voter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,17 +78,17 @@ class QuorumStatus:
     snapshot_index: int
     voters: tuple[VoterStatus, ...]
     observers: tuple[ObserverStatus, ...] = ()
-    """Known to the leader only, and only once the voters are in the log."""
+    """The observers that answer the leader. Only the leader knows them, and only once the voters are in the log."""
     are_voters_logged: bool = False
     generation: int = 0
     directory_id: UUID | None = None
-    """Of this node's journal."""
+    """The directory id in this node's journal."""
     refused_links: tuple[str, ...] = ()
     """Why this node has lately refused links to nodes that claim to be of its cluster."""
     origin: bytes = b""
     """The origin of this quorum (peers/origins.py); empty until the voters are in the log."""
     member_claims: tuple[MemberClaim, ...] = ()
-    """The claims of the last few seconds."""
+    """The claims of the last few seconds in which other quorums have said that this node is their member."""
 
     @property
     def voter_ids(self) -> list[int]:

@@ -1,7 +1,7 @@
 """Runs a quorum member on its own thread, for callers on the node's loop.
 
-It owns the thread and its loop, a call queue in each direction, the open futures and the timeouts. The node's loop
-reads the member's integers (`RaftMember`) and reaches everything else through the queue.
+This module owns the thread and its loop, a call queue in each direction, the open futures and the timeouts. The node's
+loop reads the member's integers (`RaftMember`) directly, and reaches everything else through the queue.
 
 Invariants: futures are used on the node's loop only. Every call ends within its timeout, whatever the member does. When
 the member fails or stops, all open futures end in OutcomeUnknown. The thread is a daemon and does not keep the process
@@ -38,9 +38,11 @@ _log = structlog.get_logger("kraft.quorum")
 
 
 class Member(Protocol):
-    """A quorum member. Any thread may read its integers and flags and `transport.connected_ids()`; everything else is
-    called on the quorum's thread. For each call of `ThreadedQuorum` it has a method of that name, which takes a
-    callback for the outcome as its last argument.
+    """What `ThreadedQuorum` needs of the quorum member that runs on its thread.
+
+    Any thread may read the member's integers and flags, and call `transport.connected_ids()`. Everything else is called
+    on the quorum's thread. For each call of `ThreadedQuorum`, such as `propose`, the member also has a method of that
+    name, whose last argument is a callback for the outcome.
     """
 
     @property
@@ -74,7 +76,10 @@ class MemberReports(Protocol):
 
 
 class ThreadedQuorum:
-    """The `MetadataQuorum` over a member on a thread; `make_member` is called on that thread."""
+    """Implements `MetadataQuorum`, which describes the methods, by passing calls to a member on another thread.
+
+    `make_member` is called on that thread.
+    """
 
     def __init__(self, config: QuorumConfig, make_member: Callable[[MemberReports], Member]) -> None:
         self._config = config
@@ -86,6 +91,7 @@ class ThreadedQuorum:
         self._is_stopping = False
         self._open: set[asyncio.Future[Any]] = set()
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
+        """A heap of the calls of `wait_applied`: the awaited index, a number that breaks ties, and the future."""
         self._sequence = itertools.count()
         self._peer_requests: dict[asyncio.Future[bytes], SentRequest] = {}
         self._serving = Tasks(self._fail)
@@ -175,7 +181,7 @@ class ThreadedQuorum:
         self._is_open = False
         self._fail_open_futures("this node stops")
         await asyncio.wait([self._started], timeout=STOP_TIMEOUT_S)
-        self._is_open = False
+        self._is_open = False  # a start that was under way may have set it again
         if self._started.done() and not self._ended.done():
             self._to_member.call(self._stop_requested.set)
         done, _ = await asyncio.wait([self._ended], timeout=STOP_TIMEOUT_S)
@@ -215,6 +221,7 @@ class ThreadedQuorum:
             await member.stop()
 
     def _loop_failed(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """Handle an exception that escaped on the quorum's loop: log a network error, and fail on any other error."""
         error = context.get("exception")
         if error is None or isinstance(error, OSError):  # accept() without descriptors, a handshake that failed
             _log.warning("peer network error", reason=context["message"], error=str(error))
@@ -262,12 +269,13 @@ class ThreadedQuorum:
         return generation
 
     async def _submit(self, method: str, *arguments: object, timeout_s: float) -> Any:
-        """Call a method of the member that only a leader can carry out."""
+        """Call a method of the member that only a leader can carry out. Raises NotLeader at once on other nodes."""
         if not self.is_leader:
             raise NotLeader(self.leader_id)
         return await self._call(method, *arguments, timeout_s=timeout_s)
 
     async def _call(self, method: str, *arguments: object, timeout_s: float) -> Any:
+        """Run the member's method of this name on the quorum's thread, and return the answer of its callback."""
         member = self._member
         if member is None or not self._is_open:
             raise OutcomeUnknown("this node's quorum member is not running")
@@ -281,7 +289,9 @@ class ThreadedQuorum:
     async def wait_applied(self, index: int, *, timeout_s: float) -> None:
         if self.last_applied < index:
             await self._wait_for_member(index, timeout_s)
-        await asyncio.sleep(0)  # the member's thread may be ahead of the calls that it has posted to this loop
+        # The member raises `last_applied` on its own thread, so the calls that it has posted to this loop for that
+        # entry may not have run yet. One turn of the loop lets them run.
+        await asyncio.sleep(0)
 
     async def _wait_for_member(self, index: int, timeout_s: float) -> None:
         future: asyncio.Future[None] = self._node_loop.create_future()
@@ -392,6 +402,7 @@ class ThreadedQuorum:
     def _call_member(
         self, method: Callable[..., None], arguments: tuple[object, ...], future: "asyncio.Future[object]"
     ) -> None:
+        # The caller may have timed out or been cancelled while the call was queued.
         if future.done():
             return
         try:
@@ -425,20 +436,20 @@ class ThreadedQuorum:
         )
 
     def applied(self, _index: int) -> None:
-        """The member has applied entries."""
+        """Have the node's loop release the calls of `wait_applied` whose entries the member has applied."""
         if self._waiting:
             self._to_node.put(self._release_waiting)
 
     def role_changed(self, change: RoleChange) -> None:
-        """The term or the leader has changed."""
+        """Queue the role callbacks for the node's loop, because the term or the leader has changed."""
         self._to_node.put(self._call_role_callbacks, change)
 
     def status_changed(self, status: QuorumStatus) -> None:
-        """The member has a new status."""
+        """Keep the member's new status, which `status` returns from then on."""
         self._status = status
 
     def deaths_changed(self, dead_ids: frozenset[int]) -> None:
-        """A link was lost or is back, or a node seems dead."""
+        """Pass `dead_ids` to the callbacks on the node's loop, after a link was lost or is back, or a sign of death."""
         for callback in self._deaths_callbacks:
             self._to_node.call(callback, dead_ids)
 
@@ -447,7 +458,7 @@ class ThreadedQuorum:
         self._to_node.wake()
 
     def failed(self, error: BaseException) -> None:
-        """The member had a fatal error: close its links and report the error to the node."""
+        """Close the member's links after a fatal error, and report the error to the node. Later errors are ignored."""
         if self._failure is not None:
             return
         self._failure = error

@@ -1,12 +1,14 @@
 """Changes of the voters, one at a time, as the leader makes them. The layer of the core above replication.
 
-It adds and removes voters on request. By itself it logs a voter's new address, and admits its new directory.
+The leader adds and removes voters on request. Without a request, it logs a voter's new address and admits a voter's new
+directory.
 
 Invariants
 - V1: a leader changes the voters only after it has committed an entry of its own term. Otherwise its change and an
-  uncommitted one of an earlier leader could have disjoint majorities.
-- V2: a change begins only when the one before it is committed.
-- V4: a new directory takes two changes, first to none. One change would be a removal and an addition at once.
+  uncommitted change of an earlier leader could have disjoint majorities.
+- V2: a change begins only when the previous change is committed.
+- V4: a new directory takes two changes: the first leaves the voter without a directory, and the second gives it the new
+  directory. A single change would be a removal and an addition at once.
 - V8: a leader never removes itself, since the library always counts it. It resigns, and its successor removes it.
 - A change is appended only if a majority of the new set has just answered.
 """
@@ -26,15 +28,19 @@ from kraft.voters import Voter
 from wire.errors import ErrorCode, RefusedError
 
 OnOutcome = Callable[[object, QuorumError | RefusedError | None], None]
-"""Called once: (the answer, None), or (None, NotLeader | OutcomeUnknown | RefusedError)."""
+"""A proposal's callback, called once with (answer, None) or (None, NotLeader | OutcomeUnknown | RefusedError)."""
 
 ANSWERS_DUE_S: Final = 2.0
-"""How long a requested change waits for the one before it, and for the answers of the new set."""
+"""How long a requested change waits for the commit of the previous change, and for answers from the new set."""
 
 
 @dataclass(slots=True)
 class _Request:
-    """A change that is not appended yet. Only answers after `since_s` count, from nodes that have entry `index`."""
+    """A requested change of the voters that is not appended yet.
+
+    Only answers that arrive after `since_s` show that a node is running. A new voter must also have the log up to
+    `index`, which was the commit index at the request.
+    """
 
     node_id: int
     is_voter: bool
@@ -44,14 +50,14 @@ class _Request:
 
 
 class VoterChanges(Replication):
-    """A subclass implements `append` and `settle` too."""
+    """The layer of the core that changes the voters. A subclass must implement `append` and `settle`."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._request: _Request | None = None
         self._first_quorum_id: UUID | None = None
         self._directories_index = 0
-        """The last entry of the kind VOTER_DIRECTORIES that this node has appended as the leader."""
+        """The index of the last entry of the kind VOTER_DIRECTORIES that this node has appended as the leader."""
 
     def append(self, kind: EntryKind, payload: bytes, outcome: OnOutcome | None) -> int:
         raise NotImplementedError
@@ -64,10 +70,11 @@ class VoterChanges(Replication):
         self._first_quorum_id = quorum_id
 
     def change_voter(self, node_id: int, is_voter: bool, outcome: OnOutcome) -> None:  # noqa: FBT001 - called by position
-        """Make a node a voter, or an observer. `outcome` gets the index at which that is committed.
+        """Make a node a voter or an observer. `outcome` gets the index at which that change is committed.
 
-        It gets RefusedError if nothing was appended: REQUEST_TIMED_OUT for what may pass, else INVALID_REQUEST. A
-        leader that is asked to remove itself resigns, and `outcome` gets NotLeader.
+        If the change is refused, nothing was appended and `outcome` gets RefusedError. Its code is REQUEST_TIMED_OUT if
+        a later attempt may succeed, and INVALID_REQUEST otherwise. A leader that is asked to remove itself resigns, and
+        `outcome` gets NotLeader.
         """
         if self.state != LEADER:
             self.settle(outcome, None, NotLeader(None))
@@ -83,13 +90,13 @@ class VoterChanges(Replication):
         return self._request is not None
 
     def abandon_voter_change(self) -> None:
-        """End the request that is not appended yet, since this node no longer leads."""
+        """End a requested change that is not appended yet with NotLeader, because this node has stopped leading."""
         request, self._request = self._request, None
         if request is not None:
             self.settle(request.outcome, None, NotLeader(None))
 
     def advance_voter_changes(self) -> None:
-        """Append the next change that is due and allowed."""
+        """As the leader, append the next change of the voters, if a change is due and allowed. Each tick calls this."""
         if self.state != LEADER:
             return
         if not self.voters.is_logged:
@@ -109,6 +116,7 @@ class VoterChanges(Replication):
         return self.applied >= max(self.voters.index, self._directories_index)
 
     def _advance_configured_voters(self) -> None:
+        """Write the configured voters to the log if `log_voters` has asked for it, or else admit new directories."""
         if self._first_quorum_id is not None and self.may_change_voters():
             self._append_voters(self.voters.members, Lineage(0, self._first_quorum_id.bytes))
             return
@@ -134,6 +142,7 @@ class VoterChanges(Replication):
         try:
             members = self._requested_members(request)
         except RefusedError as refusal:
+            # A refusal whose cause may pass is held back, so that the next ticks can try again until the deadline.
             if refusal.code is not ErrorCode.REQUEST_TIMED_OUT or self.now() > request.since_s + ANSWERS_DUE_S:
                 self._request = None
                 self.settle(request.outcome, None, refusal)
@@ -148,7 +157,10 @@ class VoterChanges(Replication):
             self._append_voters(members, self.voters.lineage, request.outcome)
 
     def _requested_members(self, request: _Request) -> dict[int, VoterRecord] | None:
-        """The next set, or None if the committed one is as requested; raises RefusedError."""
+        """Return the voters after the requested change, or None if they are already as requested.
+
+        Raises RefusedError if the change is not allowed, or not allowed yet.
+        """
         node_id, voters = request.node_id, self.voters
         if not (voters.is_logged and self.may_change_voters()):
             raise _not_now("another change of the voters is not committed yet")
@@ -179,7 +191,10 @@ class VoterChanges(Replication):
         return VoterRecord(progress.directory, peer.address)
 
     def _silent(self, members: Mapping[int, VoterRecord], *, since_s: float) -> list[int]:
-        """Those of `members` that have not answered this leader from their directory since that time."""
+        """Return the ids of the `members` that have not answered this leader since `since_s`.
+
+        An answer counts only if it came from the directory that `members` names. The leader itself is never silent.
+        """
 
         def has_answered(node_id: int, record: VoterRecord) -> bool:
             progress = self.progress.get(Voter(node_id))
@@ -191,7 +206,7 @@ class VoterChanges(Replication):
     # Changes that the leader makes by itself
 
     def _corrected_members(self) -> dict[int, VoterRecord] | None:
-        """The set with the new directory or address of one voter, or None."""
+        """Return the voters with one voter's new directory or address, or None if no such change is due and safe."""
         for node_id, record in self.voters.members.items():
             if (corrected := self._corrected(node_id, record)) != record:
                 members = self.voters.changed(node_id, corrected)
@@ -214,6 +229,7 @@ class VoterChanges(Replication):
 
     @staticmethod
     def _next_directory(record: VoterRecord, directory: bytes) -> bytes | None:
+        """Return the next step to a new directory: None while the old directory is logged, then `directory` (V4)."""
         return directory if record.directory is None else None
 
 

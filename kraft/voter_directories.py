@@ -1,14 +1,14 @@
 """The committed directory id of each voter, and how a voter with a new directory joins the quorum again.
 
 A voter that lost its disk has lost its log and its vote. So the log holds the id of each voter's directory, and every
-message carries the sender's. A voter with another directory than the committed one grants no votes, does not campaign
-and does not count towards a commit. When it has caught up to the end that the leader's log had at first contact with
-the new directory, the leader proposes the new id.
+message carries the sender's directory id. A voter whose directory is not the committed directory grants no votes, does
+not campaign and does not count towards a commit. The leader notes where its log ended at its first contact with the new
+directory. When the voter has caught up to that entry, the leader proposes the new id.
 
 This is safe: the new directory does not count for the commit of that change, and the voter votes only after it has the
 change in its log. That log is ahead of every candidate that the lost vote could have elected.
 
-Once the voters are in the log (voter_set.py), their set has the directories, and voter_changes.py admits a new one.
+Once the voters are in the log (voter_set.py), their set has the directories, and voter_changes.py admits new ones.
 
 Pure: no disk, no clock, no network.
 """
@@ -21,7 +21,7 @@ import msgspec
 
 
 class VoterDirectoryChanged(msgspec.Struct, frozen=True, array_like=True):
-    """A log entry that replaces a voter's committed directory `old` (None: none) by `new`."""
+    """A logged change of a voter's committed directory from `old` to `new`. `old` is None for its first directory."""
 
     node_id: int
     old: UUID | None
@@ -33,22 +33,22 @@ _decoder = msgspec.msgpack.Decoder(list[VoterDirectoryChanged])
 
 
 def encode_changes(changes: list[VoterDirectoryChanged]) -> bytes:
-    """Encode the payload of one entry."""
+    """Encode changes of directories as the payload of one log entry."""
     return _encoder.encode(changes)
 
 
 def decode_changes(payload: bytes) -> list[VoterDirectoryChanged]:
-    """Decode the payload of one entry."""
+    """Decode the changes of directories in the payload of one log entry."""
     return _decoder.decode(payload)
 
 
 def formation(directories: Mapping[int, UUID]) -> list[VoterDirectoryChanged]:
-    """The first entry of a new cluster, with the same bytes on every voter."""
+    """Return the changes that give a new cluster's voters their directories, sorted so that all logs are equal."""
     return [VoterDirectoryChanged(node_id, None, directory) for node_id, directory in sorted(directories.items())]
 
 
 def with_changes(directories: Mapping[int, UUID], changes: list[VoterDirectoryChanged]) -> dict[int, UUID]:
-    """Apply the changes whose `old` is the committed directory; the others change nothing."""
+    """Return the directories after the changes. A change whose `old` is not the voter's directory is skipped."""
     result = dict(directories)
     for change in changes:
         if result.get(change.node_id) == change.old:
@@ -58,7 +58,7 @@ def with_changes(directories: Mapping[int, UUID], changes: list[VoterDirectoryCh
 
 @dataclass(frozen=True, slots=True)
 class Newcomer:
-    """A new directory of a voter, which must get the log up to `caught_up_at` before it is committed."""
+    """A voter's new directory. The leader admits it once the voter has the log up to the index `caught_up_at`."""
 
     directory: UUID
     caught_up_at: int
@@ -72,22 +72,25 @@ class Newcomers:
         self._proposed: set[VoterDirectoryChanged] = set()
 
     def add(self, node_id: int, directory: UUID, *, last_index: int) -> None:
-        """Add a new directory, first seen when the leader's log ended at `last_index`."""
+        """Note that a voter answers from a new directory. The first call for that directory fixes `caught_up_at`."""
         waiting = self._waiting.get(node_id)
         if waiting is None or waiting.directory != directory:
             self._waiting[node_id] = Newcomer(directory, caught_up_at=last_index)
 
     def remove(self, node_id: int) -> None:
-        """Remove a voter that uses its committed directory."""
+        """Forget a node, because it uses its committed directory or is not a voter."""
         self._waiting.pop(node_id, None)
 
     def has_caught_up(self, node_id: int, *, match_index: int) -> bool:
-        """Whether this voter has a new directory that can be admitted."""
+        """Whether this voter has a new directory, and has copied enough of the log for the leader to admit it."""
         waiting = self._waiting.get(node_id)
         return waiting is not None and match_index >= waiting.caught_up_at
 
     def next_change(self, node_id: int, *, match_index: int, committed: UUID | None) -> VoterDirectoryChanged | None:
-        """The change to propose if the voter has caught up; returned only once."""
+        """Return the change that admits the voter's new directory once the voter has caught up, and otherwise None.
+
+        Each change is returned only once, so that the leader does not propose it again at every tick.
+        """
         waiting = self._waiting.get(node_id)
         if waiting is None or match_index < waiting.caught_up_at or waiting.directory == committed:
             return None

@@ -24,10 +24,11 @@ Address = tuple[str, int]
 
 
 class Lineage(Struct, frozen=True, array_like=True):
-    """Which quorum a log belongs to. Nodes of two lineages exchange nothing (V9).
+    """Identifies the quorum that a log belongs to. Nodes of conflicting lineages exchange nothing (V9).
 
     `generation` counts the recoveries from a lost majority. `quorum_id` is empty until the voters are in the log. It
-    begins with the quorum's origin (peers/origins.py), and each recovery gives it a new random end.
+    begins with the quorum's origin (peers/origins.py), and each recovery replaces the bytes after the origin by new
+    random bytes.
     """
 
     generation: int = 0
@@ -38,14 +39,16 @@ class Lineage(Struct, frozen=True, array_like=True):
         return self.quorum_id[:ORIGIN_BYTES]
 
     def conflicts_with(self, other: "Lineage | None") -> bool:
-        """Whether the other log is of another quorum. None stands for an empty log, which may join any."""
+        """Whether `other` is the lineage of another quorum. None stands for an empty log, which may join any quorum."""
         if other is None or other == self:
             return False
+        # An empty `quorum_id` fits any other of its generation: that log may just lack the entry with the voters so
+        # far.
         return other.generation != self.generation or bool(other.quorum_id and self.quorum_id)
 
 
 class Peer(NamedTuple):
-    """What a connected node says about itself."""
+    """What a connected node says in its hello: its address, whether it may vote, and whether its log has voters."""
 
     address: Address
     may_vote: bool
@@ -53,14 +56,17 @@ class Peer(NamedTuple):
 
 
 class VoterRecord(Struct, frozen=True, array_like=True):
-    """One voter. Without a `directory` it counts for the size of the quorum, but never towards a majority (V4)."""
+    """The directory id and the address of one voter, as the log has them.
+
+    A voter whose `directory` is None counts for the size of the quorum, but never towards a majority (V4).
+    """
 
     directory: bytes | None
     address: Address
 
 
 class VoterSet(Struct, frozen=True, array_like=True):
-    """The voters by node id, as of the entry `index`; 0 for those of the configuration."""
+    """The voters by node id, as the log entry at `index` names them. `index` is 0 for the configured voters."""
 
     members: Mapping[int, VoterRecord]
     lineage: Lineage = Lineage()
@@ -68,7 +74,7 @@ class VoterSet(Struct, frozen=True, array_like=True):
 
     @classmethod
     def configured(cls, addresses: Mapping[int, Address], directories: Mapping[int, UUID]) -> "VoterSet":
-        """The set of a quorum whose log has none."""
+        """Return the configured voters as a set, for a quorum whose log has no set of voters yet."""
         ids = {node_id: directory.bytes for node_id, directory in directories.items()}
         return cls({node_id: VoterRecord(ids.get(node_id), address) for node_id, address in addresses.items()})
 
@@ -80,35 +86,35 @@ class VoterSet(Struct, frozen=True, array_like=True):
         return 2 * count > len(self.members)
 
     def has(self, node_id: int, directory: bytes | None) -> bool:
-        """Whether this node is a voter with this directory."""
+        """Whether the node `node_id` is a voter, and `directory` is the directory that this set names for it."""
         record = self.members.get(node_id)
         return record is not None and directory is not None and record.directory == directory
 
     def changed(self, node_id: int, record: VoterRecord | None) -> dict[int, VoterRecord]:
-        """The members with this record for one node, or without the node."""
+        """Return a copy of the members in which `node_id` has this record, or is removed if `record` is None."""
         others = {one: kept for one, kept in self.members.items() if one != node_id}
         return others if record is None else dict(sorted({**others, node_id: record}.items()))
 
     def encode(self) -> bytes:
-        """The payload of its entry."""
+        """Encode this set as the payload of a VOTERS entry."""
         return msgspec.msgpack.encode(self)
 
 
 class VoterSets:
-    """The sets in one journal: the last applied one, and those of later entries."""
+    """The sets of voters in one journal: the last applied set, and the sets in entries that are not applied yet."""
 
     def __init__(self, applied: VoterSet) -> None:
         self.applied = applied
         self._later: dict[int, tuple[int, VoterSet]] = {}
-        """By index: the entry's term, and its set."""
+        """The term and the set of each VOTERS entry that is not applied yet, by the entry's index."""
 
     @property
     def latest(self) -> VoterSet:
-        """The set that counts."""
+        """The last set in the log, committed or not. Elections and commits use this set (V3)."""
         return self._later[max(self._later)][1] if self._later else self.applied
 
     def follow(self, journal: DurableJournal, entries: Iterable[Entry], *, applied_index: int) -> None:
-        """Take the sets among these entries of the journal, and forget those that it has lost or applied."""
+        """Note the sets among the journal's new `entries`, and forget the sets that were truncated or applied."""
         for command, index, term in entries:
             if command[0] == EntryKind.VOTERS:
                 self._later[index] = term, decode_voter_set(command[1:])
@@ -120,5 +126,5 @@ class VoterSets:
 
 
 def decode_voter_set(payload: bytes) -> VoterSet:
-    """Decode the payload of an entry."""
+    """Decode the payload of a VOTERS entry."""
     return msgspec.msgpack.decode(payload, type=VoterSet)

@@ -4,9 +4,10 @@ from pysyncobj.node import Node
 
 
 class Voter(Node):  # type: ignore[misc]  # pysyncobj has no type hints
-    """Equal and hashed by node id.
+    """A node as pysyncobj sees it, which may be an observer too. Two instances are equal if their node ids are.
 
-    Each tick looks voters up many times. The library's `id` is a property, which its comparison and hash call too.
+    The id is a plain attribute for speed. Each tick looks voters up many times, and the library's own `id` is a
+    property, which its comparison and hash call too.
     """
 
     __slots__ = ("id",)

@@ -1,1 +1,1 @@
-"""Work that no request waits for: the owner of tasks, and the pauses between attempts. All higher packages use them."""
+"""Background work, for all higher packages: the owner of tasks, and the pauses between attempts."""

@@ -1,6 +1,7 @@
-"""Pauses between attempts: one that grows with each failure, and one that an event ends early.
+"""Pauses between attempts: `Backoff` makes them longer with each failure, and an `Alarm` ends them early.
 
-What counts as a failure, whether an unknown outcome may be repeated and when to give up is the rule of each loop.
+Each retry loop decides for itself what counts as a failure, whether it may repeat an attempt with an unknown outcome,
+and when to give up.
 """
 
 import asyncio
@@ -10,7 +11,7 @@ DOUBLINGS_MAX: Final = 10
 
 
 class Alarm:
-    """Ends the sleep of any number of tasks each time that it rings."""
+    """A signal that wakes all tasks that are waiting in `sleep`, each time that `ring` is called."""
 
     def __init__(self) -> None:
         self.rings_count = 0
@@ -27,10 +28,10 @@ class Alarm:
 
 
 class Backoff:
-    """Pauses that begin at `first_s` and grow by `factor` up to `longest_s`.
+    """The pauses of a retry loop, which begin at `first_s` and grow by `factor` up to `longest_s`.
 
-    `alarm` announces the change that the attempts wait for, such as a new leader. It ends a pause, and the next ones
-    are short again, because the node that is asked may learn of the change a moment later.
+    `alarm` announces the change that the attempts wait for, such as a new leader. A ring ends the current pause. The
+    next pauses are short again, because the node that is asked may learn of the change a moment later.
     """
 
     __slots__ = ("_alarm", "_factor", "_first_s", "_longest_s", "_rings_count", "next_s")
@@ -45,7 +46,7 @@ class Backoff:
         """The length of the next pause, for a loop that must not pause beyond its deadline."""
 
     def take_s(self) -> float:
-        """Return the length of the next pause, for a caller that waits in its own way; the one after it is longer."""
+        """Return the length of the next pause and lengthen the following pause, for a caller that waits by itself."""
         pause_s = self.next_s
         self.next_s = min(self._factor * pause_s, self._longest_s)
         return pause_s
@@ -54,7 +55,8 @@ class Backoff:
         if self._alarm is None:
             await asyncio.sleep(self.take_s())
             return
-        if self._rings_count != self._alarm.rings_count:  # during the last pause, or the attempt after it
+        # Begin with the shortest pause again if the alarm has rung during the last pause or the attempt after it.
+        if self._rings_count != self._alarm.rings_count:
             self._rings_count = self._alarm.rings_count
             self.reset()
         await self._alarm.sleep(self.take_s())
@@ -65,12 +67,12 @@ class Backoff:
 
 
 def pause_after_s(failures_count: int, first_s: float, longest_s: float) -> float:
-    """Return the pause of a `Backoff` after this many earlier failures, for a caller that counts them anyway."""
+    """Return `first_s` doubled for each earlier failure, up to `longest_s`, for a caller that counts its failures."""
     return min(first_s * (1 << min(failures_count, DOUBLINGS_MAX)), longest_s)
 
 
 async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> None:
-    """Return when the event is set, and clear it; or return at the timeout. None waits without a limit."""
+    """Wait until the event is set, and clear it. Return without an error after `timeout_s`, unless that is None."""
     try:
         async with asyncio.timeout(timeout_s):
             await event.wait()

@@ -18,7 +18,7 @@ Result = TypeVar("Result")
 
 
 def raise_bug(error: BaseException) -> None:
-    """An `on_bug` for the time before there is a node to stop: the loop logs the error at once."""
+    """Raise the error, so that the loop logs it at once. This is the `on_bug` while there is no node to stop."""
     raise error
 
 
@@ -28,7 +28,7 @@ class Tasks:
     def __init__(self, on_bug: Callable[[BaseException], None]) -> None:
         self.on_bug = on_bug
         self._running: dict[asyncio.Task[Any], None] = {}
-        """A dictionary, because a set would not keep the order."""
+        """The tasks that have not ended, as the keys of a dictionary, because a set would not keep their order."""
         self._is_closed = False
 
     @property
@@ -37,7 +37,10 @@ class Tasks:
         return len(self._running)
 
     def child(self) -> "Tasks":
-        """Return an owner for a part that must end its tasks at a moment of its own; that part closes it."""
+        """Return a new `Tasks` with the same `on_bug`, for a part that ends its tasks at another time than this owner.
+
+        The part must cancel or close the new owner itself, because closing this owner does not reach it.
+        """
         return Tasks(self.on_bug)
 
     def start(
@@ -48,10 +51,10 @@ class Tasks:
         may_raise: tuple[type[Exception], ...] = (),
         context: Context | None = None,
     ) -> asyncio.Task[Result]:
-        """Run `work` until it ends or is cancelled. After `close`, the task is cancelled before its first step.
+        """Run `work` in a new task and return the task. After `close`, the task is cancelled before its first step.
 
-        `may_raise`: the exceptions that are answers for the callers that await the task. Any other one is a bug.
-        `context`: the context variables of the task; by default a copy of the caller's.
+        `may_raise` lists the exceptions that are meant for the callers that await the task. Any other exception is a
+        bug, and goes to `on_bug`. `context` has the task's context variables, by default a copy of the caller's.
         """
         task = asyncio.get_running_loop().create_task(work, name=name, context=context)
         self._running[task] = None

@@ -1,1 +1,1 @@
-"""How observers get the log until the voters are in it: they fetch committed entries from a voter."""
+"""How observers get the log before the voters are written to it: they fetch committed entries from a voter."""

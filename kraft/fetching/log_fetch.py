@@ -1,6 +1,6 @@
 """Messages of the METADATA_LOG channel: an observer fetches commands, or a snapshot in chunks, from a voter.
 
-Voters send applied commands only, so an observer never has to revert one, whichever voter sent it.
+Voters send applied commands only, so an observer never has to revert a command, whichever voter sent it.
 """
 
 from typing import Final
@@ -15,12 +15,12 @@ MAX_WAIT_MS: Final = 5000
 
 
 class FetchLog(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Fetch the entries from `from_index` on; the voter waits up to `wait_ms` for the first one."""
+    """A request for the entries from `from_index` on. The voter waits up to `wait_ms` if it has none yet."""
 
     from_index: int
     wait_ms: int
     last_command: tuple[int, int] = (0, 0)
-    """The index and CRC of the last command that the observer has applied. Older releases skip it."""
+    """The index and CRC of the last command that the observer has applied. Older releases ignore this field."""
 
 
 class FetchSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -31,9 +31,10 @@ class FetchSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class LogSlice(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Applied commands as (index, command), and the next index to fetch. `is_compacted`: fetch the snapshot first.
+    """A voter's answer to `FetchLog`: applied commands as (index, command), and the next index to fetch.
 
-    `term`, `leader_id` and `last_applied` are the voter's.
+    If `is_compacted`, the voter has dropped the requested entries, and the observer must fetch the snapshot first.
+    `term`, `leader_id` and `last_applied` describe the voter.
     """
 
     term: int
@@ -43,11 +44,14 @@ class LogSlice(msgspec.Struct, frozen=True, array_like=True, tag=3):
     next_index: int
     entries: list[tuple[int, bytes]]
     is_other_history: bool = False
-    """The voter's log does not continue what the observer has applied. Older releases skip it."""
+    """Whether the voter's log contradicts what the observer has applied (S22). Older releases ignore this field."""
 
 
 class SnapshotChunk(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """A part of the snapshot; `crc32c` covers the whole. With another `snapshot_index` than requested start again."""
+    """A voter's answer to `FetchSnapshot`: the snapshot's bytes from `offset` on. `crc32c` covers the whole snapshot.
+
+    If `snapshot_index` is not the requested index, the voter has taken a new snapshot, and the observer starts again.
+    """
 
     snapshot_index: int
     total_bytes: int

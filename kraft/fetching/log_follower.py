@@ -27,19 +27,23 @@ from kraft.threaded_quorum import MemberReports
 
 LONG_POLL_MS: Final = 1000
 ANSWER_TIMEOUT_S: Final = 3.0
-"""Longer than the long poll and a slow fsync of the voter together."""
+"""How long an observer waits for a voter's answer. It exceeds the long poll plus a slow fsync at the voter."""
 RETRY_S: Final = 0.05
 AVOID_S: Final = 1.0
+"""How long an observer prefers other voters to a voter that has not answered or knows no leader."""
 LEADER_FORGOTTEN_S: Final = 3.0
 
 _log = structlog.get_logger("kraft.log_follower")
 
 
 class LogFollower:
-    """Used on the quorum's thread only, except that any thread may read its integers."""
+    """Fetches committed commands from the voters in a task, and applies them to an observer's state machine.
+
+    Use it on the quorum's thread only, except that any thread may read its integers.
+    """
 
     def __init__(self, core: Core, transport: PeerTransport, reports: MemberReports, wake: Callable[[], None]) -> None:
-        """Starts to fetch; calls `wake` after each change of the state."""
+        """Start to fetch. `wake` is called whenever commands were applied, or the term or the leader has changed."""
         self.leader_id: int | None = None
         self.term = 0
         self._core = core
@@ -57,7 +61,7 @@ class LogFollower:
 
     @staticmethod
     def is_needed(core: Core) -> bool:
-        """Whether this core is that of an observer to which no leader has ever sent entries."""
+        """Whether the node must fetch the log, because it is an observer to which no leader has ever sent entries."""
         return not core.is_voter and core.leader_id is None and core.journal.last_index == 1
 
     async def _follow(self) -> None:
@@ -68,7 +72,7 @@ class LogFollower:
                 await asyncio.sleep(RETRY_S)
 
     def _next_voter(self) -> int | None:
-        """The leader if it is connected and answers, else the connected voters in turn."""
+        """Return the voter to ask: the leader if it is connected and answers, else each connected voter in turn."""
         now_s = asyncio.get_running_loop().time()
         hellos = filter(None, map(self._transport.hello_of, sorted(self._core.config.voters)))
         linked = [hello.node_id for hello in hellos if hello.logged_voters is None]
@@ -80,7 +84,7 @@ class LogFollower:
         return candidates[self._turn % len(candidates)] if candidates else None
 
     async def _ask(self, voter_id: int) -> bool:
-        """Fetch from a voter once; False if the next fetch should wait."""
+        """Fetch from a voter once, and apply the answer. Return False if the next fetch should wait."""
         request: FetchLog | FetchSnapshot = FetchLog(self._core.fetched_index + 1, LONG_POLL_MS, self._last_command)
         if self._must_fetch_snapshot:
             request = FetchSnapshot(self._chunks_index, len(self._chunks))
@@ -93,6 +97,7 @@ class LogFollower:
             _log.info("metadata fetch failed", peer_id=voter_id, reason=str(error))
             self._avoid_until_s[voter_id] = asyncio.get_running_loop().time() + AVOID_S
             return False
+        # A leader may have reached the core during the wait. From then on only the core applies entries.
         if not self.is_needed(self._core):
             return True
         if isinstance(answer, SnapshotChunk):

@@ -65,7 +65,11 @@ class _Snapshot:
 
 
 class LogServer:
-    """`serve` is the handler of METADATA_LOG; the member calls `applied` and `role_changed` after each change."""
+    """Answers the fetches of observers on a voter.
+
+    `serve` is the handler of the METADATA_LOG channel. The member calls `applied` after it has applied entries, and
+    `role_changed` after a change of the term or the leader.
+    """
 
     def __init__(self, log: AppliedLog, loop: asyncio.AbstractEventLoop) -> None:
         self._log = log
@@ -74,7 +78,7 @@ class LogServer:
         self._snapshot: _Snapshot | None = None
 
     def serve(self, _node_id: int, payload: bytes, reply: Reply) -> None:
-        """Answer at once, or when there are new entries, another leader, or the wait is over."""
+        """Answer an observer's fetch. A fetch without new entries waits for entries, a new leader or its timeout."""
         try:
             request = decode_request(payload)
         except msgspec.MsgspecError as error:
@@ -146,7 +150,11 @@ class LogServer:
         return SnapshotChunk(snapshot.index, len(snapshot.data), snapshot.crc32c, offset, data)
 
     def _snapshot_at(self, index: int) -> _Snapshot:
-        """The kept snapshot if it is the requested one and the log continues it, else a new one."""
+        """Return the snapshot to send to an observer that asks for `index`, where 0 means any snapshot.
+
+        The cached snapshot is used if it is the requested snapshot and the log still has the entries after it.
+        Otherwise a new snapshot is taken.
+        """
         snapshot = self._snapshot
         if snapshot is not None and index not in (0, snapshot.index):
             snapshot = None
@@ -171,7 +179,7 @@ class LogServer:
 
 
 def _within(entries: list[tuple[int, bytes]], budget: int) -> int:
-    """How many of the entries fit into the budget; at least one."""
+    """Return how many of the first entries fit into `budget` bytes. The first entry always counts as fitting."""
     size = 0
     for position, (_, command) in enumerate(entries):
         size += len(command) + _ENTRY_OVERHEAD_BYTES

@@ -1,4 +1,4 @@
-"""The file operations of the quorum, on one flat directory, with the durability of each.
+"""The file operations of the quorum, on one flat directory. Each operation says when its effect is durable.
 
 Only this module makes system calls on the quorum's files. Tests replace it by a disk that loses unsynced data at a
 crash: appended bytes without `sync`, and creations and renames without `sync_directory`.
@@ -35,13 +35,17 @@ class File(Protocol):
 
 
 class Disk(Protocol):
-    """One directory. Names are plain file names."""
+    """The directory that holds the quorum's files. Every `name` is a plain file name in that directory."""
 
     def path(self, name: str) -> str:
         """The file's path, for error messages."""
 
     def read(self, name: str) -> bytes | None:
-        """The file's content on disk, without what a failed `sync` left in the page cache (S16); None if missing."""
+        """Return the file's content, or None if the file is missing.
+
+        The content comes from the disk, because after a failed `sync` the page cache may hold bytes that never reached
+        the disk (S16).
+        """
 
     def create(self, name: str) -> File:
         """Create an empty file, replacing one of the same name."""
@@ -98,7 +102,7 @@ class PosixFile:
 
 
 class PosixDisk:
-    """A directory of the file system, created if missing."""
+    """The `Disk` on the real file system. The constructor creates the directory if it is missing."""
 
     def __init__(self, directory: str) -> None:
         self._directory = Path(directory)
@@ -152,7 +156,10 @@ class PosixDisk:
 
 
 def move_files(directory: Path, names: Iterable[str], folder_name: str) -> None:
-    """Move these files, as far as they exist, durably into a new folder in the directory."""
+    """Move those of the named files that exist into a new folder inside the directory, durably.
+
+    The folder is called `folder_name`, with a number after it if that name is taken.
+    """
     candidates = (directory / (folder_name if number == 1 else f"{folder_name}-{number}") for number in count(1))
     folder = next(candidate for candidate in candidates if not candidate.exists())
     folder.with_name(folder.name + MOVING_SUFFIX).mkdir(exist_ok=True)
@@ -161,7 +168,10 @@ def move_files(directory: Path, names: Iterable[str], folder_name: str) -> None:
 
 
 def finish_moves(directory: Path, names: Iterable[str]) -> None:
-    """Complete a `move_files` that has begun; its folder gets its name last."""
+    """Complete any `move_files` that has begun in this directory, also after a crash.
+
+    The folder loses its suffix `.moving` only after all files are in it, so the suffix marks an unfinished move.
+    """
     for folder in directory.glob(f"*{MOVING_SUFFIX}"):
         for name in names:
             with contextlib.suppress(FileNotFoundError):

@@ -24,7 +24,7 @@ from kraft.files.term_and_vote import TermAndVote
 
 FILE_NAME = "journal"
 Entry = tuple[bytes, int, int]
-"""(kind byte + command, index, term): the order is pysyncobj's."""
+"""A log entry: (kind byte + command, index, term), in the order that pysyncobj uses."""
 
 _FILE_MAGIC = b"KRFTLOG1"
 _FILE_HEADER = struct.Struct("<8s16s")
@@ -32,15 +32,15 @@ _CRC = struct.Struct("<I")
 _FRAMES_START = _FILE_HEADER.size + _CRC.size
 _FRAME_MAGIC = b"KFRM"
 _FRAME_HEADER = struct.Struct("<QQQQI")
-"""Position in the file, bytes of the body, first index, commit index, number of entries."""
+"""A frame's header: its position in the file, its body's length, first index, commit index and number of entries."""
 _FRAME_PREFIX_BYTES = len(_FRAME_MAGIC) + _CRC.size
 _FRAME_BODY_OFFSET = _FRAME_PREFIX_BYTES + _FRAME_HEADER.size
 _ENTRY_HEADER = struct.Struct("<QI")
-"""Term, bytes of the command."""
+"""An entry's header: its term, and the length of its command."""
 
 
 def encode_frame(position: int, first_index: int, commit_index: int, entries: Sequence[Entry]) -> bytes:
-    """Encode a frame, valid only at this position of the file."""
+    """Encode entries as a frame. The frame stores `position`, and is valid only at that byte of the file."""
     parts = [b""]
     for command, _index, term in entries:
         parts.append(_ENTRY_HEADER.pack(term, len(command)))
@@ -71,7 +71,7 @@ class _Frame:
 
 
 def read_frame(data: bytes, position: int) -> _Frame | None:
-    """The frame at this position, or None if it is not valid."""
+    """Return the frame that begins at byte `position` of the file's content, or None if no valid frame begins there."""
     if data[position : position + len(_FRAME_MAGIC)] != _FRAME_MAGIC or len(data) < position + _FRAME_BODY_OFFSET:
         return None
     own_position, body_bytes, *_rest = _FRAME_HEADER.unpack_from(data, position + _FRAME_PREFIX_BYTES)
@@ -90,7 +90,7 @@ def _file_header(directory_id: UUID) -> bytes:
 
 
 class DurableJournal(Journal):  # type: ignore[misc]  # pysyncobj has no type hints
-    """pysyncobj's Journal, with access by index and an explicit `sync`."""
+    """The Raft log in memory and on disk, as a pysyncobj Journal. New entries are durable only after `sync`."""
 
     def __init__(self, disk: Disk, term_and_vote: TermAndVote) -> None:
         """Read the file and cut off a torn tail; raises DamagedError for any other damage."""
@@ -102,17 +102,18 @@ class DurableJournal(Journal):  # type: ignore[misc]  # pysyncobj has no type hi
         self._file: File = disk.open(FILE_NAME)
         if self._torn:
             self._file.truncate(self._size_bytes)
-        # The last process may have been killed between a write and its sync.
+        # The last process may have been killed between a write and its sync, and all that was read counts as durable.
         self._file.sync()
         disk.sync_directory()
         self._commit_index = min(self._commit_index, self.last_index)
         self.durable_index = self.last_index
         self._unsynced_from: int | None = None
+        """The index from which the next `sync` writes entries; None if it has nothing to write."""
         self._failed = False
 
     @staticmethod
     def create(disk: Disk, directory_id: UUID, entries: Sequence[Entry], commit_index: int) -> None:
-        """Create the file durably; its directory id never changes (kraft/voter_directories.py)."""
+        """Create the journal's file durably. Its directory id never changes (kraft/voter_directories.py)."""
         frame = encode_frame(_FRAMES_START, entries[0][1], commit_index, entries)
         write_atomically(disk, FILE_NAME, _file_header(directory_id) + frame)
 
@@ -144,7 +145,10 @@ class DurableJournal(Journal):  # type: ignore[misc]  # pysyncobj has no type hi
         self._commit_index = max(self._commit_index, frame.commit_index)
 
     def _check_tail(self, path: str, data: bytes, end: int) -> None:
-        """Raise DamagedError if the first frame is invalid or a valid frame follows the invalid one at `end`."""
+        """Raise DamagedError unless the bytes from `end` on can be a torn write.
+
+        They can't be if the file has no valid first frame, or if a valid frame follows the invalid frame at `end`.
+        """
         if not self._entries:
             raise DamagedError(path, "the first frame does not match its checksum")
         at = data.find(_FRAME_MAGIC, end)
@@ -173,13 +177,13 @@ class DurableJournal(Journal):  # type: ignore[misc]  # pysyncobj has no type hi
         return self._entries[position][2] if 0 <= position < len(self._entries) else None
 
     def entries_between(self, first: int, last: int) -> list[Entry]:
-        """Entries `first` to `last`, both inclusive, which the log must have."""
+        """Return the entries `first` to `last`, both inclusive. The entry `first` must not be compacted away."""
         start = first - self.first_index
         assert start >= 0, f"entry {first} was compacted away; the log starts at {self.first_index}"
         return self._entries[start : last - self.first_index + 1]
 
     def entries_from(self, index: int, *, max_bytes: int, max_entries: int = 4096) -> list[Entry]:
-        """Entries from `index` on whose commands fit into `max_bytes`, but at least one if there is any."""
+        """Return as many entries from `index` on as fit into `max_bytes`, but at least one entry if there is any."""
         start = index - self.first_index
         candidates = self._entries[start : start + max_entries]
         total_bytes = 0
@@ -190,9 +194,10 @@ class DurableJournal(Journal):  # type: ignore[misc]  # pysyncobj has no type hi
         return candidates
 
     def last_agreement(self, index: int, term: int) -> int:
-        """The last entry at or below `index` whose term is at most `term`: the last one that two logs can share.
+        """Return the last index at or below `index` whose entry has a term of at most `term`.
 
-        So the search for the common entry takes one round per term, not per entry.
+        If another log has `term` at `index`, the two logs can't share a later entry than that. So the leader's search
+        for the last common entry takes one round per term, not per entry.
         """
         index = min(index, self.last_index)
         while index > self.first_index and self._entries[index - self.first_index][2] > term:
@@ -233,6 +238,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # pysyncobj has no type hi
         entries = self.entries_between(self._unsynced_from, self.last_index)
         commit_index = min(self._commit_index, self.last_index)
         frame = encode_frame(self._size_bytes, self._unsynced_from, commit_index, entries)
+        # The flag stays set if the write or the sync raises. A second sync could succeed although the data is lost.
         self._failed = True
         self._file.append(frame)
         self._file.sync()
@@ -250,11 +256,11 @@ class DurableJournal(Journal):  # type: ignore[misc]  # pysyncobj has no type hi
         self._rewrite(self._entries[index - self.first_index :])
 
     def align(self, snapshot_index: int, snapshot_term: int) -> None:
-        """Make the log continue the snapshot, durably; needed after a crash between writing the snapshot and the
-        journal.
+        """Make the log continue a snapshot, durably. A crash between writing the snapshot and the journal requires it.
 
-        A log that has the snapshot's last entry is kept, since later entries may be acknowledged. Otherwise it ends
-        before the snapshot or diverges from it, and is replaced by the snapshot's last entry.
+        A log that has the snapshot's last entry is kept, since later entries may be acknowledged. Any other log ends
+        before the snapshot or diverges from it, and is replaced by an empty entry with the snapshot's index and term.
+        Raises DamagedError if the log begins after the snapshot.
         """
         if snapshot_index < self.first_index:
             raise DamagedError(
@@ -281,7 +287,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # pysyncobj has no type hi
 
     @property
     def size_bytes(self) -> int:
-        """The size of the file."""
+        """The size of the journal's file."""
         return self._size_bytes
 
     def close(self) -> None:

@@ -19,7 +19,7 @@ _NO_VOTE = -1
 
 
 class TermAndVote:
-    """`voted_for` is the node id that got this voter's vote in `term`, or None."""
+    """A voter's current `term`, and in `voted_for` the id of the node that it has voted for in that term, or None."""
 
     __slots__ = ("_disk", "term", "voted_for")
 
@@ -44,7 +44,7 @@ class TermAndVote:
         return cls(disk, term, None if voted_for == _NO_VOTE else voted_for)
 
     def store(self, term: int, voted_for: int | None) -> None:
-        """Store both durably. The term never decreases, and a vote never changes within its term."""
+        """Store the term and the vote durably. The term never decreases, and a vote never changes within its term."""
         assert term >= self.term, f"term {term} after {self.term}"
         assert term > self.term or self.voted_for in (None, voted_for), f"a second vote in term {term}"
         body = _BODY.pack(_MAGIC, term, _NO_VOTE if voted_for is None else voted_for)

@@ -1,7 +1,8 @@
-"""Where a node looks for each of the others.
+"""The addresses at which a node looks for each of the other nodes.
 
-An address has one of four sources. The log and the brokers' registrations are the quorum's own word. The configuration
-and the hellos of other nodes are hints, which lead a node with an empty or an old log to the present voters.
+An address has one of four sources. Two belong to the quorum itself: the voters in the log, and the brokers'
+registrations. The other two are only hints: the configuration, and the hellos of other nodes. The hints lead a node
+with an empty or an old log to the present voters.
 
 Pure: no disk, no clock, no network.
 """
@@ -23,22 +24,29 @@ class Addresses:
         self._moved: dict[int, Address] = {}
 
     def on_hello(self, voters: VoterSet, moved: Mapping[int, Address]) -> None:
-        """Note the voters that another node knows, if they are the latest, and where it has found some of them."""
+        """Take the hints in another node's hello.
+
+        `voters` is that node's set of voters, which is kept if no hello has reported a later set. `moved` has the
+        voters that the node has found at another address than their logged address.
+        """
         self._moved |= moved
         if voters.index > self._reported.index:
             self._reported = voters
 
     def node_ids(self, *, has_leader: bool) -> set[int]:
-        """The nodes to connect to. Configured ones may have left long ago, so they count only without a leader."""
+        """Return the ids of the nodes to dial.
+
+        The configured voters are added only while no leader is known, because they may have left the cluster long ago.
+        """
         found = {*self.voters.members, *self.registered, *self._later_voters().members}
         return (found if has_leader else found | self._configured.keys()) - {self._own_id}
 
     def known(self, node_id: int) -> list[Address]:
-        """The addresses that the quorum has for a node."""
+        """Return the addresses that the quorum has for a node, as a voter and as a registered broker, without hints."""
         return _each_once(_address_in(self.voters, node_id), self.registered.get(node_id))
 
     def to_dial(self, node_id: int) -> list[Address]:
-        """The addresses to try in turn, the most likely one first."""
+        """Return all addresses of a node, including hints, in the order in which to try them."""
         later = _address_in(self._later_voters(), node_id)
         return _each_once(later, *self.known(node_id), self._moved.get(node_id), self._configured.get(node_id))
 

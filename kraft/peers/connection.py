@@ -51,11 +51,15 @@ class ConnectionOwner(Protocol):
 
 
 class PeerConnection(asyncio.Protocol):
-    """One side of a connection; `expected_node_id` is the node that it dialed, None on the accepting side."""
+    """One side of a connection between two nodes.
+
+    `expected_node_id` is the node that this side has dialed, or None if this side has accepted the connection.
+    """
 
     def __init__(self, owner: ConnectionOwner, *, expected_node_id: int | None) -> None:
         self.expected_node_id = expected_node_id
         self.hello: Hello | None = None
+        """The peer's latest hello; None until the connection is established."""
         self.refused = False
         self.closed = False
         self.finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -88,7 +92,7 @@ class PeerConnection(asyncio.Protocol):
 
     @property
     def queued_bytes(self) -> int:
-        """Written bytes that the kernel has not accepted yet."""
+        """The number of written bytes that the kernel has not accepted yet."""
         return unsent_bytes(self._transport) if self._transport else 0
 
     @property
@@ -97,7 +101,7 @@ class PeerConnection(asyncio.Protocol):
         return self.queued_bytes >= SLOW_PEER_BYTES
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start the hello's deadline; the dialer sends its hello first."""
+        """Start the deadline for the peer's hello. The side that has dialed sends its hello first."""
         self._transport = cast("asyncio.Transport", transport)
         if not self._owner.on_open(self):
             self.closed = True
@@ -112,7 +116,7 @@ class PeerConnection(asyncio.Protocol):
             self.send(encode_frame(FrameKind.HELLO, self._owner.own_hello(self.expected_node_id)))
 
     def data_received(self, data: bytes) -> None:
-        """Handle whole frames; a malformed one closes the connection."""
+        """Handle each frame that is complete. A malformed frame closes the connection."""
         if self.closed:
             return
         self._reader.feed(data)
@@ -130,7 +134,8 @@ class PeerConnection(asyncio.Protocol):
         self._transport.write(frame)
         if self.queued_bytes > MAX_QUEUED_BYTES:
             _log.warning("peer connection closed: peer reads too slowly", peer=self.address, queued=self.queued_bytes)
-            asyncio.get_running_loop().call_soon(self.close)  # later: the owner may be in the middle of a change
+            # Close in the next turn, because `close` calls the owner, which may be in the middle of a change.
+            asyncio.get_running_loop().call_soon(self.close)
 
     def close(self) -> None:
         """Close at once and drop queued bytes; safe to call twice."""
@@ -145,7 +150,7 @@ class PeerConnection(asyncio.Protocol):
             self._owner.on_lost(self)
 
     def connection_lost(self, _error: Exception | None) -> None:
-        """Called by asyncio when the socket is closed."""
+        """Close this side and complete `finished`. asyncio calls this when the socket is closed."""
         self.close()
         if not self.finished.done():
             self.finished.set_result(None)

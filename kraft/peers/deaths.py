@@ -3,8 +3,8 @@
 When a process dies, the kernel closes its connections, and its port refuses new ones. These two events together are
 the *sign of death*. A machine that loses its power gives no sign, and is left to the timeouts.
 
-The sign can lie: a firewall that rejects, or a proxy that restarts, looks the same while the node lives. So no
-invariant may rest on it (S24). If the same process comes back after a sign, the sign has lied, and further signs of
+The sign can be false: a firewall that rejects, or a proxy that restarts, looks the same while the node lives. So no
+invariant may rest on it (S24). If the same process comes back after a sign, the sign was false, and further signs of
 that node are ignored for `DOUBT_S`. Otherwise a link that breaks again and again would move leaders each time (L3).
 
 Pure: no disk, no clock, no network.
@@ -18,24 +18,25 @@ DOUBT_S: Final = 600.0
 
 
 class Deaths:
-    """What one node has seen of the others. Any thread may read `dead_ids` and `unlinked_since_s`."""
+    """Tracks which other nodes have the sign of death. Any thread may read `dead_ids` and `unlinked_since_s`."""
 
     def __init__(self, on_change: Callable[[], None]) -> None:
         """`on_change` is called after `dead_ids` or `unlinked_since_s` has changed."""
         self.is_watching = False
-        """False while the cluster must rely on timeouts alone."""
+        """Whether signs of death count at all. It is False while the cluster must rely on timeouts alone."""
         self.dead_ids: frozenset[int] = frozenset()
-        """The nodes with a sign that is believed. A node stays here until it has a link again."""
+        """The nodes whose sign of death is believed. A node stays here until it has a link again or is doubted."""
         self.unlinked_since_s: Mapping[int, float] = {}
-        """When the link was closed, for each node that is dead or whose sign would be believed."""
+        """The time at which the link closed, for each node that is in `dead_ids` or would be if its port refused."""
         self._on_change = on_change
         self._process_ids: dict[int, object] = {}
         self._refused_ids: set[int] = set()
-        """The nodes with a sign, believed or not."""
+        """The nodes whose ports have refused a connection since their last link, whether that sign is believed or
+        not."""
         self._doubted_until_s: dict[int, float] = {}
 
     def on_linked(self, node_id: int, process_id: object, now_s: float) -> bool:
-        """A link to this process of the node is established. Returns whether that proves a sign wrong."""
+        """Note a new link to the node. Return True if that proves its sign of death false: the same process is back."""
         has_lied = node_id in self._refused_ids and self._process_ids.get(node_id) == process_id
         self._process_ids[node_id] = process_id
         self._refused_ids.discard(node_id)
@@ -45,20 +46,20 @@ class Deaths:
         return has_lied
 
     def on_unlinked(self, node_id: int, now_s: float) -> None:
-        """The link to the node was closed. The caller now probes the node's port, if `is_watching`."""
+        """Note that the link to the node has closed. The caller then probes the node's port, if `is_watching`."""
         if self.is_watching and now_s >= self._doubted_until_s.get(node_id, -math.inf):
             self.unlinked_since_s = {**self.unlinked_since_s, node_id: now_s}
             self._on_change()
 
     def on_refused(self, node_id: int) -> None:
-        """The port of a node has refused a connection since its link was closed."""
+        """Note that the node's port has refused a connection after its link closed, which is the sign of death."""
         self._refused_ids.add(node_id)
         if node_id in self.unlinked_since_s and node_id not in self.dead_ids:
             self.dead_ids |= {node_id}
             self._on_change()
 
     def doubt(self, node_id: int, now_s: float) -> None:
-        """Ignore the signs of this node for `DOUBT_S`, because one has lied, here or to another node."""
+        """Ignore the node's signs of death for `DOUBT_S`, because this node or another has seen a false sign for it."""
         self._doubted_until_s[node_id] = now_s + DOUBT_S
         self._withdraw(node_id)
 

@@ -20,7 +20,7 @@ from kraft.voter_set import Address, Lineage, VoterSet
 PROTOCOL_VERSION: Final = 1
 OLDEST_PROTOCOL_VERSION: Final = 1
 
-# An append_entries holds 1 MiB of commands, and up to 20 bytes more for each of them, however small.
+# An append_entries message holds 1 MiB of commands, and needs up to 20 bytes more for each command, however small.
 MAX_FRAME_BYTES: Final = 16 * 1024 * 1024
 # The limit for a peer that has not sent its hello.
 MAX_HELLO_FRAME_BYTES: Final = 4096
@@ -34,7 +34,7 @@ class FrameError(Exception):
 
 
 class FrameKind(IntEnum):
-    """The second field of a frame. Never reuse a number."""
+    """The type of a frame's body, sent in the byte after the length. Never reuse a number."""
 
     HELLO = 1
     REFUSAL = 2
@@ -44,22 +44,22 @@ class FrameKind(IntEnum):
 
 
 class Introduction(msgspec.Struct, frozen=True, array_like=True):
-    """What a node says about itself and its quorum. It sends a new hello whenever that changes."""
+    """The part of a hello that describes the sender and its quorum. A node sends a new hello whenever it changes."""
 
     address: Address
     may_vote: bool
     process_id: bytes
-    """Random for each start."""
+    """A random id that the sender chooses at each start, so that peers can distinguish its processes."""
     lineage: Lineage | None
-    """None while its log is empty."""
+    """The quorum that the sender's log belongs to; None while that log is empty."""
     voters: VoterSet | None
-    """The last set that it has applied; None until the voters are in the log."""
+    """The last set of voters that the sender has applied; None until the voters are in the log."""
     moved: dict[int, Address] = {}
-    """Those voters that it has found at another address, so that they find each other too."""
+    """The voters that the sender has found at a new address. It passes these on, so that they find each other too."""
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True):
-    """The first frame of both sides: the sender's node, cluster and directory."""
+    """The first frame that each side of a link sends. It names the sender's node, cluster and directory."""
 
     protocol: Literal["kraft-peer"]
     version: int
@@ -68,12 +68,12 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     node_id: int
     directory_id: bytes
     voters: tuple[int, ...]
-    """Those of its configuration."""
+    """The ids of the voters in the sender's configuration."""
     introduction: Introduction | None = None
-    """Older releases send none, and skip it."""
+    """The sender's address, process and quorum. Older releases send no introduction, and ignore this field."""
     claimed_ids: tuple[int, ...] | None = None
-    """Has the id of the node that the sender dials, if the sender's quorum lists that node as a voter or a broker.
-    Releases before 0.3.0 send none, and skip it."""
+    """The id of the node that the sender dials, if the sender's quorum lists that node as a voter or a broker (V14).
+    Otherwise it is empty. Releases before 0.3.0 do not send this field, and ignore it."""
 
     @property
     def lineage(self) -> Lineage | None:
@@ -90,7 +90,8 @@ class Refusal(msgspec.Struct, frozen=True, array_like=True):
     reason: str
     node_id: int | None = None
     lineage: Lineage | None = None
-    """With `node_id`, of the refusing node if the lineage is the reason. Older releases skip both."""
+    """The lineage of the refusing node. It is set together with `node_id`, and only if the lineages conflict. Older
+    releases ignore both fields."""
 
 
 class Channel(IntEnum):
@@ -136,9 +137,9 @@ _decoders: Final[dict[int, msgspec.msgpack.Decoder[Any]]] = {
 
 
 def refusal_reason(hello: Hello, *, own: Hello, dialed: int | None) -> str | None:
-    """The reason to refuse a hello, for the operator, or None.
+    """Return why this node refuses a peer's hello, in words for the operator, or None if these checks accept it.
 
-    `dialed` is the node id that this side dialed, None on the accepting side.
+    `dialed` is the node id that this side has dialed, or None on the accepting side.
     """
     checks = (
         (
@@ -164,7 +165,7 @@ def refusal_reason(hello: Hello, *, own: Hello, dialed: int | None) -> str | Non
 
 
 def lineage_conflict(hello: Hello, *, own: Hello) -> str | None:
-    """Why two nodes of one cluster are not of one quorum (V9), for the operator, or None."""
+    """Return a message for the operator if the two hellos are of different quorums (V9), and otherwise None."""
     if own.lineage is None or hello.lineage is None or not own.lineage.conflicts_with(hello.lineage):
         return None
     (older, older_id), (newer, newer_id) = sorted(
@@ -176,12 +177,13 @@ def lineage_conflict(hello: Hello, *, own: Hello) -> str | None:
 
 
 def member_claim(hello: Hello, *, own: Hello) -> MemberClaim | None:
-    """The claim in the hello of a node that has dialed this one, if its quorum lists this node as a member."""
+    """Return the claim that this node is a member of the dialer's quorum, or None if the hello makes no such claim."""
     if hello.logged_voters is None or own.introduction is None:
         return None
     voter = hello.logged_voters.members.get(own.node_id)
     if hello.claimed_ids is None:
-        # An older release does not say whom it dials. Without the address, it may look for another node at this port.
+        # An older release does not say which node it dials, and may be looking for another node at this port. So its
+        # hello counts as a claim only if its voters have this node at this address.
         is_claimed = voter is not None and voter.address == own.introduction.address
     else:
         is_claimed = own.node_id in hello.claimed_ids
@@ -202,7 +204,7 @@ def encode_frame(kind: FrameKind, value: object) -> bytearray:
 
 
 def decode_body(kind: int, body: bytes | memoryview) -> Any:
-    """Decode a frame's body; raises FrameError."""
+    """Decode a frame's body to the type of its kind. Raises FrameError if the kind is unknown or the body invalid."""
     decoder = _decoders.get(kind)
     if decoder is None:
         raise FrameError(f"unknown frame kind {kind}")
@@ -233,7 +235,7 @@ class FrameReader:
         self._buffer += data
 
     def next_frame(self) -> tuple[int, bytes] | None:
-        """The next frame as (kind, body), or None if it is incomplete; raises FrameError on a length out of bounds."""
+        """Return the next frame as (kind, body), or None if it is incomplete. Raises FrameError for a bad length."""
         available = len(self._buffer) - self._position
         if available < _HEADER.size:
             return None

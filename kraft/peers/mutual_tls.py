@@ -31,7 +31,7 @@ def dialing_context(tls: PeerTls) -> ssl.SSLContext:
 
 
 def renewed_contexts(tls: PeerTls) -> tuple[RenewedContext, RenewedContext]:
-    """The accepting and the dialing context, which follow their files."""
+    """Return the accepting and the dialing context. Both are built again when their files change."""
     files = tls.certificate_file, tls.key_file, tls.ca_file
     return (
         RenewedContext("peer listener", partial(accepting_context, tls), files),
@@ -45,9 +45,10 @@ def is_certificate_of(certificate: Mapping[str, Any] | None, node_id: int) -> bo
 
 
 def is_certificate_at(certificate: Mapping[str, Any] | None, node_id: int, host: str) -> bool:
-    """Whether it is valid for this node at this address: by the node's name, or, if it names no node, by the host's.
+    """Whether a verified certificate is valid for the node `node_id` that was reached at `host`.
 
-    Certificates of a Kafka cluster name hosts only.
+    A certificate that names any node, such as `node-3`, must name this node. Any other certificate must name the host,
+    because the certificates of a Kafka cluster name hosts only.
     """
     if certificate is None or any(_NODE_NAME.fullmatch(name) for name in names_of(certificate)):
         return is_certificate_of(certificate, node_id)
@@ -61,7 +62,10 @@ def is_certificate_at(certificate: Mapping[str, Any] | None, node_id: int, host:
 
 
 def names_of(certificate: Mapping[str, Any]) -> list[str]:
-    """The certificate's DNS alternative names, else its common name (RFC 6125, 6.4.4)."""
+    """Return the certificate's DNS alternative names, or its common name if it has no alternative names at all.
+
+    The rule is that of RFC 6125, 6.4.4.
+    """
     alternative_names = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "DNS"]
     if certificate.get("subjectAltName"):
         return alternative_names

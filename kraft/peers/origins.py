@@ -5,7 +5,7 @@ other or both were formed separately, and which was formed first (V14).
 
 The origin is the first 16 bytes of `Lineage.quorum_id`, so it reaches every log and every hello in a field that all
 releases pass on unchanged. A new cluster has a dated origin: a UUID of version 7, which begins with the time
-(RFC 9562). Any other origin is of a cluster that an earlier release has formed, so it counts as the older one.
+(RFC 9562). An undated origin is of a cluster that an earlier release has formed, so that cluster counts as older.
 
 Pure: no disk, no clock, no network.
 """
@@ -26,12 +26,15 @@ def dated_origin(random_id: UUID, now_ms: int) -> UUID:
 
 
 def is_dated(origin: bytes) -> bool:
-    """Whether the origin tells when its quorum was formed."""
+    """Whether the origin begins with the time at which its quorum was formed."""
     return len(origin) == ORIGIN_BYTES and origin[_TIME_BYTES] >> 4 == _DATED_VERSION
 
 
 def is_formed_earlier(origin: bytes, *, than: bytes) -> bool:
-    """Whether two quorums were formed separately, and that of `origin` first. False if their origins do not show it."""
+    """Whether the quorum of `origin` was formed separately from the quorum of `than`, and before it.
+
+    Returns False if the two origins do not show that.
+    """
     if not origin or not is_dated(than):
         return False
     return not is_dated(origin) or origin[:_TIME_BYTES] < than[:_TIME_BYTES]

@@ -1,7 +1,7 @@
 """Requests and answers over the peer links, in both directions.
 
-Limits: the payload's size, `MAX_OPEN_REQUESTS` to one node, and `MAX_ACCEPTED_REQUESTS` at once from one node. A
-request beyond the last one is answered NOT_STARTED and safe to retry.
+A payload has a limited size, and a node has at most `MAX_OPEN_REQUESTS` open requests to each peer. It handles at most
+`MAX_ACCEPTED_REQUESTS` of one peer at once. Further requests are answered NOT_STARTED, and are safe to retry.
 
 Invariants: each request ends exactly once: with its answer, with PeerUnavailable (the peer did not start it), with
 OutcomeUnknown (the link was lost, or the handler raised), or by `cancel`. An answer is accepted only on the request's
@@ -32,7 +32,10 @@ _log = structlog.get_logger("kraft.peer")
 
 
 class PeerRequests:
-    """Used on the quorum's loop only; `connection_of` returns the established link to a node, or None."""
+    """Sends requests to peers and matches their answers, and passes the peers' requests to this node's handlers.
+
+    Use it on the quorum's loop only. `connection_of` returns the established link to a node, or None.
+    """
 
     def __init__(self, connection_of: Callable[[int], PeerConnection | None]) -> None:
         self._connection_of = connection_of
@@ -66,7 +69,7 @@ class PeerRequests:
         return connection, correlation_id
 
     def cancel(self, sent: SentRequest) -> None:
-        """Ignore the answer to this request."""
+        """Forget a request, so that its answer is ignored. The peer is not informed, and may still carry it out."""
         connection, correlation_id = sent
         self._open_requests.get(connection, {}).pop(correlation_id, None)
 
@@ -91,7 +94,7 @@ class PeerRequests:
         return answer
 
     def on_answer(self, connection: PeerConnection, answer: Answer) -> None:
-        """Pass an answer on, unless its request was cancelled."""
+        """Pass a peer's answer to the callback of its request, unless the request was cancelled."""
         on_answer = self._open_requests.get(connection, {}).pop(answer.correlation_id, None)
         if on_answer is not None:
             on_answer(_result_of(connection.node_id, answer))

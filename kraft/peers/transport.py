@@ -1,15 +1,18 @@
 """The peer links of a node: its listener, its dialers, and one connection to each peer.
 
-It implements pysyncobj's `Transport` for the core, and is used on the quorum's loop only. It refuses peers of another
-cluster, quorum (V9) or configured voter list, with its own node id, or without a certificate for their node id. Once
-the voters are in the log, it also refuses a second process under the id of a node that still answers, such as a
-restored copy.
+This module implements pysyncobj's `Transport` for the core, and is used on the quorum's loop only. It refuses a peer
+that has another cluster id, quorum (V9) or list of configured voters, that has this node's own id, or that lacks a
+certificate for its node id. Once the voters are in the log, it also refuses a second process, such as a restored copy,
+under the id of a node that still answers.
 
-Invariants: `send` only queues, and the core calls `flush` after its sync, so no Raft message is sent before the entries
-that it acknowledges are on disk (S16). Neither method delivers messages to the core. A new connection to a peer
-replaces the old one. Both nodes of a link dial, since one may not know of the other; the one with the smaller id waits
-a moment first. Neither a full descriptor table nor a slow peer stops the listener. After the loss of a link it probes
-the peer's port for the sign of death (deaths.py).
+Invariants
+- `send` only queues, and the core calls `flush` after its sync. So no Raft message is sent before the entries that it
+  acknowledges are on disk (S16). Neither method delivers messages to the core.
+- A new connection to a peer replaces the old connection.
+- Both nodes of a link dial, because one node may not know of the other. The node with the smaller id waits a moment
+  first, so that the two dials do not cross.
+- Neither a full descriptor table nor a slow peer stops the listener.
+- After the loss of a link, the transport probes the peer's port for the sign of death (deaths.py).
 """
 
 import asyncio
@@ -56,20 +59,25 @@ FIRST_RETRY_S: Final = 0.02
 LAST_RETRY_S: Final = 0.5
 REFUSED_RETRY_S: Final = 2.0
 SECOND_DIAL_S: Final = 0.5
+"""How long the node with the smaller id waits before it dials after a lost link. Dials that cross cost both links."""
 SECOND_DIAL_AT_START_S: Final = 0.05
-"""Shorter at the start, when the other node may not know of this one. Dials that cross cost both links."""
+"""How long the node with the smaller id waits before its first dial: briefly, since the peer may not know of it."""
 PROBE_PAUSES_S: Final = (0.0, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.4, 0.8)
-"""Before each probe of a node whose link was closed. The port of a dying process may still accept for a moment."""
+"""The pause before each probe of a lost peer's port. Probes repeat because a dying process may still accept."""
 SETTLED_S: Final = 1.0
 REFUSAL_SHOWN_S: Final = 10.0
 MAX_UNIDENTIFIED: Final = 128
+"""The most connections that may wait for their hello. It also bounds the remembered refusals, conflicts and claims."""
 LISTEN_BACKLOG: Final = 128
 
 _log = structlog.get_logger("kraft.peer")
 
 
 class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no types
-    """Calls `wake` after it gave the core a message, a new connection or a lost one."""
+    """Keeps a link to each other node, and carries Raft's messages and the brokers' requests over these links.
+
+    It calls `wake` after it has given the core a message, a new connection or a lost connection.
+    """
 
     ready = True
 
@@ -83,14 +91,14 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._config = config
         self._wake = wake
         self.on_later_generation: Callable[[int, int], None] = lambda _node_id, _generation: None
-        """Called if a node of this quorum, dialed at its own address, is of a later generation."""
+        """Called with a peer's id and generation if this node has dialed the peer and found a later generation."""
         self.on_member_claim: Callable[[], None] = lambda: None
-        """Called if `member_claims` has a new one."""
+        """Called when `member_claims` has a new claim."""
         self.on_deaths_change: Callable[[], None] = lambda: None
         self.deaths = Deaths(lambda: self.on_deaths_change())  # noqa: PLW0108 - the owner sets it later
         self._probes: dict[int, asyncio.Task[None]] = {}
         self._claims: dict[MemberClaim, float] = {}
-        """When each claim was last made."""
+        """The loop's time at which each claim of another quorum was last made."""
         self._nodes: dict[int, Voter] = {}
         """The connected nodes that take Raft messages."""
         self._addresses = Addresses(config.node_id, config.voters)
@@ -98,9 +106,9 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._has_leader = False
         self._tried: set[int] = set()
         self._unreached: set[int] = set()
-        """Nodes that were not at their known address when last dialed."""
+        """The nodes that did not answer when they were last dialed at an address that the quorum has for them."""
         self._conflicts: dict[tuple[int, str], float] = {}
-        """When a link was last refused, by node and reason."""
+        """The loop's time at which a link was last refused, by node id and reason."""
         self._connections: dict[int, PeerConnection] = {}
         self._open: set[PeerConnection] = set()
         self._outbox: dict[PeerConnection, list[bytearray]] = {}
@@ -148,7 +156,10 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             await self._server.wait_closed()
 
     def destroy(self) -> None:
-        """Close without waiting; called by pysyncobj too. Nothing is sent or delivered afterwards."""
+        """Close the listener and all connections without waiting. Nothing is sent or delivered afterwards.
+
+        pysyncobj calls this too.
+        """
         self._stopping = True
         self._outbox.clear()
         self._outbox_bytes.clear()
@@ -183,7 +194,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             connection.send(frames[0] if len(frames) == 1 else b"".join(frames))
 
     def peer(self, node_id: int) -> Peer | None:
-        """What a connected node says about itself; None without a link, and for an older release."""
+        """Return what a node says about itself in its hello; None if it has no link or runs an older release."""
         hello = self.hello_of(node_id)
         introduction = None if hello is None else hello.introduction
         if introduction is None:
@@ -201,35 +212,35 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         return self._connected_ids
 
     def hello_of(self, node_id: int) -> Hello | None:
-        """The last hello of a connected node."""
+        """Return the latest hello of a node, or None if the node is not connected."""
         connection = self._connections.get(node_id)
         return None if connection is None else connection.hello
 
     @property
     def has_tried_all(self) -> bool:
-        """Whether every known node was reached, or could not be dialed, since the start."""
+        """Whether every known node has been connected, or has been dialed without success, since this node started."""
         return self._tried >= self._dialers.keys()
 
     def conflicts(self) -> tuple[str, ...]:
-        """Why links to nodes of this cluster were refused lately."""
+        """Return the reasons for which links to nodes of this cluster were refused in the last `REFUSAL_SHOWN_S`."""
         since_s = asyncio.get_running_loop().time() - REFUSAL_SHOWN_S
         self._conflicts = {key: at_s for key, at_s in self._conflicts.items() if at_s > since_s}
         return tuple(reason for _, reason in sorted(self._conflicts))
 
     def member_claims(self) -> tuple[MemberClaim, ...]:
-        """The claims that nodes of other quorums have lately made on this node."""
+        """Return the claims of the last `REFUSAL_SHOWN_S` in which other quorums have called this node their member."""
         since_s = asyncio.get_running_loop().time() - REFUSAL_SHOWN_S
         self._claims = {claim: at_s for claim, at_s in self._claims.items() if at_s > since_s}
         return tuple(self._claims)
 
     def set_quorum(self, lineage: Lineage | None, *, latest: VoterSet, applied: VoterSet, has_leader: bool) -> None:
-        """Take over what the core knows: dial its voters, and send it to the connected nodes if it has changed."""
+        """Take the core's lineage and voters: dial the `latest` voters, and announce the `applied` voters in hellos."""
         self._addresses.voters, self._has_leader = latest, has_leader
         self._introduce(lineage, applied if applied.is_logged else None)
         self._update_dialers()
 
     def _introduce(self, lineage: Lineage | None, voters: VoterSet | None) -> None:
-        """Send a new hello on all links if this is news."""
+        """Update this node's introduction. If it has changed, send a new hello, and close links to other quorums."""
         peers = (
             (node_id, one, self.peer(node_id)) for node_id, one in ({} if voters is None else voters.members).items()
         )
@@ -240,12 +251,13 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._introduction = introduction
         frame = encode_frame(FrameKind.HELLO, self.own_hello())
         for connection in list(self._connections.values()):
+            # Only peers that have sent an introduction themselves take a second hello.
             if self.peer(connection.node_id) is not None:
                 connection.send(frame)
             self._close_if_of_another_quorum(connection)
 
     def set_peer_endpoint(self, node_id: int, host: str, port: int) -> None:
-        """Set the address under which a node is registered, and dial it."""
+        """Note the address with which a broker has registered, and keep a link to that broker."""
         self._addresses.registered[node_id] = (host, port)
         self._update_dialers()
 
@@ -264,6 +276,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             self._dialers.pop(node_id).cancel()
 
     async def _keep_connected(self, node_id: int) -> None:
+        """Dial a node whenever it has no link, trying its addresses in turn, until this task is cancelled."""
         loop, backoff = asyncio.get_running_loop(), Backoff(FIRST_RETRY_S, LAST_RETRY_S)
         turns = itertools.count()
         if self._config.node_id < node_id:
@@ -296,7 +309,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             self._wake()
 
     async def _dial(self, node_id: int, host: str, port: int) -> PeerConnection | None:
-        """Connect; None if that failed."""
+        """Open a connection to a node at this address. If that fails, log the reason and return None."""
         try:
             _, connection = await connect(
                 lambda: PeerConnection(self, expected_node_id=node_id),
@@ -315,9 +328,10 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         return connection
 
     async def _probe(self, node_id: int) -> None:
-        """Find out whether the node's port refuses connections. A new link to the node cancels this.
+        """Find out whether a lost peer's port refuses connections, which is the sign of death.
 
-        The dialer can't do it: on one side it waits, so that dials do not cross, and it also tries outdated addresses.
+        A new link to the peer cancels this task. `_keep_connected` can't do this job, because on one side of a link it
+        waits before it dials, and because it also tries outdated addresses.
         """
         for pause_s in PROBE_PAUSES_S:
             await asyncio.sleep(pause_s)
@@ -342,7 +356,11 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
     # -- what connections report --------------------------------------------------------------------------------
 
     def on_open(self, connection: PeerConnection) -> bool:
-        """Accept a new socket; False if too many have not sent their hello, or the dialed node was faster."""
+        """Register a new socket, or return False if it must be closed.
+
+        A socket is closed while the transport stops, and if it dials a node that has connected meanwhile. An incoming
+        socket is closed if too many connections still wait for their hello.
+        """
         unidentified = sum(each.hello is None for each in self._open)
         is_faster = connection.expected_node_id in self._connections
         if self._stopping or is_faster or (unidentified >= MAX_UNIDENTIFIED and not connection.is_dialer):
@@ -352,7 +370,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         return True
 
     def own_hello(self, dialed: int | None = None) -> Hello:
-        """This node's hello; `dialed` is the node that it is for, if this node opens the link."""
+        """Return this node's hello. `dialed` is the id of the peer if this node opens the link, and otherwise None."""
         is_claimed = dialed is not None and self._config.claims_members and self._addresses.known(dialed)
         return Hello(
             protocol="kraft-peer",
@@ -367,7 +385,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         )
 
     def refusal_of(self, connection: PeerConnection, hello: Hello) -> Refusal | None:
-        """Why this node refuses a peer, or None."""
+        """Check a peer's first hello. Return the refusal with its reason, or None if the link may be established."""
         own = self.own_hello()
         if (reason := refusal_reason(hello, own=own, dialed=connection.expected_node_id)) is not None:
             return Refusal(reason)
@@ -394,25 +412,27 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
     def _is_copy_of_former_voter(self, hello: Hello) -> bool:
         """Whether the dialer is a copy for a drill that takes itself for a voter, although the quorum has removed it.
 
-        No living process has its id any more, so it does not count as a second one. Yet such copies may be a majority
-        of the former voters, and their leader would depose or stop this node (V14).
+        `_is_second_process` misses such a copy, because no living process has its node id. Yet such copies may be a
+        majority of the former voters, and their leader would depose or stop this node (V14).
         """
         theirs, own, own_id = hello.logged_voters, self._introduction.voters, self._config.node_id
         if theirs is None or own is None or not self._config.claims_members:
             return False
-        is_drill = (
-            own_id in theirs.members and hello.claimed_ids == ()
-        )  # any other node claims the voters that it dials
-        knows_voters = self._has_leader or own.members.keys() == {
-            own_id
-        }  # else this node may be the one that is behind
+        # Only a copy for a drill dials one of its voters without claiming that voter as a member.
+        is_drill = own_id in theirs.members and hello.claimed_ids == ()
+        # Unless this node has a leader or is the sole voter, its own set of voters may be the outdated set.
+        knows_voters = self._has_leader or own.members.keys() == {own_id}
         return is_drill and knows_voters and hello.node_id in theirs.members.keys() - own.members.keys()
 
     def _has_certificate_of(self, connection: PeerConnection, node_id: int) -> bool:
         return self._config.tls is None or is_certificate_of(connection.certificate, node_id)
 
     def _is_second_process(self, hello: Hello) -> bool:
-        """Whether another process has this node's link, or may still answer at the address that the quorum has."""
+        """Whether the dialer uses the node id of another process that may still be running.
+
+        That is so if another process has the link for that id. It is also so if the dialer has an address that the
+        quorum does not know, until a dial to the node's known address has failed.
+        """
         if hello.introduction is None or self._introduction.voters is None:
             return False
         if (linked := self.hello_of(hello.node_id)) is not None and linked.introduction is not None:
@@ -437,7 +457,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             connection.close()
 
     def _take_hello(self, connection: PeerConnection, hello: Hello) -> None:
-        """Take a node's first hello, or a later one with news about its quorum."""
+        """Store a peer's first hello, or a later hello with news about its quorum, and dial the voters in it."""
         if hello.node_id != connection.node_id:
             raise FrameError(f"node {connection.node_id} sent a hello of node {hello.node_id}")
         connection.hello = hello
@@ -449,7 +469,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         self._wake()
 
     def on_established(self, connection: PeerConnection) -> None:
-        """Use a connection after its hello, in place of an older one to the same peer."""
+        """Start to use a connection whose hello was accepted. It replaces an older connection to the same peer."""
         assert connection.hello is not None
         node_id = connection.node_id
         replaced = self._connections.get(node_id)
@@ -487,18 +507,19 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
             raise FrameError(f"a second {kind.name}")
 
     def on_refusal(self, connection: PeerConnection, refusal: Refusal) -> None:
-        """Log that one side refused the other, once for all retries.
+        """Log that one side has refused the other, and call `on_later_generation` if the refusal shows a recovery.
 
-        Only a node that this one has dialed itself can report a later generation. A recovered copy of the cluster dials
-        the living nodes too, but these never dial the copy. The generations of a quorum that was formed separately
-        say nothing about this one.
+        A refusal is logged once for all retries. A later generation counts only if this node has dialed the peer
+        itself: a recovered copy of the cluster dials the living nodes too, but they never dial the copy. The generation
+        of a quorum that was formed separately does not count either.
         """
         node_id, own = connection.expected_node_id, self._introduction.lineage
         self._note_refusal(node_id, refusal.reason)
         if node_id is None or node_id != refusal.node_id or refusal.lineage is None or own is None:
             return
         self._note_conflict(node_id, refusal.reason)
-        # An undated origin may differ only because release 0.2.0 has done the recovery, which keeps no origin.
+        # Only a dated origin that differs proves a separate quorum. An undated origin may differ just because release
+        # 0.2.0 has done the recovery, and that release keeps no origin.
         if is_dated(refusal.lineage.origin) and own.origin not in (b"", refusal.lineage.origin):
             return
         if refusal.lineage.generation > own.generation and self._has_certificate_of(connection, node_id):

@@ -1,11 +1,12 @@
 """Turn the names of nodes into addresses, for every listener of a node and every connection to another node.
 
-A look-up can take many seconds, and can't be cancelled. So each one has a thread of its own, not one of asyncio's pool,
-where it would delay other work, and its own deadline, apart from that of the connection. A name has at most one look-up
-at a time, which all callers on both loops share. Its answer is kept even if nobody waits for it any more.
+A look-up can take many seconds, and can't be cancelled. So each look-up has a thread of its own, because in asyncio's
+pool it would delay other work. It also has its own deadline, apart from the deadline of the connection. A name has at
+most one look-up at a time, which all callers on both loops share. The answer is kept even if no caller waits for it any
+more.
 
 While a look-up is slow, or the name server fails, callers get the last addresses of the name. Every use of a name asks
-again, at most once a second, so a changed address is found. An address that is a number needs no look-up and no thread.
+again, at most once a second, so a changed address is found. A numeric address needs no look-up and no thread.
 """
 
 import asyncio
@@ -20,14 +21,16 @@ from contextlib import suppress
 from typing import Final, TypeVar
 
 LOOKUP_TIMEOUT_S: Final = 12.0
-"""For a name without a known address. With glibc's defaults, each dead name server costs 5 s."""
+"""The wait for a name without a known address. With glibc's defaults, each dead name server costs 5 s."""
 LISTENER_LOOKUP_TIMEOUT_S: Final = 60.0
-"""Longer, because the node does not start without its listeners."""
+"""How long a listener waits for its own address. It is longer, because the node can't start without its listeners."""
 PATIENCE_S: Final = 0.1
-"""For a name with a known address: a healthy name server answers sooner, so an outdated address is not even tried."""
+"""How long callers wait for a new look-up before they use the name's last addresses. A healthy name server answers
+sooner, so an outdated address is not even tried."""
 FRESH_S: Final = 1.0
+"""For this long after a look-up, a name's known addresses are used without a new look-up."""
 UNUSABLE_ADDRESS: Final = frozenset({errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.ENETUNREACH})
-"""This machine can't use the address at all, as with the IPv6 address of `localhost` where IPv6 is off."""
+"""The errors that mean that this machine can't use an address at all, such as `::1` where IPv6 is off."""
 
 Connection = TypeVar("Connection", bound=asyncio.BaseProtocol)
 
@@ -98,9 +101,9 @@ async def addresses_to_bind(host: str) -> str | tuple[str, ...]:
 async def connect(
     factory: Callable[[], Connection], host: str, port: int, *, tls: ssl.SSLContext | None, timeout_s: float
 ) -> tuple[asyncio.Transport, Connection]:
-    """Connect to the first address of `host` that accepts. Raises OSError, which always has a text.
+    """Connect to the first address of `host` that accepts. Raises OSError, whose message is never empty.
 
-    `timeout_s` begins after the look-up. TLS sees the name, not the address.
+    `timeout_s` begins after the look-up. TLS gets `host` as the server's name, not the address.
     """
     loop, addresses = asyncio.get_running_loop(), await addresses_of(host)
     name = None if tls is None else host
@@ -123,9 +126,10 @@ async def connect(
 
 
 async def refuses(host: str, port: int, *, timeout_s: float) -> bool:
-    """Return whether every usable address of `host` refuses a connection to the port, and there is such an address.
+    """Whether `host` refuses connections to the port at every address that this machine can use.
 
-    A connection that is accepted is closed before its first byte, so this needs no TLS.
+    Returns False if there is no such address, and after a timeout or any other error. A connection that is accepted is
+    closed before its first byte, so this needs no TLS.
     """
     loop, has_refused = asyncio.get_running_loop(), False
     try:
@@ -146,11 +150,11 @@ async def refuses(host: str, port: int, *, timeout_s: float) -> bool:
 
 
 def _is_number(host: str) -> bool:
-    """Whether the host is an IPv4 or IPv6 address, or empty. A name has no colon, and not only digits."""
+    """Whether the host is an IPv4 or IPv6 address, or empty. A host name has no colon, and not only digits and dots."""
     return ":" in host or not host.strip("0123456789.")
 
 
 def _address_text(address: tuple[object, ...]) -> str:
-    """The host of a socket address. A link-local IPv6 address is of no use without the number of its interface."""
+    """Return the host of a socket address, with the interface's number if it has one, as link-local IPv6 needs."""
     scope_id = address[3] if address[3:] else 0
     return f"{address[0]}%{scope_id}" if scope_id else str(address[0])

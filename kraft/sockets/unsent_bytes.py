@@ -1,8 +1,8 @@
 """Count the unsent bytes of an asyncio transport, and see whether it still sends, with and without TLS.
 
-With TLS the encrypted bytes wait in the transport below, a private attribute of asyncio. `get_write_buffer_size` does
-not count them, and `is_closing` is late when that transport fails. `tests/kraft/test_unsent_bytes.py` checks the
-attribute.
+With TLS, the encrypted bytes wait in a second transport beneath the first, which is a private attribute of asyncio.
+`get_write_buffer_size` does not count these bytes, and `is_closing` is late when the second transport fails.
+`tests/kraft/test_unsent_bytes.py` checks the attribute.
 """
 
 import asyncio
@@ -12,14 +12,17 @@ import termios
 
 
 def unsent_bytes(transport: asyncio.WriteTransport) -> int:
-    """Written bytes that the kernel has not accepted yet, in all layers of the transport."""
+    """Return the number of written bytes that the kernel has not accepted yet, in all layers of the transport."""
     unsent = transport.get_write_buffer_size()
     beneath = _transport_beneath(transport)
     return unsent if beneath is None else unsent + beneath.get_write_buffer_size()
 
 
 def can_send(transport: asyncio.WriteTransport) -> bool:
-    """False as soon as a write has failed. `connection_lost` comes later, and asyncio logs each write until then."""
+    """Whether the transport still sends. This turns False as soon as a write has failed or the transport is closing.
+
+    Check it before a write, because `connection_lost` comes later, and until then asyncio logs each failed write.
+    """
     beneath = _transport_beneath(transport)
     return not transport.is_closing() and not (beneath is not None and beneath.is_closing())
 
@@ -30,7 +33,7 @@ def _transport_beneath(transport: asyncio.WriteTransport) -> asyncio.WriteTransp
 
 
 def unacknowledged_bytes(transport: asyncio.BaseTransport) -> int:
-    """Bytes in the kernel that the peer has not acknowledged yet; 0 if the system does not provide the number."""
+    """Return the number of bytes in the kernel that the peer has not acknowledged, or 0 if the system does not say."""
     sock = transport.get_extra_info("socket")
     if sock is None:
         return 0

@@ -1,14 +1,17 @@
 """Makes every TLS context of nodes and commands, so that trust does not depend on the version of Python.
 
-Certificates are checked as Java checks them. Every certificate of a trust store is trusted by itself: a root, an
-issuing authority, or the certificate of one peer. No extension is demanded that Java does without, such as `keyUsage`
-or the identifiers of keys. `ssl.create_default_context` does otherwise: before Python 3.13 it trusts roots only, and
-from then on it demands these extensions.
+Certificates are checked as Java checks them. Every certificate of a trust store is trusted by itself, whether it is a
+root, an issuing authority, or the certificate of one peer. Extensions that Java does not demand, such as `keyUsage` or
+key identifiers, are not demanded here either. `ssl.create_default_context` behaves differently: before Python 3.13 it
+trusts roots only, and from then on it demands these extensions.
 
-Refused, although Java 17 accepts them, since the ssl module could admit them only by giving up other checks: RSA keys
-below 2048 bits and signatures with SHA-1 (a lower security level admits short elliptic keys too), an expired authority
-(the only flag ignores all dates), `anyExtendedKeyUsage` as the only purpose, and certificates of the second authority
-of one name if they lack key identifiers.
+Java 17 accepts the following, but Kraft refuses them, because the ssl module could admit them only by giving up other
+checks:
+
+- RSA keys below 2048 bits and signatures with SHA-1. A lower security level would admit short elliptic keys too.
+- An expired authority. The only flag for that ignores all dates.
+- `anyExtendedKeyUsage` as a certificate's only purpose.
+- Certificates without key identifiers from the second of two authorities that have the same name.
 """
 
 import ssl
@@ -16,11 +19,11 @@ from typing import Final
 
 VERIFY_FLAGS: Final = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
 CIPHERS: Final = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES:!SHA1:!AESCCM"
-"""Those of TLS 1.2. Python's own choice differs between distributions."""
+"""The cipher suites for TLS 1.2. They are fixed here because Python's own choice differs between distributions."""
 
 
 def server_context() -> ssl.SSLContext:
-    """A context that has no certificate yet, and asks clients for none."""
+    """Return a server's context, which has no certificate yet and does not ask clients for a certificate."""
     return _context(ssl.PROTOCOL_TLS_SERVER)
 
 

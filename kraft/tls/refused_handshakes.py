@@ -1,4 +1,4 @@
-"""Logs why TLS handshakes were refused, and lets the client know; asyncio does neither.
+"""Logs why TLS handshakes were refused, and sends the client the TLS alert with the reason. asyncio does neither.
 
 Each reason is logged at most once a minute for a link, with the number of times that were left out. Peers that do not
 speak TLS or just hang up, such as port scanners and health checks, are not logged.
@@ -19,7 +19,7 @@ _log = structlog.get_logger("kraft.tls")
 
 
 class RefusedHandshakes:
-    """Those of one link: a listener, or this node's connections to one kind of server."""
+    """Logs the refused handshakes of one link, which is a listener or this node's connections to one kind of server."""
 
     def __init__(self, link: str) -> None:
         self._link = link
@@ -28,12 +28,12 @@ class RefusedHandshakes:
         self._connection_type = type("WatchedConnection", (_Connection,), {"refusals": self})
 
     def watch(self, context: ssl.SSLContext) -> ssl.SSLContext:
-        """Make the connections of this context report here; returns it."""
+        """Make the connections of this context report their failed handshakes to `note`, and return the context."""
         context.sslobject_class = self._connection_type
         return context
 
     def note(self, error: ssl.SSLError) -> bool:
-        """Log the error if this side refused the handshake; returns whether it did."""
+        """Return whether the error means that this side has refused the handshake. If so, log or count the reason."""
         if isinstance(error, ssl.SSLCertVerificationError):
             event, reason = "certificate refused", error.verify_message
         elif error.reason == NO_CERTIFICATE or error.reason in NOTHING_IN_COMMON:
@@ -54,9 +54,10 @@ class _Connection(ssl.SSLObject):
     _refusal: ssl.SSLError | None = None
 
     def do_handshake(self) -> None:
-        """A server reports its refusal one call later, so that asyncio sends OpenSSL's alert before it closes.
+        """Continue the handshake, and log it if this side refuses the peer.
 
-        The client then has a reason, and hangs up. Without one, Kafka's clients would try again without end.
+        A server raises its refusal only at the next call, so that asyncio sends OpenSSL's alert before it closes. The
+        client then knows the reason and hangs up. Without a reason, Kafka's clients would try again without end.
         """
         if self._refusal is not None:
             raise self._refusal

@@ -1,7 +1,7 @@
-"""A TLS context for asyncio that follows its files: a new connection uses them as they are, and open ones stay.
+"""A TLS context for asyncio that picks up changed certificate files. Open connections are not affected.
 
 Changed files give a whole new context. OpenSSL keeps one certificate for each kind of key and never forgets an
-authority, so a context that loaded them again would go on with the old ones.
+authority, so a context that only loaded the files again would go on with the old certificates and authorities.
 """
 
 import os
@@ -12,14 +12,15 @@ from typing import Any, Self
 from kraft.tls.refused_handshakes import RefusedHandshakes
 
 Version = tuple[int, int, int] | None
-"""Changes with every write or replacement of a file; None if there is no file."""
+"""A file's inode, size and change time, which differ after every write or replacement; None if the file is missing."""
 
 
 class RenewedContext(ssl.SSLContext):
-    """Hands each connection to `current`; its own settings have no effect. Use it on one loop only.
+    """A TLS context that hands each new connection to the context `current`, which it rebuilds when files change.
 
-    `build` reads `files` and returns a context. The constructor passes its errors on; later ones become `failure`.
-    `link` names the listener or the use in the log.
+    Settings on this object itself have no effect. Use it on one loop only. `build` reads `files` and returns a context.
+    If `build` fails in the constructor, the error is raised. If it fails later, the error is kept in `failure` and the
+    old context goes on serving. `link` names the listener or the purpose in log messages.
     """
 
     def __new__(cls, *_: Any, **__: Any) -> Self:
@@ -29,12 +30,12 @@ class RenewedContext(ssl.SSLContext):
         self._build = build
         self._refusals = RefusedHandshakes(link)
         self.versions: Mapping[str, Version] = _versions(files)
-        """The files that `current` was built from."""
+        """The version that each file had when `current` was built, by the file's name."""
         self.current = self._refusals.watch(build())
         self.on_connection: Callable[[ssl.SSLContext], None] | None = None
-        """May change the context before each connection."""
+        """An optional callback that gets `current` before each new connection, and may change that context."""
         self.failure: str | None = None
-        """Why the files can't be used as they are, for example while they are being replaced."""
+        """Why the last rebuild failed, for example because the files were being replaced; None if it succeeded."""
 
     def renew(self, *, is_forced: bool = False) -> None:
         """Build the context again if its files have changed. If that fails, the next call tries again."""
