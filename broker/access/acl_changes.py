@@ -1,7 +1,7 @@
-"""Changes of ACLs: any number of them, in commands that fit the metadata log.
+"""Lists, adds and removes ACLs. A change of any size is split into commands that fit into the metadata log.
 
-Each command is all or nothing; a change of more than `MAX_ACLS_PER_COMMAND` ACLs may end halfway with an error, and can
-be repeated.
+Each command is all or nothing. A change that needs several commands, such as one of more than `MAX_ACLS_PER_COMMAND`
+ACLs, may end halfway with an error, and can then be repeated.
 """
 
 import asyncio
@@ -20,27 +20,29 @@ from wire.errors import ErrorCode, RefusedError
 Ask = Callable[[AdminRequest], Awaitable[AdminAnswer]]
 
 REPEATED_MATCHES_MAX: Final = 100_000
-"""The answer to a deletion names an ACL once for each filter that matches it."""
+"""How many more matches than the cluster has ACLs one deletion may have. This bounds the answer, which names an ACL
+once for each filter that matches it."""
 _BYTES_MAX: Final = MAX_COMMAND_BYTES // 2
 _BYTES_BESIDES_NAMES: Final = 32
 
 
 async def select_acls(acl_filter: AclFilter, acls: AclSet) -> list[Acl]:
-    """The matching ACLs, in order."""
+    """Return the ACLs that match the filter, sorted. Long lists are handled in steps, so that other tasks can run."""
     return await sort(await keep(acl_filter.matches, acl_filter.candidates(acls)))
 
 
 async def add_acls(ask: Ask, acls: Iterable[Acl]) -> None:
-    """Add ACLs; those that exist stay. Raises RefusedError or OutcomeUnknownError."""
+    """Add the ACLs to the cluster. An existing ACL is no error. Raises RefusedError or OutcomeUnknownError."""
     for some in commands_of(acls):
         await ask(AlterAclsRequest(added=some))
 
 
 async def remove_acls(ask: Ask, current: Callable[[], AclSet], filters: Iterable[AclFilter]) -> list[list[Acl]]:
-    """Remove the ACLs that match; returns those of each filter. Raises RefusedError or OutcomeUnknownError.
+    """Remove the ACLs that match any filter, and return for each filter the ACLs that it has matched.
 
-    `current`: this node's latest ACLs. It first learns of every ACL that another node has acknowledged.
+    `current` returns the ACLs in this node's image. Raises RefusedError or OutcomeUnknownError.
     """
+    # An empty change brings this node's image up to date, so the filters see every ACL that any node has acknowledged.
     await ask(AlterAclsRequest())
     acls = current()
     found, matches_left = list[list[Acl]](), len(acls) + REPEATED_MATCHES_MAX
@@ -57,7 +59,7 @@ async def remove_acls(ask: Ask, current: Callable[[], AclSet], filters: Iterable
 
 
 def commands_of(acls: Iterable[Acl]) -> Iterator[tuple[Acl, ...]]:
-    """The ACLs in runs that one command can hold."""
+    """Split the ACLs into groups that each fit into one command, both by their number and by their size."""
     some, size = list[Acl](), 0
     for acl in acls:
         names = acl.pattern.name, acl.entry.principal, acl.entry.host

@@ -1,6 +1,7 @@
-"""The topics on which clients were allowed one operation, remembered as long as the cluster's ACLs stay the same.
+"""A cache of the topics on which each client was allowed one operation. A change of the cluster's ACLs empties it.
 
-For writes and reads, which are frequent. Refusals are not remembered, so that each is logged.
+It saves the check of the ACLs for writes and reads, which are frequent. Refusals are not cached, so that each refusal
+reaches the audit log.
 """
 
 from typing import Final
@@ -11,10 +12,10 @@ from metadata.access.access_state import AccessControl
 
 CLIENTS_MAX: Final = 10_000
 TOPICS_MAX: Final = 1_000
-"""The most topics that are remembered for one client, which may name any number of topics that do not exist."""
+"""The most topics that are cached for one client. Without a limit, names of missing topics could fill the memory."""
 
 TopicKey = str | int
-"""A name, or the `int` of an id, since a UUID itself hashes slowly."""
+"""A topic's name, or its id as an `int`, because a UUID hashes slowly."""
 
 
 class AllowedTopics:
@@ -26,7 +27,7 @@ class AllowedTopics:
         self._changes = authorizer.changes
 
     def of(self, identity: Identity) -> set[TopicKey]:
-        """The topics that the client was allowed since the last change."""
+        """Return the cached set of the topics that the client is allowed. The caller adds each topic that it allows."""
         if self._changes != self._authorizer.changes:
             self._changes = self._authorizer.changes
             self._topics.clear()
@@ -34,9 +35,10 @@ class AllowedTopics:
         return self._new(identity) if topics is None or len(topics) > TOPICS_MAX else topics
 
     def _new(self, identity: Identity) -> set[TopicKey]:
-        """Return an empty set for the client.
+        """Return an empty set for the client, and cache the set only while ACLs are enforced.
 
-        It is kept only while ACLs are enforced, so that reports miss no refusal.
+        While access control only reports, a client is also allowed what the ACLs refuse. Caching those topics would
+        hide its later refusals from the report.
         """
         topics = set[TopicKey]()
         if self._authorizer.control is AccessControl.ON:

@@ -1,7 +1,7 @@
-"""Logs who was refused what: rights, and logins.
+"""The audit log of refusals: requests that lack a right, and failed logins.
 
-A refusal is logged at once, then counted; the count is logged every `REPEATED_AFTER_S` while it is not zero. At most
-`LINES_A_MINUTE` refusals are logged, and the number of the others.
+A refusal is logged at once, and its repeats are only counted. The count is logged every `REPEATED_AFTER_S` while it is
+not zero. At most `LINES_A_MINUTE` refusals are logged in a minute, and one more line says how many were left out.
 """
 
 import heapq
@@ -21,17 +21,17 @@ REPEATED_AFTER_S: Final = 600.0
 SWEEP_S: Final = 60.0
 LINES_A_MINUTE: Final = 100
 LINES_A_CLIENT: Final = 50
-"""The most lines a minute for one client, so that its refusals do not hide those of others."""
+"""The most lines a minute for one client, so that its refusals do not hide the refusals of other clients."""
 REMEMBERED_MAX: Final = 10_000
 LOGGED_NAME_CHARACTERS: Final = 249
 LISTED_MAX: Final = 100
 
 REQUESTER: Final[ContextVar[Identity | None]] = ContextVar("REQUESTER", default=None)
-"""Who sent the request that is being handled; listeners set it. None: the node itself."""
+"""The client whose request is being handled, as its listener has set it. None means that the node acts by itself."""
 
 
 class Refusal(Struct, frozen=True):
-    """Who may not do what: `operation` and `resource_type` by their names, as in ACLs."""
+    """A right that a client needed and did not have. `operation` and `resource_type` are named as in ACLs."""
 
     principal: str
     host: str
@@ -39,7 +39,7 @@ class Refusal(Struct, frozen=True):
     resource_type: str
     name: str
     is_enforced: bool
-    """False while access control only reports."""
+    """Whether the request was refused. False while access control only reports, and serves such requests."""
     count: int = 0
 
 
@@ -48,7 +48,7 @@ class FailedLogin(Struct, frozen=True):
     listener: str
     mechanism: str
     user: str | None
-    """None if there is no such user: the name may be a password, typed into the wrong field."""
+    """The user's name, or None if there is no such user: an unknown name may be a password in the wrong field."""
     reason: str
 
 
@@ -62,10 +62,12 @@ class _Repeats:
         self.logged_s = logged_s
         self.total = total
         self.count = 0
-        """Since the last line in the log."""
+        """How often the refusal has happened again since its last line in the log."""
 
 
 class Audit:
+    """Logs and counts refused rights and failed logins, at a limited rate."""
+
     def __init__(
         self, *, now_s: Callable[[], float], call_later: Callable[[float, Callable[[], None]], object]
     ) -> None:
@@ -74,7 +76,7 @@ class Audit:
         self._log = logger(log="audit")
         self._repeats: dict[Entry, _Repeats] = {}
         self._lines = Counter[str]()
-        """The entries logged since the last sweep, by client."""
+        """The number of lines that were logged for each client since the last sweep."""
         self._left_out = 0
         self._is_sweep_due = False
 
@@ -97,11 +99,11 @@ class Audit:
         )
 
     def login_failed(self, failed: FailedLogin) -> None:
-        """A client did not prove who it is."""
+        """Count and log that a client has failed to log in."""
         self._count(failed)
 
     def refusals(self) -> list[Refusal]:
-        """The refused rights of the last minutes with their counts, the most frequent first."""
+        """Return up to `LISTED_MAX` refused rights of the last minutes, with counts, the most frequent first."""
         rights = ((entry, repeats.total) for entry, repeats in self._repeats.items() if isinstance(entry, Refusal))
         latest = heapq.nlargest(LISTED_MAX, rights, key=lambda item: item[1])
         return [structs.replace(refusal, count=total) for refusal, total in latest]
@@ -133,7 +135,7 @@ class Audit:
         self._log.warning(event, **fields, **details)
 
     def _sweep(self) -> None:
-        """Log the counts that are due, and forget what did not happen again."""
+        """Begin a new minute: log the counts of repeats that are due, and forget refusals that were not repeated."""
         self._lines.clear()
         if self._left_out:
             self._log.warning("refusals left out of the log", count=self._left_out)

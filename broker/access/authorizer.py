@@ -1,7 +1,7 @@
-"""Decides whether an identity may do something: the image's ACLs, and this node's `super.users`.
+"""Decides whether a client may do something, from the ACLs in the image and this node's `super.users`.
 
-All listeners ask here, before they look anything up. While the cluster's access control is off, everything is allowed;
-while it reports, everything is allowed too, and refusals are only logged.
+All listeners ask here, before they look anything up. While the cluster's access control is off, everything is allowed.
+While it is set to report, everything is allowed too, but what the ACLs would refuse is logged.
 """
 
 from collections.abc import Callable, Collection
@@ -20,8 +20,8 @@ ALWAYS_OPEN: Final = AccessState(control=AccessControl.OFF)
 def access_state_of(image: Image) -> AccessState:
     """Return the cluster's users, ACLs and quotas.
 
-    A cluster that has topics and is below metadata version 2 is open, whatever `authorizer.class.name` says: its
-    earlier release ignored that setting, and it can have neither users nor ACLs.
+    A cluster that has topics but no secret is below metadata version 2. It is open to all clients, whatever
+    `authorizer.class.name` says, because its earlier release ignored that setting, and it can't have users or ACLs.
     """
     return ALWAYS_OPEN if image.topics and not image.access.secret else image.access
 
@@ -36,7 +36,10 @@ class Authorizer:
         super_users: Collection[str] = (),
         allow_if_no_acl: bool = False,
     ) -> None:
-        """`super_users`: principals that may do everything. `control` holds until the cluster's is set."""
+        """`state` returns the cluster's current users and ACLs. `super_users` are principals that may do everything.
+
+        `control` is this node's configured mode, which applies until a mode is set for the cluster.
+        """
         self._state = state
         self._audit = audit
         self._configured_control = control
@@ -46,11 +49,11 @@ class Authorizer:
         self._observed = state()
         self._observers: list[Callable[[], None]] = []
         self.is_off = self.control is AccessControl.OFF
-        """Everything is allowed: a listener need not ask."""
+        """Whether access control is off. Everything is allowed then, so a listener can skip its checks."""
         self.changes = 0
-        """How often ACLs or access control have changed: what was allowed before may be refused now."""
+        """Counts the changes of the ACLs and of the mode of access control. A new count makes cached rights invalid."""
         self.lost_by: Collection[str] | None = ()
-        """The principals that may have lost rights by the latest change; None: all."""
+        """The principals that may have lost rights by the latest change; None if any principal may have."""
 
     def observe(self, on_change: Callable[[], None]) -> None:
         """Call `on_change` after each change of ACLs or users, so that long requests can check rights again."""
@@ -70,6 +73,8 @@ class Authorizer:
     def _losers(self, before: AccessState, after: AccessState) -> Collection[str] | None:
         if after.acls is before.acls and after.control is before.control:
             return ()
+        # With `allow_if_no_acl`, a resource's first ACL takes the access away from all principals that it does not
+        # name.
         if self._allow_if_no_acl or after.control is not before.control:
             return None
         principals = after.acls.losers_since(before.acls)
@@ -77,7 +82,7 @@ class Authorizer:
 
     @property
     def control(self) -> AccessControl:
-        """Whether this node applies the ACLs; if not, a listener need not ask."""
+        """The mode of access control on this node: the cluster's mode if that is set, and else the configured mode."""
         return self._state().control or self._configured_control
 
     def may(
@@ -89,9 +94,10 @@ class Authorizer:
         *,
         logs_refusal: bool = True,
     ) -> bool:
-        """Whether the identity may do this; without a name, on the cluster.
+        """Whether the client may do the operation on the resource. The default `name` is that of the cluster.
 
-        `logs_refusal`: False to filter what a client sees, and where another right is enough too.
+        While access control only reports, this logs a missing right and returns True. Pass `logs_refusal=False` when
+        filtering what a client sees, and where another right would be enough too.
         """
         state = self._state()
         control = state.control or self._configured_control
@@ -118,13 +124,16 @@ class Authorizer:
         return control is not AccessControl.ON
 
     def decide(self, identity: Identity, operation: Operation, resource_type: ResourceType, name: str) -> Decision:
-        """What the ACLs say, also while nodes do not apply them."""
+        """Return what the ACLs and `super.users` say about the operation, even while access control is not enforced."""
         if self.is_super_user(identity):
             return Decision(is_allowed=True)
         return self._current_rules().decide(identity.principal, identity.host, operation, resource_type, name)
 
     def refusals(self) -> list[Refusal]:
-        """The rights that clients lately wanted and still lack, by the current state of access control."""
+        """Return the rights that clients were lately refused and that the ACLs still do not give them.
+
+        While ACLs are enforced, these are the real refusals. Otherwise they are the refusals that were only reported.
+        """
         is_enforced = self.control is AccessControl.ON
         return [one for one in self._audit.refusals() if one.is_enforced is is_enforced and self._is_missing(one)]
 

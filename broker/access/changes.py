@@ -40,14 +40,15 @@ from wire.errors import RefusedError
 _log: Final = logger(log="audit")
 Fields = dict[str, object]
 LISTED_MAX: Final = 20
-"""Items of one request that are logged; `count` has their number."""
+"""The most partitions, ACLs or quotas of one request that are logged. The field `count` has their full number."""
 
 
 @contextmanager
 def audited(change: Fields | None) -> Iterator[None]:
-    """Log a client's change with its outcome when the block ends; None, and what the node does by itself, is no change.
+    """Write a client's change to the audit log when the `with` block ends, together with its outcome.
 
-    `outcome`: `done`, the name of the error, or `unknown`.
+    The outcome is `done`, the name of the error code, or `unknown` after any other exception. Nothing is logged if
+    `change` is None, or if the node acts by itself and not for a client.
     """
     outcome = "unknown"
     try:
@@ -62,14 +63,20 @@ def audited(change: Fields | None) -> Iterator[None]:
 
 
 def log_change(change: Fields, outcome: str, requester: Identity | None = None) -> None:
-    """As `audited`, for a change that has ended; by default it is of the request that is being handled."""
+    """Write a change that has ended to the audit log, with its outcome.
+
+    `requester` defaults to the client whose request is being handled. Without any client, nothing is logged.
+    """
     if (requester := requester or REQUESTER.get()) is not None:
         origin = {"principal": requester.principal, "host": requester.host}
         _log.info("administrative change", **origin, **change, outcome=outcome)
 
 
 def change_of(request: AdminRequest) -> Fields | None:
-    """The change with its fields; None for requests that change nothing, or that only brokers send."""
+    """Return the fields that describe a request in the audit log.
+
+    Returns None for a request that is not logged, because it changes nothing or only brokers send it.
+    """
     describe = None if request == AlterAclsRequest() else _CHANGES.get(type(request))
     if describe is None or getattr(request, "validate_only", False) or getattr(request, "internal", False):
         return None
@@ -77,7 +84,7 @@ def change_of(request: AdminRequest) -> Fields | None:
 
 
 def acl_text(acl: Acl) -> str:
-    """For example `ALLOW User:alice WRITE TOPIC orders-* from 10.0.0.1`."""
+    """Return an ACL as one line of text, for example `ALLOW User:alice WRITE TOPIC orders-* from 10.0.0.1`."""
     pattern, entry = acl.pattern, acl.entry
     suffix = "*" if pattern.pattern_type is PatternType.PREFIXED else ""
     origin = "" if entry.host == ANY_NAME else f" from {entry.host}"

@@ -21,7 +21,8 @@ KEYWORDS: Final = {
 ESCAPED: Final = ',=+<>#;"\\'
 VERSION_TAG: Final = 0xA0
 SUBJECT_FIELD: Final = 4
-"""Of a certificate's fields, without the version: serial number, signature, issuer, validity, subject."""
+"""The subject's index among a certificate's fields. Serial number, signature, issuer and validity come before it, and
+the optional version is not counted."""
 UTF8_STRING, PRINTABLE_STRING, T61_STRING, IA5_STRING, GENERAL_STRING, BMP_STRING = 12, 19, 20, 22, 27, 30
 TEXT_TAGS: Final = frozenset({UTF8_STRING, PRINTABLE_STRING, T61_STRING, IA5_STRING, GENERAL_STRING, BMP_STRING})
 
@@ -33,7 +34,7 @@ class _Element(NamedTuple):
 
 
 def subject_of(certificate: bytes) -> str:
-    """The subject of a certificate in DER. Raises ValueError if this is none."""
+    """Return the subject of a DER-encoded certificate as text. Raises ValueError if the bytes are not a certificate."""
     (outer,) = _elements(certificate)
     fields = list(_elements(next(_elements(outer.content)).content))
     if fields[0].tag == VERSION_TAG:
@@ -42,17 +43,19 @@ def subject_of(certificate: bytes) -> str:
 
 
 def name_text(name: bytes) -> str:
-    """A name in DER as text, the most specific part first."""
+    """Return a DER-encoded distinguished name as text, with the most specific part first, as in `CN=alice,O=Shop`."""
     (outer,) = _elements(name)
     parts = ["+".join(map(_attribute, _elements(part.content))) for part in _elements(outer.content)]
     return ",".join(reversed(parts))
 
 
 def _elements(encoded: bytes) -> Iterator[_Element]:
+    """Yield the DER elements that follow each other in `encoded`. Each is a tag, a length and the content."""
     at = 0
     while at < len(encoded):
         start, tag, size = at, encoded[at], encoded[at + 1]
         at += 2
+        # In DER's long form, the low seven bits say how many of the following bytes hold the length.
         if size & 0x80:
             digits = size & 0x7F
             size = int.from_bytes(encoded[at : at + digits])
@@ -79,6 +82,7 @@ def _oid(encoded: bytes) -> str:
         if not byte & 0x80:
             numbers.append(number)
             number = 0
+    # DER stores the first two numbers of an OID as one, 40 * first + second, and the first is at most 2.
     first = min(numbers[0] // 40, 2)
     return ".".join(map(str, (first, numbers[0] - 40 * first, *numbers[1:])))
 

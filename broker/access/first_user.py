@@ -22,17 +22,23 @@ from wire.errors import ErrorCode, RefusedError
 FIRST_USER: Final = "first-user.json"
 RETRY_S: Final = 0.1
 Admin = Callable[[AlterUserRequest], Awaitable[object]]
-"""Sends the request to the controller."""
+"""A function that sends a request to the controller and waits for the answer."""
 
 
 def write_first_user(directory: Path, name: str, credentials: Credentials, *, may_exist: bool = False) -> None:
-    """Have this node create the user at its next start; `may_exist`: or replace the user's credentials."""
+    """Write the file from which this node creates the user at its next start.
+
+    With `may_exist`, an existing user of that name gets the new credentials. Otherwise that user stays unchanged.
+    """
     request = AlterUserRequest(name=name, credentials=credentials, exists=None if may_exist else False)
     write_file(directory / FIRST_USER, msgspec.json.encode(request), is_private=True)
 
 
 async def create_first_user(directory: Path, admin: Admin) -> None:
-    """Create the user of the file, if there is one, and delete the file. Retries until the controller has answered."""
+    """Create the user that `write_first_user` has left in the directory, if any, and then delete that file.
+
+    The request is repeated until the user exists.
+    """
     path = directory / FIRST_USER
     try:
         request = msgspec.json.decode(path.read_bytes(), type=AlterUserRequest)
@@ -55,7 +61,10 @@ async def create_user(request: AlterUserRequest, admin: Admin) -> None:
 
 
 async def _is_created(request: AlterUserRequest, admin: Admin) -> bool:
-    """Whether the user exists, created now or by an earlier start that ended before it deleted the file."""
+    """Send the request once, and return whether the user exists afterwards.
+
+    A user that exists already counts as created, because an earlier start may have ended before it deleted the file.
+    """
     try:
         await admin(request)
     except RefusedError as refused:  # no controller yet, or the metadata version is about to be raised

@@ -1,20 +1,20 @@
-"""Who sends a request. A listener makes an `Identity`; no other code knows how it was proven."""
+"""The identity of a request's sender. A listener makes the `Identity`, and no other code knows how it was proven."""
 
 from typing import Final, NamedTuple
 
 ANONYMOUS: Final = "User:ANONYMOUS"
 """The principal of clients of a listener that does not authenticate them."""
 UNPROVEN_FOLLOWER: Final = "Node:?"
-"""A broker that follows a partition in a cluster that has no secret yet: it may do nothing else."""
+"""The principal of a broker that has not logged in, because the cluster has no secret yet. It may only replicate."""
 
 
 class Identity(NamedTuple):
     principal: str
-    """Type and name, as ACLs have them: `User:alice`."""
+    """The client's type and name in the form that ACLs use, such as `User:alice`."""
     host: str
     """The client's address."""
     is_node: bool = False
-    """Another node of this cluster, which may do everything."""
+    """Whether the client is another node of this cluster, which may do everything."""
 
 
 def user_principal(name: str) -> str:

@@ -1,4 +1,4 @@
-"""How a Kafka listener authenticates its clients: what connections need to know of its settings."""
+"""The settings that a connection needs in order to authenticate a client of a Kafka listener."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -15,24 +15,25 @@ class SaslMechanism(StrEnum):
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListenerSecurity:
     mechanisms: tuple[SaslMechanism, ...] = ()
-    """Clients must log in by one of these (`sasl.enabled.mechanisms`); empty: the listener has no SASL."""
+    """The mechanisms by which clients must log in (`sasl.enabled.mechanisms`); empty if the listener has no SASL."""
     reauthentication_ms: int = 0
-    """A client must log in again after this time (`connections.max.reauth.ms`); 0: never."""
+    """A client must log in again after this time (`connections.max.reauth.ms`). 0 means never."""
     reauthentication_ms_by_mechanism: Mapping[SaslMechanism, int] = field(default_factory=dict)
     failure_delay_ms: int = 100
-    """Wait before the answer to a failed login (`connection.failed.authentication.delay.ms`)."""
+    """How long the answer to a failed login is delayed (`connection.failed.authentication.delay.ms`)."""
     login_bytes_max: int = 512 * 1024
-    """Largest request before the login (`sasl.server.max.receive.size`)."""
+    """The largest request that a client may send before it has logged in (`sasl.server.max.receive.size`)."""
     trusts_brokers: bool = True
-    """Whether brokers may replicate without proof while the cluster has no secret: only this machine reaches the
-    listener, or its operator accepted the risk (`insecure.listeners`)."""
+    """Whether brokers may replicate without a login while the cluster has no secret. That is so if only this machine
+    can reach the listener, or if the operator has accepted the risk (`insecure.listeners`)."""
     principal_of_certificate: Callable[[bytes], str] | None = None
-    """The principal for a client's certificate in DER; None: clients need none, and are anonymous without SASL."""
+    """Returns the principal for a client's DER-encoded certificate. If it is None, clients need no certificate, and are
+    anonymous unless they log in with SASL."""
 
     def session_ms_max(self, mechanism: SaslMechanism) -> int:
-        """How long a login by this mechanism holds; 0: without end."""
+        """Return how long a login by this mechanism is valid before the client must log in again. 0 means for ever."""
         return self.reauthentication_ms_by_mechanism.get(mechanism, self.reauthentication_ms)
 
 
 OPEN = ListenerSecurity()
-"""Clients are anonymous."""
+"""The settings of a listener without authentication, whose clients are all anonymous."""

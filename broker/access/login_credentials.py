@@ -1,8 +1,8 @@
-"""Credentials for a login, also for users that do not exist, so that no answer shows whether one does.
+"""Finds the credential for a login, and invents one for an unknown user, so that no answer shows which users exist.
 
-An unknown user's credential has the salt length and iterations that most real ones have, and is the same on all nodes
-and after restarts: it is computed from the name and the secret of the cluster. No password fits it. It is computed for
-existing users too, so that an answer for them takes no less time.
+An invented credential has the salt length and iterations that most real credentials have. It is the same on all nodes
+and after restarts, because it is computed from the user's name and the secret of the cluster. No password fits it. It
+is computed for existing users too, so that an answer for them takes no less time.
 """
 
 import functools
@@ -33,12 +33,12 @@ class LoginCredentials:
         self._usual: dict[ScramMechanism | None, _Form] = {}
 
     def for_mechanism(self, state: AccessState, user: str, mechanism: ScramMechanism) -> ScramCredential:
-        """The user's credential for one mechanism."""
+        """Return the user's credential for a SCRAM mechanism. If there is none, invent one that no password fits."""
         unknown = _unknown_user(state, user, self._usual_form(state, mechanism))
         return state.users.get(user, {}).get(mechanism, unknown)
 
     def for_password(self, state: AccessState, user: str) -> tuple[ScramMechanism, ScramCredential]:
-        """The credential to check the user's password against, and its mechanism."""
+        """Return the mechanism and the credential to check a plain password against, invented for an unknown user."""
         form = self._usual_form(state, None)
         unknown = _unknown_user(state, user, form)
         if (credentials := state.users.get(user)) is None:
@@ -47,7 +47,10 @@ class LoginCredentials:
         return mechanism, credentials[mechanism]
 
     def _usual_form(self, state: AccessState, mechanism: ScramMechanism | None) -> _Form:
-        """Return the most frequent salt length and iterations of a mechanism, or for None of those for passwords."""
+        """Return the salt length and iterations that most users have for a mechanism.
+
+        If `mechanism` is None, this compares the credentials against which plain passwords are checked.
+        """
         if self._users is not state.users:
             self._users = state.users
             self._usual = {}
@@ -57,6 +60,7 @@ class LoginCredentials:
 
 
 def _checked_mechanism(credentials: Credentials) -> ScramMechanism:
+    """Return the mechanism whose credential checks a user's plain password: SHA-256 if the user has it."""
     return min(credentials)
 
 

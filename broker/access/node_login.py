@@ -1,28 +1,29 @@
-"""How a broker proves to another one which node it is: both know the secret of the cluster.
+"""The login between brokers, in which both sides prove that they know the secret of the cluster.
 
-The leader sends a random challenge; the follower answers with its id, randomness of its own and an HMAC over all; the
-leader proves itself by an HMAC over that. The secret never travels, and an answer fits no other challenge.
+The leader sends a random challenge. The follower answers with its node id, a random nonce, and an HMAC over all three.
+The leader then proves itself by an HMAC over that answer. The secret is never sent, and an answer fits no other
+challenge.
 """
 
 import hmac
 from typing import Final
 
 NODE_MECHANISM: Final = "KRAFT-NODE"
-"""Sent as the SASL mechanism; it is on every Kafka listener, whatever the clients use."""
+"""The name of this login as a SASL mechanism. Every Kafka listener accepts it, whatever its clients use."""
 CHALLENGE_BYTES: Final = 16
 _ID_BYTES: Final = 4
 _PROOF_BYTES: Final = 32
 
 
 def follower_answer(secret: bytes, challenge: bytes, node_id: int, *, nonce: bytes) -> bytes:
-    """The follower's answer to the leader's challenge; `nonce` are `CHALLENGE_BYTES` random bytes."""
+    """Return the follower's answer to the leader's challenge. `nonce` must be `CHALLENGE_BYTES` random bytes."""
     assert secret, "a cluster without a secret has no such login"
     claim = node_id.to_bytes(_ID_BYTES) + nonce
     return claim + _proof(secret, b"follower", challenge + claim)
 
 
 def node_that_answered(secret: bytes, challenge: bytes, answer: bytes) -> int | None:
-    """The node's id; None for an answer of a client that does not know the secret."""
+    """Check a follower's answer to the challenge. Return its node id, or None if it does not prove the secret."""
     claim, proof = answer[:-_PROOF_BYTES], answer[-_PROOF_BYTES:]
     if not secret or len(claim) != _ID_BYTES + CHALLENGE_BYTES:
         return None
@@ -32,7 +33,7 @@ def node_that_answered(secret: bytes, challenge: bytes, answer: bytes) -> int | 
 
 
 def leader_proof(secret: bytes, answer: bytes) -> bytes:
-    """The leader's last message, for the follower to compare."""
+    """Return the leader's last message, which proves to the follower that the leader knows the secret too."""
     return _proof(secret, b"leader", answer)
 
 

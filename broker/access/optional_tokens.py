@@ -1,4 +1,4 @@
-"""Tokens for the nodes that accept them; the others do not import PyJWT, which takes long."""
+"""Creates the checker of tokens only on nodes that accept tokens, because importing PyJWT takes long."""
 
 from collections.abc import Callable
 from concurrent.futures import Executor
@@ -20,7 +20,7 @@ def tokens_for(
     threads: Callable[[int, str], Executor],
     metadata_version: Callable[[], int | None],
 ) -> "Tokens | None":
-    """None if no keys for tokens are configured."""
+    """Return the node's checker of tokens, or None if no URL for the signing keys is configured."""
     if not settings.keys_url:
         return None
     from broker.access.tokens import Tokens  # noqa: PLC0415 - see above

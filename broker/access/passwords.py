@@ -1,8 +1,8 @@
-"""Checks passwords, for all listeners: the metadata has one set of users.
+"""Checks passwords for all listeners, against the one set of users in the metadata.
 
-A check costs milliseconds by design, so it runs in threads of its own, and only so many wait: in total and for each
-address. A password that was right is remembered while the user's credential stays the same. A check for a user who does
-not exist costs the same.
+A check costs milliseconds by design, so it runs in a separate thread. The number of waiting checks is limited, in total
+and for each client address. A correct password is remembered while the user's credential stays the same. A check for a
+user who does not exist costs as much as any other check.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ THREADS: Final = 1
 """One thread checks hundreds of passwords a second, and leaves the other processors to the work on records."""
 CHECKS_MAX: Final = 200
 CHECKS_PER_ADDRESS_MAX: Final = 20
-"""A tenth of all waiting checks, so that a client that guesses passwords does not keep others from logging in."""
+"""The most waiting checks of one address, so that a client that guesses passwords does not block other logins."""
 REMEMBERED_MAX: Final = 10_000
 SALT_BYTES: Final = 16
 
@@ -37,20 +37,24 @@ class Passwords:
         self._digest_key = secrets.token_bytes(32)
         self._credentials = LoginCredentials()
         self._right: dict[bytes, bytes] = {}
-        """The passwords that were right: the stored key that each matched, by a digest of user and password."""
+        """The cache of correct passwords. It maps a keyed digest of user and password to the stored key that
+        matched."""
         self._running: dict[tuple[bytes, bytes], asyncio.Future[bool]] = {}
         self._by_address: Counter[str] = Counter()
 
     def credential(self, user: str, mechanism: ScramMechanism) -> ScramCredential:
-        """The user's credential for a SCRAM exchange; one that no password fits if there is none."""
+        """Return the user's credential for a SCRAM exchange. If there is none, invent one that no password fits."""
         return self._credentials.for_mechanism(self._state(), user, mechanism)
 
     def checked_credential(self, user: str) -> tuple[ScramMechanism, ScramCredential]:
-        """The credential that `check` uses, and its mechanism."""
+        """Return the mechanism and the credential against which `check` tests this user's password."""
         return self._credentials.for_password(self._state(), user)
 
     async def check(self, user: str, password: str, *, address: str) -> bool:
-        """Whether this is the user's password. Raises RefusedError (THROTTLING_QUOTA_EXCEEDED) if too many wait."""
+        """Return whether this is the user's password.
+
+        Raises RefusedError (THROTTLING_QUOTA_EXCEEDED) if too many checks wait, in total or from this address.
+        """
         mechanism, credential = self.checked_credential(user)
         digest = self._digest(user, password)
         if self._right.get(digest) == credential.stored_key:
@@ -62,10 +66,11 @@ class Passwords:
             running = asyncio.get_running_loop().run_in_executor(self._executor_of_checks(), check)
             self._running[key] = running
             running.add_done_callback(partial(self._on_checked, key, address))
+        # Logins with the same user and password share one check, so a cancelled login must not cancel the check.
         return await asyncio.shield(running)
 
     async def new_credentials(self, password: str, *, iterations: int = MIN_ITERATIONS) -> Credentials:
-        """Credentials with a new salt for all mechanisms; computed beside the checks."""
+        """Compute a password's credentials for all SCRAM mechanisms, with a new salt, in the thread of the checks."""
         make = partial(credentials_of, password, salt=secrets.token_bytes(SALT_BYTES), iterations=iterations)
         return await asyncio.get_running_loop().run_in_executor(self._executor_of_checks(), make)
 
@@ -95,4 +100,5 @@ class Passwords:
         return self._executor
 
     def _digest(self, user: str, password: str) -> bytes:
+        # The length marks where the name ends, so that no other pair of user and password gives the same text.
         return hmac.digest(self._digest_key, f"{len(user)} {user} {password}".encode(), "sha256")

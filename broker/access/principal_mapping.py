@@ -1,8 +1,9 @@
 """Kafka's `ssl.principal.mapping.rules`: how the subject of a client's certificate becomes the name of its principal.
 
-Rules are separated by commas, and the first that matches applies: `DEFAULT` takes the whole name,
-`RULE:pattern/replacement/` the replacement, with `L` or `U` at its end in lower or upper case. Patterns are Java's
-regular expressions. Their syntax is translated to Python's, and a pattern with a feature that Python lacks is refused.
+Rules are separated by commas, and the first rule that matches applies. `DEFAULT` takes the whole subject, and
+`RULE:pattern/replacement/` takes the replacement. An `L` or `U` after the last slash turns the result into lower or
+upper case. Patterns are Java's regular expressions. Their syntax is translated to Python's, and a pattern with a
+feature that Python lacks is refused.
 """
 
 import re
@@ -36,13 +37,13 @@ class UnmappedCertificateError(Exception):
 
 class Rule(NamedTuple):
     pattern: re.Pattern[str] | None
-    """None: the whole name."""
+    """The pattern that the whole subject must match. None is the rule `DEFAULT`, which takes any subject as it is."""
     replacement: tuple[str | int, ...] = ()
-    """Texts, and numbers of groups."""
+    """The pieces of the replacement. A string is literal text, and an integer names a group of the pattern."""
     case: str = ""
 
     def apply(self, name: str) -> str | None:
-        """The name of the principal; None if the rule does not match."""
+        """Return the principal's name for a certificate's subject, or None if the rule does not match the subject."""
         if self.pattern is None:
             return name
         if self.pattern.fullmatch(name) is None:
@@ -55,7 +56,7 @@ class Rule(NamedTuple):
 
 
 class PrincipalMapping(NamedTuple):
-    """Makes principals of client certificates."""
+    """A list of rules, which is called with a client's certificate and returns the client's principal."""
 
     rules: tuple[Rule, ...]
 
@@ -69,7 +70,10 @@ class PrincipalMapping(NamedTuple):
 
 
 def parse_rules(text: str) -> PrincipalMapping:
-    """Raises ValueError, whose text completes "expected ...", for what is no rule."""
+    """Parse the value of `ssl.principal.mapping.rules`.
+
+    Raises ValueError for an invalid rule. The error's text is worded so that it can follow the word "expected".
+    """
     return PrincipalMapping(tuple(_rules(text.strip())))
 
 
@@ -91,7 +95,10 @@ def _rules(text: str) -> Iterator[Rule]:
 
 
 def _compile(pattern: str) -> re.Pattern[str]:
-    """Translate a Java pattern. As in Java, classes such as digits are ASCII, and a dot matches no end of a line."""
+    """Compile a Java pattern for Python. Raises ValueError if it is invalid or uses a feature that Python lacks.
+
+    As in Java, classes such as digits match only ASCII, and a dot matches no end of a line.
+    """
     translated, in_class = [], False
     for match in _PIECE.finditer(pattern):
         piece = match[0]
@@ -106,9 +113,11 @@ def _compile(pattern: str) -> re.Pattern[str]:
 
 
 def _replacement(text: str, pattern: re.Pattern[str]) -> Iterator[str | int]:
-    """Texts, and the numbers of the groups for `$1` or `${name}`. A backslash takes the next character as it is.
+    """Split a rule's replacement into literal texts and the group numbers of `$1` or `${name}`.
 
-    A number has as many digits as there are groups; `$9` is text if there are fewer.
+    A backslash makes the next character literal. After `$`, digits are read as long as they name a group of the
+    pattern, so `$12` is group 1 and a "2" unless there are twelve groups. A first digit that names no group is literal
+    text together with its `$`, or raises ValueError if the pattern has no groups at all.
     """
     groups, at = pattern.groups, 0
     while at < len(text):

@@ -1,7 +1,7 @@
-"""What clients use of their quotas on this node, and how long a client above one must wait.
+"""Measures how much of their quotas clients use on this node, and says how long a client above a quota must wait.
 
-All listeners ask here. Each node measures for itself, as in Kafka, so a client may use its limit at every node.
-Without any quota in the cluster `is_active` is False, and listeners need not ask anything else.
+All listeners ask here. Each node measures for itself, as in Kafka, so a client may use its whole limit at every node.
+If the cluster has no quota, `is_active` is False and listeners can skip all other calls.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,13 +20,13 @@ from metadata.integers import MAX_INT32
 from wire.errors import ErrorCode, RefusedError
 
 REMEMBERED_MAX: Final = 10_000
-"""Most measures, and most limits of clients, that a node keeps; a measure takes up to 2 KiB."""
+"""The most usage measures, and the most cached limits of clients, that a node keeps. A measure takes up to 2 KiB."""
 BRIEF: Final = frozenset((QuotaKey.REQUEST_PERCENTAGE, QuotaKey.CONNECTION_CREATION_RATE))
 """A client that exceeds one of these quotas waits for at most one window at a time, as in Kafka."""
 
 
 class Windows(Protocol):
-    """Over which time use is measured: a number of windows, and the length of each."""
+    """The settings for the time over which usage is measured: a number of windows, and the length of each window."""
 
     @property
     def windows(self) -> int: ...
@@ -34,14 +34,14 @@ class Windows(Protocol):
     def window_s(self) -> int: ...
     @property
     def controller_windows(self) -> int:
-        """The time of `controller_mutation_rate`."""
+        """The number of windows for the quota `controller_mutation_rate`, which has its own settings."""
 
     @property
     def controller_window_s(self) -> int: ...
 
 
 class AboveQuotaError(RefusedError):
-    """The client is above a quota; `wait_ms`: when it should try again."""
+    """The client is above a quota, and should try again after `wait_ms`."""
 
     def __init__(self, message: str, wait_ms: int) -> None:
         super().__init__(ErrorCode.THROTTLING_QUOTA_EXCEEDED, message)
@@ -49,7 +49,7 @@ class AboveQuotaError(RefusedError):
 
 
 def quota_client(identity: Identity, client_id: str | None) -> QuotaClient:
-    """The client as quotas name it; one without a client id has an empty one."""
+    """Return the user name and client id by which quotas are looked up. A missing client id counts as empty."""
     return QuotaClient(identity.principal.partition(":")[2], (client_id or "")[:MAX_NAME_CHARACTERS])
 
 
@@ -65,7 +65,7 @@ class QuotaUsage:
         self._waiting: dict[Callable[[], None], None] = {}
 
     def on_image_change(self, image: Image, _: Delta) -> None:
-        """Apply changed quotas at once, and end the waits that the former ones have caused."""
+        """Apply changed quotas at once, and end the waits that the former quotas have caused."""
         quotas = image.access.quotas
         if quotas is self._rules.quotas or quotas == self._rules.quotas:
             return
@@ -76,23 +76,23 @@ class QuotaUsage:
             end_wait()
 
     def until_change(self, end_wait: Callable[[], None]) -> Callable[[], None]:
-        """Call `end_wait` at each change of quotas; returns the function that ends this."""
+        """Register `end_wait` to be called at each change of the quotas. Return a function that unregisters it."""
         self._waiting[end_wait] = None
         return lambda: self._waiting.pop(end_wait, None)
 
     # -- clients ----------------------------------------------------------------------------------------------------
 
     def limits(self, key: QuotaKey) -> bool:
-        """Whether any client has such a limit."""
+        """Whether the cluster has a quota of this kind for any client."""
         return key in self._rules.keys
 
     def charge(self, key: QuotaKey, client: QuotaClient, amount: float) -> int:
-        """Count what a client used; returns for how many ms it must wait before it may use more."""
+        """Add `amount` to a client's usage, and return how many ms the client must wait before it may use more."""
         limit = self._limit(key, client)
         return 0 if limit is None else self._charge(key, limit, amount)
 
     def excess_ms(self, key: QuotaKey, client: QuotaClient) -> int:
-        """For how many ms a client must wait because of what it has used; 0 if it is not above its limit."""
+        """Return how many ms a client must wait because of its past usage; 0 if it is not above its limit."""
         limit = self._limit(key, client)
         return 0 if limit is None else self._wait_ms(key, limit, self._measure(key, limit))
 
@@ -102,7 +102,7 @@ class QuotaUsage:
             raise AboveQuotaError(f"you are above your quota {key}: try again in {wait_ms} ms", wait_ms)
 
     def burst(self, key: QuotaKey, client: QuotaClient) -> int:
-        """The most that a client can use at once without having to wait."""
+        """Return the largest amount that a client without recent usage can use at once and not have to wait."""
         limit = self._limit(key, client)
         if limit is None:
             return MAX_INT32
@@ -111,9 +111,10 @@ class QuotaUsage:
 
     @contextmanager
     def changing_partitions(self, client: QuotaClient, count: int, *, refuses: bool = True) -> Iterator[None]:
-        """Count partitions that a client creates or deletes; a refused change does not count.
+        """Charge a client for the `count` partitions that it creates or deletes in the `with` block.
 
-        With `refuses`, raises AboveQuotaError before the change if the client is above its limit already (KIP-599).
+        The charge is taken back if the block raises RefusedError. With `refuses`, this raises AboveQuotaError before
+        the block if the client is above its limit already (KIP-599).
         """
         key = QuotaKey.CONTROLLER_MUTATION_RATE
         if refuses:
@@ -126,7 +127,10 @@ class QuotaUsage:
             raise
 
     def charge_connection(self, address: str) -> int:
-        """Count a new connection; returns 0, or for how many ms the address must wait, and then it does not count."""
+        """Count a new connection and return 0, if the address is within its rate of connections.
+
+        Otherwise return how many ms the address must wait. The connection is not counted then.
+        """
         key = QuotaKey.CONNECTION_CREATION_RATE
         per_second = self._rules.connection_limit(address)
         if per_second is None:
@@ -173,10 +177,7 @@ class QuotaUsage:
         return measure
 
     def _forget_some(self) -> None:
-        """Drop the measures without recent use.
-
-        If too many remain, drop the oldest until a tenth of the space is free.
-        """
+        """Drop the measures without recent use, and then the oldest until a tenth of `REMEMBERED_MAX` is free."""
         now_ms = self._now_ms()
         kept = {name: measure for name, measure in self._measures.items() if not measure.equals_new(now_ms)}
         too_many = max(len(kept) - REMEMBERED_MAX * 9 // 10, 0)

@@ -1,4 +1,4 @@
-"""Whether consumers may read topics: asked when a partition is looked up, and again when the rules change."""
+"""Checks whether consumers may read topics. Callers ask when they look a partition up, and when the ACLs change."""
 
 from collections.abc import Callable
 from uuid import UUID
@@ -20,12 +20,15 @@ class ReadRights:
         self._image = image
 
     def may_have_lost(self, identity: Identity) -> bool:
-        """Whether the client may have lost rights by the latest change."""
+        """Whether the latest change of the ACLs or of access control may have taken a right from the client."""
         losers = self._authorizer.lost_by
         return losers is None or identity.principal in losers
 
     def check(self, identity: Identity, topic: UUID | str) -> None:
-        """Raise RefusedError unless the client may read the topic. Any client may learn that a topic id is unknown."""
+        """Raise RefusedError unless the client may read the topic.
+
+        An unknown topic id passes the check, because any client may learn that no topic has that id.
+        """
         if self._authorizer.is_off:
             return
         allowed, key = self._allowed.of(identity), topic if isinstance(topic, str) else topic.int

@@ -1,10 +1,11 @@
-"""The public keys that sign tokens: a JSON Web Key Set (RFC 7517) from a file or a web server.
+"""The public keys that check the signatures of tokens: a JSON Web Key Set (RFC 7517) from a file or a web server.
 
-It is read in a thread, with a limit for size and time: for the first token, and from then on in the background every
-`sasl.oauthbearer.jwks.endpoint.refresh.ms`. A token with a known key never waits, and if a read fails, the known keys
-stay valid. A token with an unknown key waits for a read, since issuers replace their keys. Anyone can send such
-tokens, so they cause a few reads at once, then one every ten seconds.
-Invariant: secret keys of a set are never used, so a token can't be signed with a public one.
+The set is read in a thread, with limits for size and time. It is first read for the first token, and from then on in
+the background every `sasl.oauthbearer.jwks.endpoint.refresh.ms`. A token with a known key never waits, and if a read
+fails, the known keys stay valid. A token with an unknown key waits for a read, since issuers replace their keys. Any
+client can send such tokens, so they may cause only a few reads at once, and then one read every ten seconds.
+
+Invariant: the secret (symmetric) keys of a set are never used, so a client can't sign a token with a published key.
 """
 
 import asyncio
@@ -32,7 +33,7 @@ from kraft.tls.contexts import public_client_context
 ALGORITHMS: Final = (
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
 )  # fmt: skip
-"""Signatures with a private key. What a token says of its algorithm never adds one."""
+"""The accepted algorithms, all of which sign with a private key. A token's header can never add another algorithm."""
 KEY_TYPES: Final = ("RSA", "EC", "OKP")
 KEY_SET_BYTES_MAX: Final = 1 << 20
 READ_DEADLINE_S: Final = 5.0
@@ -41,7 +42,7 @@ UNKNOWN_KEY_WAIT_S: Final = 10.0
 UNKNOWN_KEY_INTERVAL_MS: Final = 10_000
 UNKNOWN_KEY_READS_AT_ONCE: Final = 3
 HEADERS: Final = {"User-Agent": "kraft", "Accept": "application/jwk-set+json, application/json, */*"}
-"""Some providers block Python's own name."""
+"""The headers of the request for the key set. Some providers block Python's default User-Agent."""
 
 _log: Final = logger()
 
@@ -68,17 +69,20 @@ class TokenKeys:
         self._read = read or read_key_set
         self._keys: tuple[SigningKey, ...] = ()
         self.are_current = False
-        """Whether the last read succeeded."""
+        """Whether the last read of the key set succeeded."""
         self._tasks = tasks
         self._backoff = Backoff(settings.retry_backoff_ms / 1000, settings.retry_backoff_ms_max / 1000)
         self._reading: asyncio.Task[None] | None = None
         self._next_read: asyncio.TimerHandle | None = None
         self._paid_until_ms = float("-inf")
-        """Limits the reads for unknown keys: each moves this time one interval ahead, and it may not run far ahead of
-        now."""
+        """The state of the rate limit for the reads that unknown keys cause. Each such read moves this time one
+        interval ahead, and it may be at most `UNKNOWN_KEY_READS_AT_ONCE` intervals ahead of the present."""
 
     async def find(self, key_id: str | None) -> SigningKey | None:
-        """The key of this id; without an id, the only key."""
+        """Return the key with this id, or None. For an unknown id, the key set is read again if the rate limit allows.
+
+        A token without a key id gets the set's key if the set has exactly one.
+        """
         if (found := self._known(key_id)) is not None:
             return found
         with suppress(TimeoutError):
@@ -97,7 +101,10 @@ class TokenKeys:
         return next((key for key in self._keys if key.key_id == key_id), None)
 
     async def _look_for(self, key_id: str | None) -> None:
-        """Wait for the read under way. It may have begun before the key was published, so one more may follow."""
+        """Wait for a read of the key set that could bring this key, unless the rate limit forbids another read.
+
+        A read that is under way may have begun before the key was published, so a second read may follow it.
+        """
         if self._reading is not None:
             await asyncio.wait({self._reading})
             if self._known(key_id) is not None or not self.are_current:
@@ -135,7 +142,7 @@ class TokenKeys:
 
 
 def parse_key_set(content: bytes) -> tuple[SigningKey, ...]:
-    """The keys that can check signatures. Raises ValueError if there are none."""
+    """Return the keys in a JSON Web Key Set that can check signatures. Raises ValueError if there are none."""
     try:
         entries = json.loads(content)["keys"]
         found = [key for entry in entries if (key := _signing_key(entry)) is not None]
@@ -147,10 +154,11 @@ def parse_key_set(content: bytes) -> tuple[SigningKey, ...]:
 
 
 def _signing_key(entry: dict[str, Any]) -> SigningKey | None:
-    """None for secret keys, keys for encryption, and kinds that are unknown here."""
+    """Return the public key in an entry of a key set; None for a secret key, an encryption key or an unknown kind."""
     if entry.get("kty") not in KEY_TYPES or entry.get("use", "sig") != "sig":
         return None
     algorithms = ALGORITHMS if entry.get("alg") is None else tuple({entry["alg"]}.intersection(ALGORITHMS))
+    # "d" is the private part of a key. If a set has it by mistake, PyJWK would build the private key.
     public = {name: value for name, value in entry.items() if name != "d"}
     try:
         return SigningKey(entry.get("kid"), algorithms, PyJWK.from_dict(public).key) if algorithms else None
@@ -159,21 +167,22 @@ def _signing_key(entry: dict[str, Any]) -> SigningKey | None:
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    """A redirect could lead to a server that the operator did not name."""
+    """Refuses to follow redirects, because a redirect could lead to a server that the operator did not name."""
 
     def redirect_request(self, *_: Any) -> None:
         return None
 
 
 def read_key_set(url: str) -> bytes:
-    """Read `file:`, `https:` or `http:`, within limits. Raises OSError."""
+    """Return the content of a `file:`, `https:` or `http:` URL. Raises OSError, also if it is too large or too slow."""
     parts = urllib.parse.urlsplit(url)
     if parts.scheme == "file":
         with Path(urllib.request.url2pathname(parts.path)).open("rb") as file:
             return _checked(file.read(KEY_SET_BYTES_MAX + 1))
     deadline_s = time.monotonic() + READ_DEADLINE_S
     handlers: list[urllib.request.BaseHandler] = [_NoRedirects()]
-    if parts.scheme == "http":  # a proxy could replace the keys, and would not reach this machine
+    # Plain HTTP never uses a proxy, which could replace the keys and would not reach a server on this machine.
+    if parts.scheme == "http":
         handlers.append(urllib.request.ProxyHandler({}))
     else:
         handlers.append(urllib.request.HTTPSHandler(context=public_client_context()))

@@ -1,4 +1,4 @@
-"""What tokens of a login by OAUTHBEARER, or of HTTP's `Authorization: Bearer`, must be like."""
+"""The settings for checking the tokens of OAUTHBEARER logins and of HTTP's `Authorization: Bearer`."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -15,9 +15,9 @@ WITHOUT_AUDIENCE: Final = (
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TokenSettings:
     keys_url: str = ""
-    """Where the public keys are that sign tokens (a JWKS); empty: there are no tokens."""
+    """The URL of the public keys that check tokens (a JSON Web Key Set). If it is empty, no token is accepted."""
     audiences: tuple[str, ...] = ()
-    """A token must be for one of these; empty: it must name none."""
+    """The accepted audiences, of which a token must name one. If there are none, a token must not name an audience."""
     issuer: str = ""
     clock_skew_s: int = 30
     user_claim: str = "sub"

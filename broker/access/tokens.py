@@ -1,8 +1,8 @@
-"""Checks signed tokens (JWT, RFC 7519): those of OAUTHBEARER logins and of HTTP's `Authorization: Bearer`.
+"""Checks the signed tokens (JWT, RFC 7519) of OAUTHBEARER logins and of HTTP's `Authorization: Bearer`.
 
-Refuses unsigned tokens, those signed with a shared secret, expired ones, and those of another issuer or for another
-audience; without an expected audience, that is every audience.
-Imported only where `sasl.oauthbearer.jwks.endpoint.url` is set.
+A token is refused if it is unsigned, signed with a shared secret, expired, of another issuer or for another audience.
+If no audience is configured, every token that names an audience is refused. A node imports this module only if
+`sasl.oauthbearer.jwks.endpoint.url` is set.
 """
 
 import json
@@ -28,7 +28,7 @@ LOGGED_AUDIENCES_MAX: Final = 20
 
 
 class TokenError(Exception):
-    """The token is refused; the text says why, and holds nothing of it."""
+    """The token is refused. The message says why, and never quotes any part of the token."""
 
 
 class UndecidedTokenError(TokenError):
@@ -38,7 +38,7 @@ class UndecidedTokenError(TokenError):
 class VerifiedToken(NamedTuple):
     principal: str
     lifetime_ms: int
-    """How long it is still valid; at least 1."""
+    """How much longer the token is valid, including the allowed clock skew; at least 1."""
 
 
 class Tokens:
@@ -52,7 +52,10 @@ class Tokens:
         metadata_version: Callable[[], int | None],
         read: Callable[[str], bytes] | None = None,
     ) -> None:
-        """`metadata_version`: the cluster's; None while the node does not know it. `read` gets the key set."""
+        """`metadata_version` returns the cluster's metadata version, or None while the node does not know it.
+
+        `read` returns the key set at a URL, and is `read_key_set` by default.
+        """
         self._metadata_version = metadata_version
         self._logged_audiences: set[str] = set()
         self._settings = settings
@@ -62,7 +65,7 @@ class Tokens:
         self._signatures = PyJWS(algorithms=list(ALGORITHMS))
 
     async def verify(self, text: str) -> VerifiedToken:
-        """The token's user. Raises TokenError."""
+        """Check a token, and return its principal and its remaining lifetime. Raises TokenError if it is refused."""
         if len(text) > TOKEN_CHARACTERS_MAX:
             raise TokenError("the token is too long")
         claims = _claims(self._payload(text, await self._key_of(text)))
@@ -111,7 +114,7 @@ class Tokens:
     def _check_unexpected_audience(self, audience: str) -> None:
         """Refuse a token that names an audience although none is expected (RFC 7519, 4.1.3).
 
-        Below metadata version 4 it is accepted, since older nodes accept it and all nodes must give the same answer.
+        Below metadata version 4 the token passes, since older nodes accept it and all nodes must give the same answer.
         """
         version = self._metadata_version()
         if version is None:
