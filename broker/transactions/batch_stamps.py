@@ -1,6 +1,7 @@
-"""Makes finished record batches a part of a transaction, or plain again, without encoding their records again.
+"""Makes finished record batches part of a transaction, or plain again, by rewriting only their headers.
 
-All functions compute new CRCs: the caller has built the batches, or has checked the old ones (S18).
+All functions compute new CRCs, which would hide damage. So the caller must have built the batches itself, or have
+checked their old CRCs (S18).
 """
 
 import struct
@@ -27,7 +28,10 @@ _NO_PRODUCER: Final = Producer(NO_PRODUCER_ID, -1)
 
 
 def in_transaction(batches: bytes | bytearray, producer: Producer) -> bytes:
-    """Return the batches as the first ones that the producer writes to a partition in its epoch."""
+    """Return the batches marked as transactional batches of `producer`, with sequences that begin at 0.
+
+    So they must be the first batches that the producer writes to the partition in its epoch.
+    """
     stamped, sequence = [], 0
     for batch in iterate_batches(batches):
         stamped.append(_stamp(batch, batch.attributes | TRANSACTIONAL_BIT, producer, sequence))
@@ -36,12 +40,12 @@ def in_transaction(batches: bytes | bytearray, producer: Producer) -> bytes:
 
 
 def without_transaction(batch: RecordBatch) -> bytearray:
-    """Return the batch without its producer, so that any log takes it."""
+    """Return a copy of the batch without its producer and its transactional flag, so that any log accepts it."""
     return _stamp(batch, batch.attributes & ~TRANSACTIONAL_BIT, _NO_PRODUCER, NO_SEQUENCE)
 
 
 def without_producers(batches: Sequence[RecordBatch]) -> bytearray:
-    """Join the batches, each as `without_transaction` returns it."""
+    """Join the batches into one buffer, and remove the producer and the transactional flag from each batch."""
     joined, position = bytearray().join(batch.buffer for batch in batches), 0
     for batch in batches:
         if batch.producer_id != NO_PRODUCER_ID:

@@ -1,6 +1,6 @@
 """What a broker asks of the coordinator of a transaction, and what a coordinator asks of the leaders of partitions.
 
-The names of the classes and of their fields are sent to other brokers.
+The names of the classes and of their fields are sent to other brokers, so they are part of the protocol.
 """
 
 from typing import Final, NamedTuple
@@ -12,14 +12,18 @@ from broker.transactions.transaction import Transaction, TransactionPartition
 from wire.markers import Marker
 
 WAIT_MS: Final = 100
-"""How long a request waits for the previous transaction to end, before it gets CONCURRENT_TRANSACTIONS. That error
-makes a client pause for longer."""
+"""How long a request waits for the previous transaction to end before it gets CONCURRENT_TRANSACTIONS. Waiting is
+faster, because a client that gets this error pauses for longer."""
 REPLICAS_WAIT_MS: Final = 5_000
 """How long a call waits until the replicas have its records."""
 
 
 class InitProducer(BrokerCall[Transaction], frozen=True):
-    """Fence earlier producers of the id; the caller goes on as `Transaction.producer`."""
+    """Asks the coordinator for a producer id and epoch, and fences the earlier producers of the transactional id.
+
+    The caller goes on with the `producer` of the answer. `expected` is the caller's present id and epoch if it recovers
+    from an error (KIP-360).
+    """
 
     transactional_id: str
     timeout_ms: int
@@ -27,13 +31,15 @@ class InitProducer(BrokerCall[Transaction], frozen=True):
 
 
 class Membership(NamedTuple):
-    """`missing`: the partitions of the call that are not in the transaction."""
+    """The answer to `AddPartitions`. `missing` has the partitions of the call that are not in the transaction."""
 
     coordinator_epoch: int
     missing: tuple[TransactionPartition, ...]
 
 
 class AddPartitions(BrokerCall[Membership], frozen=True):
+    """Asks the coordinator to add partitions to a transaction, or with `verify_only` just whether it has them."""
+
     transactional_id: str
     producer: Producer
     partitions: tuple[TransactionPartition, ...]
@@ -41,31 +47,38 @@ class AddPartitions(BrokerCall[Membership], frozen=True):
 
 
 class EndTransaction(BrokerCall[Producer], frozen=True, kw_only=True):
-    """Answered with the caller's next id and epoch when the decision is durable; the markers follow."""
+    """Asks the coordinator to commit or abort a transaction. With `raises_epoch` the producer gets a new epoch.
+
+    The answer is the id and epoch that the producer uses next. It comes as soon as the decision is durable, and the
+    markers are written afterwards.
+    """
 
     transactional_id: str
     producer: Producer
     commits: bool
     raises_epoch: bool
     receipt: bytes | None = None
-    """Stored together with a decision to commit."""
+    """The receipt of an atomic HTTP batch. A commit stores it with its decision, as `Transaction.receipt`."""
 
 
 class AwaitEnd(BrokerCall[Transaction], frozen=True):
-    """Answered when every marker of the last decision is below its high watermark."""
+    """Asks the coordinator for the state of an id, once all partitions have committed the markers of its decision.
+
+    If the markers take longer than `wait_ms`, the answer is CONCURRENT_TRANSACTIONS.
+    """
 
     transactional_id: str
     wait_ms: int = REPLICAS_WAIT_MS
 
 
 class AbortTransaction(BrokerCall[Transaction], frozen=True):
-    """An operator aborts the ongoing transaction, as its timeout would."""
+    """An operator's request to abort the ongoing transaction of an id. It fences the producer, as a timeout would."""
 
     transactional_id: str
 
 
 class MarkedPartition(NamedTuple):
-    """A marker is for one leader epoch, so that a late one is not written by a later leader."""
+    """A partition that needs a marker. It names the leader epoch, so that a later leader refuses a late call."""
 
     topic_id: UUID
     partition: int
@@ -73,7 +86,10 @@ class MarkedPartition(NamedTuple):
 
 
 class WriteMarkers(BrokerCall[list[int]], frozen=True):
-    """Answered with an error code for each partition, when the markers are committed."""
+    """Asks a leader to append a marker to its partitions.
+
+    The answer has an error code for each partition, and comes when the markers are committed.
+    """
 
     marker: Marker
     raised_epoch: bool

@@ -1,11 +1,14 @@
 """The coordinator of the transactional ids in one partition of `__transaction_state`, as a pure core.
 
-`transitions` has the rules; this module orders their effects. A state counts as soon as it is in the log, so the next
-transaction can begin while the last one's Complete record is replicated. Each answer is a `Transaction` or a
-`RefusedError`. Invariants:
-- T2: an answer waits until the state that it rests on is below the high watermark;
-- T1: markers leave only after the decision is below the high watermark, and Complete is written only after all of them;
-- T3, S20: an ongoing transaction has a deadline on the monotonic clock; a new coordinator starts its timeout again.
+`transitions` has the rules, and this module orders the writes, answers and timers that follow from them. A state counts
+as soon as it is in the log, so the next transaction can begin while the Complete record of the previous transaction is
+still being replicated. Each answer is a `Transaction` or a `RefusedError`.
+
+Invariants
+- T2: an answer waits until the state that it rests on is below the high watermark.
+- T1: markers are sent only after the decision is below the high watermark, and Complete is written only after all
+  markers are committed.
+- T3, S20: an ongoing transaction has a deadline on the monotonic clock. A new coordinator starts the timeout again.
 """
 
 from collections import deque
@@ -26,17 +29,25 @@ from broker.transactions.transaction import ENDING, State, Transaction
 from wire.errors import ErrorCode, RefusedError
 
 RETRY_MS: Final = 100
-"""The pause before the coordinator repeats a write of its own that the log has refused."""
+"""The pause before the coordinator repeats a write that no client asked for, such as an abort at the timeout."""
 EXPIRY_RETRY_MS: Final = 10_000
 LOADED_LIFETIME_MS_MIN: Final = 3_600_000
-"""A loaded id does not expire sooner than this, since its age comes from the wall clock, which may be wrong."""
+"""An id that was loaded from the log lives at least this long, unless ids expire sooner by the settings. Its age comes
+from the wall clock, which may be wrong."""
 DUE_AT_ONCE: Final = 100
 
 TransactionAnswer = Transaction | RefusedError
 Rule = Callable[[Transaction, Now], Transaction]
+"""Returns the state of an id after a request, or the same object if nothing changes. May raise RefusedError."""
 
 
 class Timer(Enum):
+    """What a deadline of a transactional id is for.
+
+    TIMEOUT aborts an ongoing transaction, COMPLETION repeats the write of Complete, and EXPIRY deletes an idle id.
+    WAITING ends the wait of requests for a transaction that is still ending.
+    """
+
     TIMEOUT = auto()
     COMPLETION = auto()
     EXPIRY = auto()
@@ -48,13 +59,13 @@ class _Request(NamedTuple):
     rule: Rule
     deadline_ms: float
     always_writes: bool
-    """Whether to write the state even if the request is a repeat. The write proves that this is still the
-    coordinator."""
+    """Whether to write the state even if the request changes nothing. The commit of that write proves that this broker
+    is still the coordinator (S23)."""
 
 
 @dataclass(slots=True)
 class _Uncommitted:
-    """A write, and the answers that wait for it."""
+    """A write of an id's state that is not committed yet, and the answers that wait for its commit."""
 
     answers: list[tuple[Call[TransactionAnswer], TransactionAnswer]] = field(default_factory=list)
     is_appended: bool = False
@@ -63,7 +74,10 @@ class _Uncommitted:
 
 
 class TransactionCoordinator:
-    """The transactional ids whose records lie in one partition."""
+    """Holds the state of the transactional ids in one partition, and decides their requests and timeouts.
+
+    It does no I/O. The driver carries out `effects`, and empties `decided` and `timed_out`.
+    """
 
     def __init__(self, settings: TransactionSettings, new_producer: transitions.NewProducer) -> None:
         self.effects: Effects[tuple[Timer, str]] = Effects()
@@ -77,11 +91,16 @@ class TransactionCoordinator:
         self._new_producer = new_producer
         self._uncommitted: dict[str, _Uncommitted] = {}
         self._waiting: dict[str, list[_Request]] = {}
+        """The requests of each id that wait, either for a write to be appended or for the last transaction to end."""
 
     # ---- requests
 
     def init_producer(self, call: Call[TransactionAnswer], asked: InitProducer, now: Now) -> None:
-        """The answer is PrepareAbort if the producer must ask again; raises the errors of `new_producer`."""
+        """Give a producer its id and epoch, and fence the earlier producers of its transactional id (T4).
+
+        If a transaction is ongoing, it is aborted first: the answer then has the state PrepareAbort, and the producer
+        must ask again. Raises RefusedError for an invalid timeout, and if a new id can't get a producer id.
+        """
         name, limit_ms = asked.transactional_id, self._settings.timeout_ms_max
         if not 0 < asked.timeout_ms <= limit_ms:
             raise RefusedError(
@@ -137,11 +156,14 @@ class TransactionCoordinator:
         def rule(known: Transaction, _: Now) -> Transaction:
             if known.state is State.ONGOING:
                 return transitions.fence(known, self._new_producer)
+            # No transaction is ongoing. The request succeeds as a repeat if the last one was aborted, and fails
+            # otherwise.
             return transitions.end_in_epoch(known, known.next_producer, commits=False)
 
         self._handle(asked.transactional_id, _Request(call, rule, now.monotonic_ms, always_writes=True), now)
 
     def _handle(self, name: str, request: _Request, now: Now) -> None:
+        """Apply a request's rule to the id's state, write the result and answer, or make the request wait."""
         if self._is_appending(name):
             self._waiting.setdefault(name, []).append(request)
             return
@@ -170,7 +192,7 @@ class TransactionCoordinator:
             self._handle(name, request, now)
 
     def _answer(self, name: str, call: Call[TransactionAnswer], answer: TransactionAnswer) -> None:
-        """Answer when the last write of the id is committed."""
+        """Send the answer once the last write of the id is committed (T2). If that write fails, send the error."""
         write = self._uncommitted.get(name)
         if write is None:
             self.effects.answer(call, answer)
@@ -182,11 +204,15 @@ class TransactionCoordinator:
     # ---- the log
 
     def load(self, transaction: Transaction) -> None:
-        """Take the last record of an id, before `start`."""
+        """Take the state of an id that was read from the log. Call it for all records before `start`."""
         self.transactions[transaction.transactional_id] = transaction
 
     def start(self, now: Now) -> None:
-        """Go on where the last coordinator stopped."""
+        """Resume the work of the previous coordinator, after all ids are loaded.
+
+        Ongoing transactions get their whole timeout again, decided transactions get their markers again, and idle ids
+        get a timer for their expiry.
+        """
         lifetime_ms = self._settings.id_expiration_ms
         for name, known in self.transactions.items():
             if known.state is State.ONGOING:
@@ -198,11 +224,15 @@ class TransactionCoordinator:
                 self._set(Timer.EXPIRY, name, min(left_ms, lifetime_ms), now)
 
     def _is_appending(self, name: str) -> bool:
-        """Whether a write of this id is not yet in the log. The log may refuse it, so no request can build on it."""
+        """Whether a write of this id is not in the log yet. The log may still refuse it, so the id's requests wait."""
         write = self._uncommitted.get(name)
         return write is not None and not write.is_appended
 
     def _write(self, changed: Transaction, now: Now, on_appended: Callable[[], None] = lambda: None) -> None:
+        """Ask the driver to write an id's new state.
+
+        The state takes effect when it is appended. Answers and markers wait until it is committed.
+        """
         changed = replace(changed, update_ms=now.wall_ms)
         name = changed.transactional_id
         known, earlier, write = self.transactions.get(name), self._uncommitted.get(name), _Uncommitted()
@@ -227,6 +257,8 @@ class TransactionCoordinator:
             write.failure = RefusedError(code, f"the state of {name!r} could not be replicated: try again")
             self.effects.answers += [(call, write.failure) for call, _ in write.answers]
             write.answers.clear()
+            # A write that never reached the log has changed nothing, so answers depend on the earlier write again. An
+            # appended write may still be committed, so it stays, and answers get its failure until then.
             if not write.is_appended:
                 del self._uncommitted[name]
                 if earlier is not None and not earlier.is_committed:
@@ -236,7 +268,7 @@ class TransactionCoordinator:
         self.effects.writes.append(Write([transaction_record(changed)], committed, failed, appended))
 
     def _enter(self, changed: Transaction, now: Now, *, is_new_state: bool) -> None:
-        """Take a state that is in the log, with its timer."""
+        """Make a state that was appended to the log the id's current state, and set the timer that the state needs."""
         name = changed.transactional_id
         self.transactions[name] = changed
         if is_new_state:
@@ -252,11 +284,11 @@ class TransactionCoordinator:
     # ---- the coordinator's own steps
 
     def on_markers_written(self, name: str, now: Now) -> None:
-        """Every partition of a `decided` transaction has committed its marker."""
+        """Write the Complete state of a transaction from `decided`, whose markers all partitions have committed."""
         self._step(Timer.COMPLETION, name, now)
 
     def expire(self, now: Now) -> None:
-        """Handle deadlines that have passed; the driver calls again if there are more."""
+        """Handle up to `DUE_AT_ONCE` deadlines that have passed. The driver calls again if there are more."""
         for _ in range(DUE_AT_ONCE):
             if (due := self.effects.deadlines.pop_due(now.monotonic_ms)) is None:
                 return
@@ -267,7 +299,10 @@ class TransactionCoordinator:
                 self._step(timer, name, now)
 
     def _step(self, timer: Timer, name: str, now: Now) -> None:
-        """Write the next state; the timer repeats this until the log has it."""
+        """Write the state that a timer calls for: Complete, Dead for an expired id, or the abort after a timeout.
+
+        The timer is set again first, so that the write is repeated if the log refuses it. `_enter` clears the timer.
+        """
         self._set(timer, name, EXPIRY_RETRY_MS if timer is Timer.EXPIRY else RETRY_MS, now)
         if self._is_appending(name):
             return
@@ -277,7 +312,9 @@ class TransactionCoordinator:
         elif timer is Timer.EXPIRY:
             self._write(replace(known, state=State.DEAD), now)
         else:
-            with suppress(RefusedError):  # the epochs are used up, and the next producer id is not there yet
+            # If the producer's epochs are used up, `fence` needs a new producer id, and fails while none is available.
+            # The timer then tries again.
+            with suppress(RefusedError):
                 self._write(transitions.fence(known, self._new_producer), now, lambda: self.timed_out.append(known))
 
     def _set(self, timer: Timer, name: str, after_ms: float, now: Now) -> None:

@@ -1,9 +1,10 @@
 """Keeps a producer's later batches from overtaking the first batch of its transaction in a partition.
 
-A leader refuses the first batch if it cannot verify the transaction, and may then succeed with the second. If the log
-may have forgotten the producer, it accepts that second batch with any sequence. librdkafka takes this as an
-acknowledgement of both, and commits without the first one (T1). Any other log answers OUT_OF_ORDER_SEQUENCE_NUMBER, at
-which librdkafka gives up the transaction. Kafka's VerificationStateEntry has the same purpose.
+A leader refuses the first batch if it cannot verify the transaction, and the verification may then succeed for the
+second batch. What follows depends on the log. A log that may have forgotten the producer accepts the second batch with
+any sequence. librdkafka takes this as an acknowledgement of both batches, and commits without the first batch (T1). Any
+other log answers OUT_OF_ORDER_SEQUENCE_NUMBER, at which librdkafka gives up the transaction. Kafka's
+VerificationStateEntry has the same purpose as this module.
 """
 
 from collections import OrderedDict
@@ -16,11 +17,11 @@ from broker.replication.replica import Replica
 from wire.errors import ErrorCode, RefusedError
 
 LIFETIME_MS: Final = 60_000
-"""How long a sequence is remembered: by then all batches that were in flight behind a refused one have arrived."""
+"""How long a sequence is remembered. By then all batches that were in flight behind a refused batch have arrived."""
 REMEMBERED_MAX: Final = 100_000
 
 _Key = tuple[UUID, int, int]
-"""Topic id, partition and producer id."""
+"""Identifies one producer in one partition: the topic id, the partition and the producer id."""
 
 
 class _First(NamedTuple):
@@ -30,17 +31,19 @@ class _First(NamedTuple):
 
 
 class FirstSequences:
-    """The sequence with which a producer has tried to begin its transaction in a partition."""
+    """Remembers the sequence with which each producer has tried to begin its transaction in a partition."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._first: OrderedDict[_Key, _First] = OrderedDict()
-        """Oldest first."""
+        """The first sequence of each producer in each partition. The entries that were seen longest ago come first."""
 
     def check(self, replica: Replica, producer: Producer, sequence: int, *, raises_epochs: bool) -> None:
-        """Raise RefusedError if the batch would overtake the first one. Call it before any other check of the batch.
+        """Raise RefusedError if a batch would overtake the first batch of its transaction in this partition.
 
-        `raises_epochs`: each transaction of the producer begins with sequence 0 (KIP-890).
+        Call this before any other check of the batch, so that a first batch is noted even if it is then refused.
+        `raises_epochs` says that each transaction of the producer has a new epoch, and so begins with sequence 0
+        (KIP-890).
         """
         if replica.log.has_open_transaction(*producer):
             return
@@ -55,12 +58,14 @@ class FirstSequences:
         is_due = not accepts_any and state.expects(*producer, sequence)
         first = self._first.get(key)
         if not is_due and first is not None and first.epoch == producer.epoch and first.sequence < sequence:
-            raise _overtaking_error(ErrorCode.NOT_ENOUGH_REPLICAS, sequence, first.sequence)  # every client retries it
+            # The code is NOT_ENOUGH_REPLICAS because every client retries after it.
+            raise _overtaking_error(ErrorCode.NOT_ENOUGH_REPLICAS, sequence, first.sequence)
         if is_due or accepts_any:
             self._first[key] = _First(producer.epoch, sequence, now_ms)
             self._first.move_to_end(key)
 
     def on_marker(self, replica: Replica, producer_id: int) -> None:
+        """Forget the producer's first sequence in this partition, because a marker has ended its transaction."""
         self._first.pop((*replica.key, producer_id), None)
 
     def _forget_old(self, now_ms: float) -> None:

@@ -1,8 +1,8 @@
 """Finds the transactions that do not end by themselves (T3), among this broker's partitions and transactional ids.
 
-Advice for operators: no decision depends on it. A trouble counts once it has lasted `LASTING_MS` on the monotonic
-clock under one leader, so neither a long transaction nor a failover is reported. Nothing runs in a cluster that has
-never had a transaction.
+The findings are only advice for operators, and no decision depends on them. A transaction is reported once it has been
+stuck for `LASTING_MS` on the monotonic clock under one leader, so neither a long transaction nor a failover is
+reported. Nothing runs in a cluster that has never had a transaction.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from wire.errors import RefusedError
 
 CHECK_INTERVAL_S: Final = 5.0
 SUSPECT_MS: Final = 5_000
-"""Coordinators are asked about transactions that have been open this long."""
+"""A leader asks the coordinators about each transaction that has been open in its partition for this long."""
 LASTING_MS: Final = 30_000
 LISTED_MAX: Final = 100
 """The most hanging transactions that one broker lists in an answer or in its log."""
@@ -35,7 +35,11 @@ AT_ONCE: Final = 200
 
 
 class Hanging(Struct, frozen=True, kw_only=True):
-    """A hanging transaction. Only a partition's leader knows its first offset, and only a coordinator its id."""
+    """A transaction that hangs, and why.
+
+    `first_offset` is set only if a partition's leader has found the transaction. `transactional_id` is set only if a
+    coordinator has found it, and `topic` and `partition` then name the coordinator's partition.
+    """
 
     cause: HangingCause
     topic: str
@@ -55,7 +59,10 @@ class ListHanging(BrokerCall[HangingList], frozen=True):
 
 
 class _Suspect(NamedTuple):
-    """A transaction that may hang. Two checks find an equal value if it has made no progress between them."""
+    """A transaction that may hang. Two checks produce equal suspects if the transaction has made no progress.
+
+    `stage` is a value that changes with such progress. `allowed_ms` is the time that the stage may rightly take.
+    """
 
     transaction: Hanging
     stage: Hashable
@@ -73,7 +80,10 @@ def open_transactions_of(replica: Replica) -> list[OpenTransaction]:
 
 
 class HangingWatch:
-    """Used on the node's loop."""
+    """Checks every few seconds for hanging transactions on this broker, and lists those of the whole cluster.
+
+    Use it on the node's loop only.
+    """
 
     def __init__(
         self,
@@ -102,6 +112,7 @@ class HangingWatch:
             await self.check()
 
     async def check(self) -> None:
+        """Collect the current suspects, and report those that have stayed the same for too long as hanging."""
         suspects = [*await self._in_partitions(), *await self._at_coordinators()]
         now_ms, before = self._node.clock.monotonic_ms(), set(self._hanging)
         self._since_ms = {one: self._since_ms.get(one, now_ms) for one in suspects}
@@ -125,6 +136,7 @@ class HangingWatch:
         )
 
     async def _in_partitions(self) -> list[_Suspect]:
+        """Return the old open transactions in the partitions that this broker leads, if no coordinator claims them."""
         old: list[tuple[Replica, OpenTransaction]] = []
         for number, replica in enumerate(self._node.replicas(), 1):
             old += [(replica, one) for one in open_transactions_of(replica) if one.open_ms >= SUSPECT_MS]
@@ -150,6 +162,7 @@ class HangingWatch:
         ]
 
     async def _at_coordinators(self) -> list[_Suspect]:
+        """Return all unfinished transactions that this broker coordinates. Ongoing ones are allowed their timeout."""
         suspects = []
         for shard in self._search.shards():
             for one in self._search.unfinished_in(shard):
@@ -170,7 +183,7 @@ class HangingWatch:
         return HangingList(self._hanging[:LISTED_MAX], len(self._hanging))
 
     async def list_all(self) -> tuple[HangingList, list[str]]:
-        """What the brokers have found, and why some can't be asked."""
+        """Return the hanging transactions that all brokers have found, and why any broker could not be asked."""
         unanswered: list[str] = []
 
         async def ask(broker_id: int) -> HangingList:

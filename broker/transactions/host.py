@@ -1,9 +1,10 @@
 """The transactions that this broker coordinates: a shard for each partition of `__transaction_state` that it leads.
 
-Requests raise RefusedError with the codes of Kafka's newest versions. After one of `RETRIABLE` the request may have
-taken effect, and the caller repeats it. Every other answer follows a committed write or a confirmation that this broker
-still coordinates (S23), except that a transaction has a partition: the partition's leader checks that answer's epoch.
-Nothing is served before every broker knows markers (metadata version 3).
+Requests raise RefusedError with the codes of Kafka's newest versions. After a code in `RETRIABLE` the request may have
+taken effect, and the caller repeats it. Every other answer follows a committed write, or a confirmation that this
+broker is still the coordinator (S23). The exception is the answer that a transaction has a partition: it carries the
+coordinator's epoch, which the partition's leader checks. Nothing is served before metadata version 3, from which on
+every broker understands markers.
 """
 
 import asyncio
@@ -51,13 +52,17 @@ RETRIABLE: Final = frozenset(
     }
 )
 _FENCING: Final = frozenset({ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_ID_MAPPING})
-"""Errors that end a producer. A former coordinator must not give them, since it lacks the producer's later epochs."""
+"""The errors after which a producer stops. A replaced coordinator must not give them, because it does not know the
+producer's later epochs (S23)."""
 
 Request = TypeVar("Request", bound=InitProducer | AddPartitions | EndTransaction | AwaitEnd | AbortTransaction)
 
 
 class TransactionHost(CoordinatorHost[TransactionShard]):
-    """Used on the node's loop. `calls` describes the requests."""
+    """Serves the requests for the transactional ids that this broker coordinates, by passing each to its shard.
+
+    Use it on the node's loop only. broker/transactions/calls.py describes the requests.
+    """
 
     def __init__(
         self, node: NodeContext, settings: TransactionSettings, calls: BrokerCalls, producer_ids: ProducerIds
@@ -77,7 +82,7 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
         super().__init__(node, topic, TransactionShard.events)
         self.settings = settings
         self.counts = Counter[str]()
-        """Transactions that this process has ended: `committed`, `aborted`, and of those `timed_out`."""
+        """How many transactions this process has `committed` and `aborted`, and how many aborts were `timed_out`."""
         self._calls = calls
         self._producer_ids = producer_ids
         calls.incoming.serve(InitProducer, self.init_producer)
@@ -95,9 +100,10 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
             self._log.info("transactions loaded", log=shard.replica.name, transactional_ids=count, seconds=seconds)
 
     async def run(self) -> None:
-        """Start shards again that have ended while this broker still leads, until cancelled.
+        """Restart the shards that have ended although this broker still leads their partitions, until cancelled.
 
-        That follows a lost contact with the controller. Timeouts and markers can't wait for a client's request (T3).
+        A shard ends in that way when the broker loses contact with the controller. The restart can't wait for a
+        client's next request, because timeouts must fire and markers must be sent without any request (T3).
         """
         while True:
             await asyncio.sleep(RESTART_INTERVAL_S)
@@ -105,7 +111,7 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
             self._check_soon(ended | self._not_served)
 
     async def make_topic(self) -> None:
-        """Also raises RefusedError(UNSUPPORTED_VERSION) if the cluster must be upgraded first."""
+        """Create `__transaction_state`. Raises RefusedError, with UNSUPPORTED_VERSION if an upgrade is needed."""
         check_transactions(self._node.image)
         await super().make_topic()
 
@@ -123,15 +129,21 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
         return transaction
 
     async def add_partitions(self, asked: AddPartitions) -> Membership:
-        """The caller has found the partitions in its image."""
+        """Add partitions to a transaction, or only verify them, and return which of them the transaction lacks.
+
+        The calling broker has found the partitions in its own image. So if this broker's image lacks a partition, the
+        request gets a retriable error.
+        """
         shard, image = self._shard_of(asked.transactional_id), self._node.image
         for one in asked.partitions:
-            if image.partition(one.topic_id, one.partition) is None:  # its marker would be left out, as if deleted
+            # The delivery of markers would take a partition that the image lacks for deleted, and skip its marker.
+            if image.partition(one.topic_id, one.partition) is None:
                 reason = f"the coordinator does not know {one.topic}-{one.partition}: try again"
                 raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)
         transaction = await self._ask(TransactionCoordinator.add_partitions, asked)
         if missing := tuple(one for one in asked.partitions if one not in transaction.partitions):
-            await shard.confirm()  # a successor may have added them
+            # This broker may have been replaced, and its successor may have added the missing partitions (S23).
+            await shard.confirm()
         return Membership(shard.leader_epoch, missing)
 
     async def end(self, asked: EndTransaction) -> Producer:
@@ -140,17 +152,22 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
     async def await_end(self, asked: AwaitEnd) -> Transaction:
         shard = self._shard_of(asked.transactional_id)
         known = shard.core.transactions.get(asked.transactional_id)
-        if known is not None and known.state not in ENDING:  # else the answer waits for a write, which is proof enough
+        # While a transaction is ending, the answer waits for the write of Complete. That write proves that this broker
+        # is still the coordinator, so only the other states need a confirmation (S23).
+        if known is not None and known.state not in ENDING:
             await shard.confirm()
         return await self._ask(TransactionCoordinator.await_end, asked)
 
     async def abort(self, asked: AbortTransaction) -> Transaction:
         await self._shard_of(asked.transactional_id).confirm()
-        self.describe(asked.transactional_id)
+        self.describe(asked.transactional_id)  # raises TRANSACTIONAL_ID_NOT_FOUND for an unknown id
         return await self._ask(TransactionCoordinator.abort, asked)
 
     def describe(self, transactional_id: str) -> Transaction:
-        """The state at the end of the log; raises TRANSACTIONAL_ID_NOT_FOUND too."""
+        """Return the latest state of a transactional id, which may not be committed yet.
+
+        Raises RefusedError: TRANSACTIONAL_ID_NOT_FOUND for an unknown id, or the errors of `shard`.
+        """
         found = self._shard_of(transactional_id).core.transactions.get(transactional_id)
         if found is None:
             raise RefusedError(
@@ -159,7 +176,7 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
         return found
 
     def transactions(self) -> list[Transaction]:
-        """All ids that this broker coordinates; raises as `shards`."""
+        """Return the state of every id that this broker coordinates. Raises RefusedError while a shard is loading."""
         return [one for shard in self.shards() for one in shard.core.transactions.values()]
 
     def _shard_of(self, transactional_id: str) -> TransactionShard:
@@ -170,12 +187,18 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
     async def _ask(
         self, method: Callable[[TransactionCoordinator, Call[TransactionAnswer], Request, Now], None], asked: Request
     ) -> Transaction:
+        """Pass a request to `method` of its shard's core, and return the answer or raise the refusal.
+
+        A refusal that the client would not retry is raised only after this broker is confirmed as the coordinator
+        (S23).
+        """
         name = asked.transactional_id
         shard = self._shard_of(name)
         call: Call[TransactionAnswer] = Call()
         answer = await result_of(shard.ask(name, call, lambda core, now: method(core, call, asked, now)))
         if isinstance(answer, Transaction):
             return answer
+        # An answer of neither type is the code NOT_COORDINATOR: the shard has ended before it could answer.
         if not isinstance(answer, RefusedError) or (answer.code in _FENCING and shard.replica.may_be_replaced):
             raise not_coordinator()
         if answer.code not in RETRIABLE:

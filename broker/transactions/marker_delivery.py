@@ -1,7 +1,7 @@
-"""Has the markers of a decided transaction written, until every partition has committed its own (T1, T3).
+"""Sends the markers of a decided transaction to the leaders, until every partition has committed its marker (T1, T3).
 
-Leaders are asked side by side, and one that fails delays no other. A partition whose topic id is gone needs no marker,
-and a new topic of the same name gets none (S17).
+All leaders are asked at the same time, and a leader that fails delays no other leader. A partition whose topic id is
+gone needs no marker, and a new topic of the same name gets none (S17).
 """
 
 import asyncio
@@ -22,13 +22,14 @@ PAUSE_S_MAX: Final = 0.25
 REPORT_AFTER_S: Final = 15.0
 
 _SETTLED: Final = frozenset({ErrorCode.NONE, ErrorCode.INVALID_PRODUCER_EPOCH})
-"""A partition that knows a later epoch of the producer has ended this transaction."""
+"""The answers after which a partition needs no further attempt. INVALID_PRODUCER_EPOCH is among them, because a
+partition that knows a later epoch of the producer has already ended this transaction."""
 
 _Share = dict[TransactionPartition, MarkedPartition]
 
 
 class MarkerDelivery:
-    """The markers of one transaction, from one coordinator."""
+    """One coordinator's delivery of the markers of one transaction. `run` returns when all markers are committed."""
 
     def __init__(self, transaction: Transaction, coordinator_epoch: int, calls: BrokerCalls, node: NodeContext) -> None:
         self._transaction = transaction
@@ -43,6 +44,7 @@ class MarkerDelivery:
     async def _deliver(self, partitions: list[TransactionPartition]) -> None:
         backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX, alarm=self._node.leader_changes)
         while shares := self._by_leader(partitions):
+            # Each leader gets its own retry loop. The loop splits again if its partitions move to different leaders.
             if len(shares) > 1:
                 await asyncio.gather(*(self._deliver(list(share)) for share in shares.values()))
                 return
@@ -54,6 +56,7 @@ class MarkerDelivery:
             await backoff.pause()
 
     def _by_leader(self, partitions: list[TransactionPartition]) -> dict[int | None, _Share]:
+        """Group the partitions by the id of their leader, or None without a leader. Deleted partitions are left out."""
         image = self._node.image
         shares: dict[int | None, _Share] = {}
         for one in partitions:
@@ -64,7 +67,7 @@ class MarkerDelivery:
         return shares
 
     async def _ask(self, leader_id: int | None, share: _Share) -> dict[TransactionPartition, str]:
-        """Return the partitions that still need the marker, with the reasons."""
+        """Ask one leader to write the marker. Return the partitions that still need it, each with the reason."""
         if leader_id is None:
             return dict.fromkeys(share, "it has no leader")
         call = WriteMarkers(self._marker, self._transaction.raised_epoch, tuple(share.values()))

@@ -1,8 +1,9 @@
 """Aborts an orphan for an operator: a transaction that is open in a partition, and that no coordinator will end there.
 
 An orphan remains when a coordinator's log or a marker is lost, as in an unclean election. The partition's leader
-decides. T1, T2: it writes the marker only if every current coordinator has answered, none has the partition in a
-transaction of that producer, and the producer has written nothing since the question.
+decides whether a transaction is an orphan. It writes the abort marker only under three conditions (T1, T2): every
+current coordinator has answered, no coordinator has the partition in a transaction of that producer, and the producer
+has written nothing since the leader began to ask.
 """
 
 from typing import Final
@@ -27,11 +28,14 @@ from wire.markers import Marker
 
 BARRIER_WAIT_S: Final = 3.0
 ABORT_WAIT_S: Final = 15.0
-"""The caller's timeout: longer than the leader's waits for the quorum, the coordinators and the replicas together."""
+"""The timeout for `AbortOrphan`. It exceeds the sum of the leader's waits for the quorum, coordinators and replicas."""
 
 
 class AbortOrphan(BrokerCall[int], frozen=True):
-    """Answered with the transaction's first offset, when the marker is committed."""
+    """Asks a partition's leader to abort a producer's orphaned transaction there.
+
+    The answer is the transaction's first offset, and comes when the marker is committed.
+    """
 
     topic_id: UUID
     partition: int
@@ -39,7 +43,7 @@ class AbortOrphan(BrokerCall[int], frozen=True):
 
 
 class Orphans:
-    """Used on the node's loop."""
+    """Serves `AbortOrphan` for the partitions that this broker leads. Use it on the node's loop only."""
 
     def __init__(
         self,
@@ -56,10 +60,16 @@ class Orphans:
         calls.incoming.serve(AbortOrphan, self._abort)
 
     async def _abort(self, asked: AbortOrphan) -> int:
-        """Refuses with RESOURCE_NOT_FOUND, INVALID_TXN_STATE (it is no orphan), or a code that is worth a retry."""
+        """Write an abort marker for an orphan, and return the transaction's first offset.
+
+        Raises RefusedError with RESOURCE_NOT_FOUND if no such transaction is open, with INVALID_TXN_STATE if it is not
+        an orphan or has changed meanwhile, or with a code that is worth a retry. Raises OutcomeUnknownError if the
+        marker is not committed.
+        """
         replica, found = self._find(asked)
         before = _progress_of(replica, found)
         await self._check_has_no_owner(asked)
+        # If the producer has written during the question, a coordinator may have got the transaction since it answered.
         if before != _progress_of(*self._find(asked)):
             reason = f"the transaction in {replica.name} has changed meanwhile, nothing was aborted: look at it again"
             raise RefusedError(ErrorCode.INVALID_TXN_STATE, reason)
@@ -91,7 +101,10 @@ class Orphans:
         )
 
     async def _check_has_no_owner(self, asked: AbortOrphan) -> None:
-        try:  # an empty change passes through the quorum's log: after it, the image has no former coordinator
+        """Raise RefusedError unless all coordinators answer, and none will write a marker for the transaction."""
+        # An empty change passes through the quorum's log and brings this broker's image up to date. So the search that
+        # follows asks no former coordinator.
+        try:
             await self._node.admin(AlterAclsRequest(), timeout_s=BARRIER_WAIT_S)
         except (RefusedError, OutcomeUnknownError):
             raise _in_doubt_error("the metadata quorum does not confirm the coordinators") from None
@@ -113,7 +126,7 @@ class Orphans:
 
 
 def _progress_of(replica: Replica, found: OpenTransaction) -> object:
-    """A value that changes with each write of the producer, and with the leader epoch."""
+    """Return a value that changes with each write of the producer to the partition, and with the leader epoch."""
     batches = replica.log.known_producers().entries[found.producer_id].batches
     last_write = batches[-1] if batches else replica.log.log_end_offset  # a group's offsets have no sequence
     return replica.leader_epoch, found.first_offset, last_write

@@ -1,7 +1,7 @@
 """What this broker does for transactions as the leader of partitions and as the coordinator of groups.
 
-It verifies that records and offsets belong to an ongoing transaction, and writes the markers that end it. All markers
-of a leader pass through here, so that verifications in flight notice them.
+It verifies that records and offsets belong to an ongoing transaction, and writes the markers that end the transaction.
+All markers of a leader pass through this module, so that the verifications in flight notice them.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ MARKERS_AT_ONCE: Final = 100
 
 
 class Participant:
-    """Used on the node's loop."""
+    """Verifies transactional writes with their coordinator, and appends markers. Use it on the node's loop only."""
 
     def __init__(self, node: NodeContext, transactions: TransactionHost, groups: GroupHost, calls: BrokerCalls) -> None:
         self.first_sequences = FirstSequences(node.clock)
@@ -40,6 +40,7 @@ class Participant:
         self._transactions = transactions
         self._groups = groups
         self._guards: WeakValueDictionary[tuple[Replica, int], Guard] = WeakValueDictionary()
+        """The guard for each replica and producer id. A guard disappears when no verification refers to it any more."""
         calls.incoming.serve(WriteMarkers, self.write_markers)
 
     # ---- records and offsets
@@ -47,10 +48,11 @@ class Participant:
     async def verify(
         self, transactional_id: str, producer: Producer, replicas: Iterable[Replica], *, adds: bool
     ) -> dict[Replica, Verification]:
-        """Ask the coordinator whether the transaction has these partitions, or have it add them.
+        """Ask the coordinator whether the transaction has these partitions, or with `adds` have it add them.
 
-        Pass the result to `check_verified`, which raises INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING,
-        TRANSACTION_ABORTABLE (not added), POLICY_VIOLATION, UNSUPPORTED_VERSION or one of `host.RETRIABLE`.
+        A refusal is stored in the result instead of being raised. Pass the result to `check_verified` right before the
+        append. That function raises INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING, TRANSACTION_ABORTABLE (the
+        partition was not added), POLICY_VIOLATION, UNSUPPORTED_VERSION or one of `host.RETRIABLE`.
         """
         found = {
             replica: Verification(replica, producer, self._guards.setdefault((replica, producer.producer_id), Guard()))
@@ -58,7 +60,8 @@ class Participant:
         }
         named: dict[TransactionPartition, Verification] = {}
         for replica, one in found.items():
-            if replica.log.config.mirror_source:  # the transaction's marker would take an offset of the copy
+            # A mirrored topic keeps the offsets of its source, and the transaction's marker would take one of them.
+            if replica.log.config.mirror_source:
                 one.refusal = read_only_error(replica.topic)
             else:
                 named[TransactionPartition(replica.topic, replica.partition, replica.key[0])] = one
@@ -92,20 +95,23 @@ class Participant:
         adds: bool,
         precondition: Callable[[], None] = lambda: None,
     ) -> Codes:
-        """Write offsets of a group that this broker coordinates; they take effect when the transaction commits (T5).
+        """Write offsets of a group that this broker coordinates. They take effect when the transaction commits (T5).
 
-        `precondition` may raise, in the same turn of the loop as the write. Raises as `GroupHost.shard` and as
-        `check_verified`, but COORDINATOR_LOAD_IN_PROGRESS while the transaction's coordinator cannot be asked.
+        `precondition` is called in the same turn of the loop as the write, and may raise to prevent the write. This
+        method raises the errors of `GroupHost.shard` and `check_verified`. While the transaction's coordinator can't be
+        asked, the error is COORDINATOR_LOAD_IN_PROGRESS.
         """
         replica = self._groups.shard(commit.group_id).replica
         verifications = {}
         if not replica.log.has_open_transaction(*producer):
             verifications = await self.verify(transactional_id, producer, [replica], adds=adds)
+        # Look the shard up again, because this broker may have lost the group during the verification.
         replica = self._groups.shard(commit.group_id).replica
         try:
             check_verified(replica, producer, verifications)
         except RefusedError as refused:
-            if refused.code in RETRIABLE:  # every client retries this code, and keeps the group's coordinator
+            # Every client retries after COORDINATOR_LOAD_IN_PROGRESS, and does not look for another group coordinator.
+            if refused.code in RETRIABLE:
                 raise RefusedError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, refused.message) from None
             raise
         precondition()
@@ -115,7 +121,10 @@ class Participant:
     # ---- markers
 
     async def write_markers(self, asked: WriteMarkers) -> list[int]:
-        """Append all markers, then wait until they are committed; a leader epoch of -1 is not checked."""
+        """Append the marker to each partition, wait until all are committed, and return each partition's error code.
+
+        A partition whose leader epoch is given as -1 gets the marker in any leader epoch.
+        """
         check_transactions(self._node.image)
         outcomes: list[ErrorCode | asyncio.Future[ErrorCode]] = []
         for partitions in runs(asked.partitions, MARKERS_AT_ONCE):
@@ -135,7 +144,9 @@ class Participant:
         except (RefusedError, OutcomeUnknownError) as error:
             return error.code
         self.first_sequences.on_marker(replica, marker.producer_id)
-        if not asked.raised_epoch:  # else the log refuses the transaction's records by their epoch
+        # A batch that was verified before this marker must not be appended after it. If the marker has raised the
+        # epoch, the log itself refuses such a batch.
+        if not asked.raised_epoch:
             self._void_verifications(replica, marker.producer_id)
         return ErrorCode.NONE if replica.high_watermark > offset else self._when_committed(replica, offset)
 

@@ -1,7 +1,8 @@
-"""Encoding of the records in `__transaction_state`, as Kafka's, so that its tools can read the topic.
+"""Encodes the records of `__transaction_state` in Kafka's format, so that Kafka's tools can read the topic.
 
-Source: TransactionLogKey 0 and TransactionLogValue 1. Tags from 10,000 on hold what Kafka does not store, and its tools
-skip them: topic ids, the previous epoch, and the receipt of an atomic batch. Invalid bytes raise DecodeError.
+The formats are Kafka's TransactionLogKey version 0 and TransactionLogValue version 1. Tagged fields from 10,000 on hold
+what Kafka does not store: topic ids, the previous epoch, and the receipt of an atomic batch. Kafka's tools skip these
+fields. Invalid bytes raise DecodeError.
 """
 
 from typing import Annotated, ClassVar, Final
@@ -17,7 +18,7 @@ from wire.schema import NEVER, NO_UUID, Int8, Int16, Int32, Int64, Message, Vers
 KEY_VERSION: Final = 0
 VALUE_VERSION: Final = 1
 RAISES_EPOCH_SINCE: Final = 2
-"""The level of `transaction.version`."""
+"""The level of `transaction.version` from which each transaction raises the producer's epoch (KIP-890)."""
 NONE: Final = -1
 
 
@@ -51,7 +52,7 @@ class TransactionLogValue(Message, frozen=True):
 
 
 def transaction_record(transaction: Transaction) -> LogRecord:
-    """The log record of a state; a tombstone for Dead."""
+    """Return the log record that stores the state of a transactional id. For the state Dead it is a tombstone."""
     key = encode_versioned(TransactionLogKey(transaction.transactional_id), KEY_VERSION)
     if transaction.state is State.DEAD:
         return LogRecord(key, None)
@@ -77,7 +78,7 @@ def transaction_record(transaction: Transaction) -> LogRecord:
 
 
 def read_transaction(key: bytes, data: bytes) -> Transaction:
-    """Decode a record that is no tombstone."""
+    """Decode the state of a transactional id from a record that is not a tombstone. Raises DecodeError."""
     value = decode_versioned(TransactionLogValue, data)
     if not State.EMPTY <= value.transaction_status < State.DEAD:
         raise DecodeError(f"a transaction has the unknown state {value.transaction_status}")

@@ -1,7 +1,8 @@
-"""The transactional ids of all coordinators, for operators: any broker asks, and each answers for its shards.
+"""Searches the transactional ids of the whole cluster. Any broker can ask, and each broker answers for its shards.
 
-An answer names every shard that it lacks, with the reason, so "unknown to all coordinators" is never a guess. A shard
-answers only in the leader epoch that the asking broker knows, or in a later one.
+A result names every shard that has not answered, with the reason. So the caller knows for certain whether "no
+coordinator has this transaction" is true. A shard answers only if its leader epoch is at least the epoch that the
+asking broker knows.
 """
 
 import asyncio
@@ -28,21 +29,25 @@ from wire.errors import ErrorCode, RefusedError
 
 ANSWER_WAIT_S: Final = 3.0
 AT_ONCE: Final = 2_000
-"""Ids that are looked at before other tasks run."""
+"""The number of ids that a search examines before it lets other tasks run."""
 POSITION_CHARACTERS: Final = 200
 PAGE_BYTES: Final = 1 << 20
 PARTITION_BYTES: Final = 50
-"""About what a partition of a transaction adds to an answer."""
+"""About how many bytes each partition of a transaction adds to an answer."""
 
 
 class Selection(Struct, frozen=True, kw_only=True):
-    """A page of the ids that a client may describe."""
+    """The query for one page of transactional ids.
+
+    It selects up to `limit` ids that are in one of `states`, contain the text `contains`, and that `client` may
+    describe.
+    """
 
     client: Identity
     states: frozenset[State]
     contains: str
     after: str
-    """The `position_of` the last id of the previous page."""
+    """Where the page begins: the result of `position_of` for the last id of the previous page."""
     limit: int
 
 
@@ -54,13 +59,14 @@ class Entry(NamedTuple):
 class Findings(Struct):
     entries: list[Entry] = []
     total_count: int = 0
-    """Of all pages."""
+    """The number of ids that match the selection, on all pages together."""
     next_after: str | None = None
+    """The `Selection.after` for the next page; None if this is the last page."""
     unanswered: dict[int, str] = {}
     """Why a coordinator did not answer, by partition of `__transaction_state`."""
 
     def owners(self) -> dict[tuple[UUID, int, int], Transaction]:
-        """The transactions by the markers that they will write: topic id, partition and producer id."""
+        """Return the found transactions by each marker that they will write: (topic id, partition, producer id)."""
         return {
             (place.topic_id, place.partition, one.producer.producer_id): one
             for one, _ in self.entries
@@ -83,16 +89,17 @@ class DescribeId(BrokerCall[Transaction], frozen=True):
 
 
 def position_of(transactional_id: str) -> str:
-    """The id's place in the order of pages; unlike the longest ids, it fits into a URL."""
+    """Return the key by which an id is sorted into pages. A long id is cut and gets a hash, so the key fits a URL."""
     if len(transactional_id) <= POSITION_CHARACTERS:
         return transactional_id
     return transactional_id[:POSITION_CHARACTERS] + hashlib.sha256(transactional_id.encode()).hexdigest()
 
 
 async def call_briefly(calls: BrokerCalls, broker_id: int, call: BrokerCall[Answer]) -> Answer:
-    """Make a call that changes nothing, with a short timeout that does not close the connection.
+    """Send a call that changes nothing to a broker, and wait at most `ANSWER_WAIT_S` for the answer.
 
-    Raises RefusedError.
+    Unlike the timeout of `BrokerCalls.call`, this timeout does not close the connection. Every failure is raised as
+    RefusedError, because a call that changes nothing has no unknown outcome.
     """
     try:
         async with asyncio.timeout(ANSWER_WAIT_S):
@@ -125,11 +132,14 @@ class TransactionSearch:
         return found
 
     async def unfinished_of(self, producer_ids: Collection[int]) -> Findings:
-        """The ongoing and ending transactions of these producers."""
+        """Ask all coordinators for the transactions of these producers that are ongoing or still ending."""
         return await self._ask_all(lambda epochs: FindUnfinished(epochs, frozenset(producer_ids)))
 
     async def describe(self, transactional_id: str) -> Entry:
-        """Raises RefusedError: TRANSACTIONAL_ID_NOT_FOUND, or one of `host.RETRIABLE`."""
+        """Ask an id's coordinator for the id's state, and return the state with the coordinator's broker id.
+
+        Raises RefusedError: TRANSACTIONAL_ID_NOT_FOUND, or one of `host.RETRIABLE`.
+        """
         if not self._host.has_topic:
             reason = f"there is no transactional id {transactional_id!r}"
             raise RefusedError(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, reason)
@@ -166,7 +176,7 @@ class TransactionSearch:
     # ---- of this broker
 
     def shards(self) -> Iterator[TransactionShard]:
-        """The shards that answer now."""
+        """Return this broker's shards that are loaded and can answer."""
         return self._answering(self._leader_epochs().get(self._node.broker_id, {}), Findings())
 
     def unfinished_in(self, shard: TransactionShard) -> list[Transaction]:
@@ -179,6 +189,7 @@ class TransactionSearch:
         return known[1]
 
     def _answering(self, leader_epochs: dict[int, int], found: Findings) -> Iterator[TransactionShard]:
+        """Yield the shards of these partitions that can answer, and note in `found` why the other shards can't."""
         for partition, epoch in leader_epochs.items():
             try:
                 yield self._shard_since(partition, epoch)
@@ -232,7 +243,11 @@ class TransactionSearch:
 
 
 def _cut(found: Findings, limit: int) -> None:
-    """Sort the entries and keep one page. It ends at `next_after` at the latest, since later entries may be missing."""
+    """Sort the entries of `found`, keep only the first page, and set `next_after` if entries were dropped.
+
+    A page is limited by `limit` and by `PAGE_BYTES`. It also ends at a `next_after` that is already set, because an
+    earlier cut may have dropped entries beyond that position.
+    """
     found.entries.sort(key=lambda entry: position_of(entry.transaction.transactional_id))
     size_bytes = 0
     for count, (one, _) in enumerate(found.entries[:-1], 1):

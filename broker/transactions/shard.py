@@ -1,6 +1,7 @@
-"""The transactional ids of one partition of `__transaction_state`, which this broker leads.
+"""The driver of the transaction coordinator for one partition of `__transaction_state` that this broker leads.
 
-Its leader epoch is the coordinator epoch of the markers, by which partitions refuse those of a former coordinator.
+The markers carry the partition's leader epoch as their coordinator epoch. By that epoch, partitions refuse the markers
+of a former coordinator.
 """
 
 from collections import Counter
@@ -19,7 +20,7 @@ from broker.transactions.transaction import COMMITTED, Transaction
 
 
 class TransactionShard(Shard[TransactionCoordinator]):
-    """The transactional ids of one partition in one leader epoch."""
+    """Runs the coordinator of one partition for one leader epoch, and sends the markers of its decisions."""
 
     events = LogEvents(
         not_served="transactions not served",
@@ -47,7 +48,7 @@ class TransactionShard(Shard[TransactionCoordinator]):
         self.core.load(read_transaction(key, value))
 
     def _on_loaded(self) -> None:
-        # S20: with a clock that may be wrong, every id gets its whole lifetime again.
+        # While the wall clock may be wrong, `deletion_ms` returns 0, so every id gets its whole lifetime again (S20).
         self.core.start(self.now()._replace(wall_ms=self._node.clock_check.deletion_ms()))
 
     def _carry_out(self) -> None:
@@ -67,6 +68,9 @@ class TransactionShard(Shard[TransactionCoordinator]):
         self.execute(lambda core, now: core.on_markers_written(decided.transactional_id, now))
 
     def resign(self) -> None:
-        """The next coordinator finds the decisions in the log, and sends their markers again."""
+        """Stop coordinating, and cancel the deliveries of markers.
+
+        No marker is lost, because the next coordinator finds the decisions in the log and sends their markers again.
+        """
         super().resign()
         self._deliveries.cancel()

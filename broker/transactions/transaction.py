@@ -14,7 +14,7 @@ NO_TIME: Final = -1
 
 
 class State(IntEnum):
-    """With Kafka's numbers. An id is Dead when its tombstone is in the log."""
+    """The state of a transactional id, with Kafka's numbers. An id is Dead when its tombstone is in the log."""
 
     EMPTY = 0
     ONGOING = 1
@@ -26,7 +26,7 @@ class State(IntEnum):
 
     @property
     def label(self) -> str:
-        """Kafka's name, as in `PrepareCommit`."""
+        """The state's name as Kafka writes it, such as `PrepareCommit`."""
         return self.name.title().replace("_", "")
 
 
@@ -36,7 +36,7 @@ ABORTED: Final = frozenset({State.PREPARE_ABORT, State.COMPLETE_ABORT})
 
 
 class TransactionPartition(NamedTuple):
-    """Only the id identifies the topic (S17); the name is for operators."""
+    """A partition in a transaction. Only `topic_id` identifies the topic (S17), and the name is for operators."""
 
     topic: str
     partition: int
@@ -48,14 +48,16 @@ class Transaction(Struct, frozen=True, kw_only=True):
 
     transactional_id: str
     producer: Producer
-    """The producer's id and epoch. While the transaction ends, they are those of its markers."""
+    """The producer's id and epoch. While the transaction ends, these are the id and epoch that its markers carry."""
     timeout_ms: int
     state: State = State.EMPTY
     partitions: frozenset[TransactionPartition] = frozenset()
     previous: Producer | None = None
-    """The client's id and epoch before their last change. It uses them again if it has not received the answer."""
+    """The producer's id and epoch before they last changed. A client that has missed the answer repeats its request
+    with these values, and the coordinator recognises the repeat by them."""
     next_producer_id: int | None = None
-    """The id that the client gets next, set while a transaction ends that has used up the epochs of its id."""
+    """The new producer id that the client gets when the present id has used up its epochs. It is set only while the
+    last transaction of the present id is ending."""
     raised_epoch: bool = False
     """Whether the markers have a higher epoch than the records (KIP-890)."""
     start_ms: int = NO_TIME
@@ -65,7 +67,7 @@ class Transaction(Struct, frozen=True, kw_only=True):
 
     @property
     def next_producer(self) -> Producer:
-        """The id and epoch with which the client goes on."""
+        """The producer id and epoch that the client must use for its next transaction."""
         return self.producer if self.next_producer_id is None else Producer(self.next_producer_id, 0)
 
     @property

@@ -1,12 +1,14 @@
-"""The rules of a transactional id: each function returns its next state, or raises Kafka's refusal.
+"""The rules of a transactional id: each function returns the id's next state, or raises Kafka's refusal.
 
     Empty, Complete* --add--> Ongoing --end, fence--> Prepare* --all markers written--> Complete* --init--> Empty
 
-Pure. A producer ends its transactions in one of two ways (KIP-890): in its epoch, or with a new epoch each time.
-Invariants:
-- T2: the only way out of Prepare* is Complete* of the same decision;
-- T4: a successor gets a higher epoch, and only after the predecessor's transaction is complete;
-- a client that repeats its last InitProducerId or EndTxn gets the same producer as the first time.
+The functions are pure. A producer ends its transactions in one of two ways (KIP-890): it keeps its epoch
+(`end_in_epoch`), or it gets a new epoch each time (`end_epoch`).
+
+Invariants
+- T2: the only way out of Prepare* is Complete* of the same decision.
+- T4: a new producer gets a higher epoch, and only after the transaction of its predecessor is complete.
+- A client that repeats its last InitProducerId or EndTxn gets the same producer id and epoch as the first time.
 """
 
 from collections.abc import Callable, Collection
@@ -27,16 +29,17 @@ from broker.transactions.transaction import (
 from wire.errors import ErrorCode, RefusedError
 
 LAST_EPOCH: Final = EPOCH_MAX - 1
-"""The highest epoch that a client gets. The one above it is kept for the markers that fence this client."""
+"""The highest epoch that a client gets. The epoch above it is reserved for the markers that fence this client."""
 
 NewProducer = Callable[[], Producer]
-"""Returns an unused producer id with epoch 0, or raises RefusedError."""
+"""A function that returns an unused producer id with epoch 0, or raises RefusedError."""
 
 
 def initialize(known: Transaction, expected: Producer | None, timeout_ms: int, new: NewProducer) -> Transaction:
-    """Give a producer its epoch; an ongoing transaction is aborted instead, and the producer must ask again.
+    """Return the state after InitProducerId, in which the producer has its next epoch.
 
-    `expected`: the producer's id and epoch if it recovers from an error (KIP-360); None for a new instance.
+    If a transaction is ongoing, the result aborts that transaction instead, and the producer must ask again. `expected`
+    is the producer's id and epoch if it recovers from an error (KIP-360), and None for a new instance.
     """
     check_not_ending(known)
     is_repeat = expected is not None and expected == known.previous and known.state is not State.ONGOING
@@ -55,7 +58,10 @@ def initialize(known: Transaction, expected: Producer | None, timeout_ms: int, n
 def add(
     known: Transaction, producer: Producer, partitions: Collection[TransactionPartition], wall_ms: int
 ) -> Transaction:
-    """Add partitions to the transaction, which begins with its first; returns `known` if it has them all."""
+    """Return the state with the partitions added, which begins a transaction if none is ongoing.
+
+    Returns `known` itself if the ongoing transaction has all the partitions already.
+    """
     check_current(known, producer)
     if known.state is not State.ONGOING:
         return replace(known, state=State.ONGOING, partitions=frozenset(partitions), start_ms=wall_ms, previous=None)
@@ -77,13 +83,18 @@ def end_epoch(known: Transaction, producer: Producer, new: NewProducer, *, commi
     if producer == known.previous and known.state in COMMITTED | ABORTED:
         return _repeat(known, commits=commits)
     check_current(known, producer)
-    if commits and known.state is not State.ONGOING:  # an abort is allowed: the client can't know what was added
+    # An abort is allowed without an ongoing transaction, because the client can't know whether a partition was added.
+    if commits and known.state is not State.ONGOING:
         raise _state_error(known, commits=commits)
+    # `fence` supplies the next epoch, and the decision replaces the abort that `fence` sets.
     return replace(fence(known, new), state=_decision(commits=commits))
 
 
 def fence(known: Transaction, new: NewProducer) -> Transaction:
-    """Abort with markers of the next epoch, after which partitions refuse the producer's records."""
+    """Return the state that aborts the transaction and raises the producer's epoch.
+
+    The markers carry the new epoch, so partitions then refuse the producer's records of the old epoch.
+    """
     producer = known.producer
     return replace(
         known,
@@ -103,7 +114,7 @@ def complete(known: Transaction) -> Transaction:
 
 
 def check_current(known: Transaction, producer: Producer) -> None:
-    """Refuse unless this producer may write now."""
+    """Raise RefusedError unless this is the id's current producer, and the last transaction is not still ending."""
     _check_producer(known, producer)
     check_not_ending(known)
 

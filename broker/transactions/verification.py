@@ -1,9 +1,9 @@
 """Checks that the coordinator has a partition in the transaction, before the producer first writes there (KIP-890).
 
-Records that the coordinator does not know of would get no marker: they would hold the last stable offset for ever (T3),
-or end with the producer's next transaction (T1). The coordinator's answer is valid only while no marker of that
-producer has arrived since the question, this broker leads in the same epoch, and the partition knows no newer
-coordinator.
+Records that the coordinator does not know of would get no marker. They would hold the last stable offset for ever (T3),
+or end with the producer's next transaction (T1). The coordinator's answer stays valid only under three conditions: no
+marker of that producer has arrived since the question, this broker leads in the same epoch, and the partition knows no
+newer coordinator.
 """
 
 from dataclasses import dataclass
@@ -15,13 +15,16 @@ from wire.errors import ErrorCode, RefusedError
 
 @dataclass(eq=False)
 class Guard:
-    """Shared by the verifications of one producer on one partition, from their question to their append."""
+    """Records whether a producer's marker has reached a partition while batches of that producer were being verified.
+
+    All verifications of the producer on the partition share one guard, from their question until their append.
+    """
 
     has_seen_marker: bool = False
 
 
 class Verification:
-    """Of one producer on one partition."""
+    """The coordinator's answer to whether one partition is in a producer's transaction, kept until the append."""
 
     def __init__(self, replica: Replica, producer: Producer, guard: Guard) -> None:
         self._producer = producer
@@ -43,7 +46,11 @@ class Verification:
 
 
 def check_verified(replica: Replica, producer: Producer, verifications: dict[Replica, Verification]) -> None:
-    """As `Verification.check`; a producer whose transaction is open in the log needs none."""
+    """Raise RefusedError unless the producer may append to the replica. Call it in the same turn as the append.
+
+    A replica that has no entry in `verifications` passes if the producer's transaction is already open in its log. It
+    also passes if it does not lead, because the append then refuses the batch.
+    """
     if (verification := verifications.get(replica)) is not None:
         verification.check(replica)
     elif replica.is_leader and not replica.log.has_open_transaction(*producer):
