@@ -1,1 +1,1 @@
-"""The Kafka protocol, for clients and for other brokers, over the same replicas as HTTP."""
+"""Serves the Kafka protocol to clients and to other brokers, from the same replicas that the HTTP API uses."""

@@ -1,8 +1,11 @@
-"""ApiVersions 0-5: the APIs of this node with their versions; the first request of most clients.
+"""ApiVersions (versions 0-5) lists the APIs of this node with their versions. Most clients send it first.
 
-An unknown version gets UNSUPPORTED_VERSION in version 0 (KIP-511), and the connection stays open. 1: throttle time. 3:
-name and version of the client, and features. 4: features with lowest level 0. 5: the cluster and the node that the
-client means to reach; at any other it gets REBOOTSTRAP_REQUIRED, since its addresses are outdated (KIP-1242).
+A request in an unknown version is answered in version 0 with UNSUPPORTED_VERSION (KIP-511), and the connection stays
+open.
+
+Version 1 adds the throttle time. Version 3 adds the client's name and version, and the cluster's features. Version 4
+also lists the features whose lowest level is 0. In version 5 the client names the cluster and the node that it means to
+reach. Any other node answers REBOOTSTRAP_REQUIRED, because the client's addresses are outdated (KIP-1242).
 """
 
 import re
@@ -28,10 +31,16 @@ from wire.messages.headers import RequestHeader
 
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 METADATA_FEATURE: Final = "kraft.metadata.version"
-"""The cluster's metadata version. Kafka's `metadata.version` has other levels, which its tools know by name."""
+"""The name of the feature whose level is the cluster's metadata version.
+
+Kafka's name `metadata.version` is not used, because Kafka's tools know its levels by name, and those levels differ.
+"""
 TRANSACTION_FEATURE: Final = "transaction.version"
 FIXED_FEATURES: Final = {"group.version": 1, "kraft.version": 1, "share.version": 2}
-"""The kinds of groups, and voters that change. Metadata version 4 brings these levels, and no request changes them."""
+"""The levels of the features for the newer kinds of groups and for changing the voters.
+
+A cluster has these levels from metadata version 4 on, and no request can change them.
+"""
 SUPPORTED_FEATURES: Final = (
     *(SupportedFeatureKey(name, 0, level) for name, level in FIXED_FEATURES.items()),
     SupportedFeatureKey(METADATA_FEATURE, FIRST_METADATA_VERSION, LATEST_METADATA_VERSION),
@@ -39,11 +48,14 @@ SUPPORTED_FEATURES: Final = (
 )
 NO_NODE: Final = -1
 WHO_SINCE: Final = 3
+"""The first version in which the client sends its name and version."""
 LEVEL_0_SINCE: Final = 4
-"""Older clients fail on a feature whose lowest level is 0 (KAFKA-17011)."""
+"""The first version whose answer lists features with a lowest level of 0. Older clients fail on them (KAFKA-17011)."""
 
 
 class Client(Protocol):
+    """What this handler needs of a connection, whether or not its client has logged in."""
+
     client_software: str
 
     @property
@@ -75,7 +87,7 @@ def handle(caller: Client, header: RequestHeader, request: ApiVersionsRequest) -
 
 
 def answer_unsupported_version(caller: Client) -> ApiVersionsResponse:
-    """Answer an unsupported version of ApiVersions with the supported ones."""
+    """Return the answer to an ApiVersions request in an unknown version. It names the supported versions."""
     versions = caller.listener.served[ApiKey.API_VERSIONS]
     only = ApiVersion(ApiKey.API_VERSIONS, versions.start, versions.stop - 1)
     return ApiVersionsResponse(error_code=ErrorCode.UNSUPPORTED_VERSION, api_keys=[only])

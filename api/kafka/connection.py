@@ -1,15 +1,17 @@
-"""One Kafka connection: handles requests and sends the answers in their order.
+"""One Kafka connection, which handles requests and sends the answers in the order of the requests.
 
-One read callback handles all requests that it completes, and writes their answers at once. A pending answer delays
-later answers, but not the handling of later requests. No task is created per request: a handler returns its answer or a
-future.
+Each read from the socket handles all requests that the new bytes complete, and writes their answers together. An answer
+that is not ready delays later answers, but not the handling of later requests. The connection creates no task for a
+request, because a handler returns either its answer or a future of the answer.
 
-The connection closes, after its pending answers, on an invalid request, on an unsupported API or version (except for
-ApiVersions, whose answer reports this), and on a failed Produce with acks=0.
+The connection sends its pending answers and then closes after an invalid request, after a failed Produce with acks=0,
+and after a request for an unsupported API or version. The exception is ApiVersions, which can report an unsupported
+version in its answer.
 
-Invariants: - answers leave in the order of their requests, each once (acks=0 has none); - beyond the limits of
-pipelining, or while the client does not read its answers, no further request is handled, and then none is read: the
-settings bound the memory of a connection.
+Invariants:
+- Answers leave in the order of their requests, and each leaves once. A Produce with acks=0 has no answer.
+- The settings bound the memory of a connection. When too many answers are pending, or the client does not read its
+  answers, the connection stops handling requests, and then stops reading them.
 """
 
 import asyncio
@@ -68,13 +70,13 @@ PRODUCE: Final = SERVED[ApiKey.PRODUCE]
 WRITE_AT_BYTES: Final = 64 * 1024
 """An answer of this size is written before the next request is handled, to see whether the socket accepts it."""
 PRESSED_DEADLINE_S: Final = 5.0
-"""The deadline for clients that do not read their answers, while others wait for that memory."""
+"""How long a client may read none of its answers before it is disconnected, while the node is short of memory."""
 
 _log: Final = logger(api="kafka")
 
 
 class KafkaConnection(asyncio.BufferedProtocol):
-    """One connection, from accept to close."""
+    """The asyncio protocol of one Kafka connection. The handlers of requests see it as their `Caller`."""
 
     def __init__(
         self,
@@ -84,7 +86,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
         buffers: ReceiveBuffers,
         apis: "Mapping[int, ServedApi]" = SERVED,
     ) -> None:
-        """`buffers` are shared by the connections of a listener; `apis` are for clients that have logged in."""
+        """`buffers` are the receive buffers that all connections of the listener share.
+
+        `apis` are the APIs that the client may use while its login is valid, by API key.
+        """
         context = listener.context
         self.listener = listener
         self.address = "unknown"
@@ -116,6 +121,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._pending: deque[PendingAnswer] = deque()
         self._pending_bytes = 0
         self._waiting_apis: set[int] = set()
+        """The keys of the APIs whose next request must wait, because an answer that may be large is still pending."""
         self._has_follower = False
         self._is_paused = False
         self._is_draining = False
@@ -131,7 +137,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._start(transport, login)
 
     def take_over(self, transport: asyncio.Transport, login: Login, client_software: str, received: bytes) -> None:
-        """Continue a connection whose client has logged in; `received`: what came after the login."""
+        """Take over the transport from a `LoginConnection` whose client has logged in.
+
+        `received` holds the bytes that the client has already sent after its login. They are handled like a read.
+        """
         self.client_software = client_software
         if login.identity.principal == UNPROVEN_FOLLOWER:
             self._served = SERVED_TO_FOLLOWERS
@@ -196,7 +205,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._outgoing.serve_follower()
 
     def expect_follower(self) -> None:
-        """Use the short timeouts of the peer link; clients may be far away, over links that pause."""
+        """Have the kernel notice within seconds if the follower's machine or network fails, as on the peer link.
+
+        Clients do not get these short timeouts, because they may be far away, on links that pause.
+        """
         if not self._has_follower and self._transport is not None:
             self._has_follower = True
             if (sock := self._transport.get_extra_info("socket")) is not None:
@@ -208,7 +220,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return int(peer[1]) if peer else 0
 
     def speaks_for(self, broker_id: int) -> bool:
-        """Return whether the client's certificate names this broker; True if the listener demands none."""
+        """Return whether the client's certificate names `broker_id`, or True if the listener demands no certificate."""
         tls = None if self._transport is None else self._transport.get_extra_info("ssl_object")
         if tls is None or tls.context.verify_mode is not ssl.CERT_REQUIRED:
             return True
@@ -245,8 +257,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _may_handle(self, frame: RequestFrame) -> bool:
         settings = self._settings
+        # The memory of an answer is counted only once the answer is encoded. So an API whose answers may be large gets
+        # one request at a time.
         if self._order.is_held or (self._waiting_apis and frame.header.api_key in self._waiting_apis):
-            return False  # an answer that may be large is not counted before it is encoded: one at a time
+            return False
         return (
             len(self._pending) < settings.pipelined_requests_max
             and self._pending_bytes < settings.pipelined_bytes_max
@@ -261,12 +275,16 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return not self._has_follower and not self.identity.is_node
 
     def _joins_pause(self) -> bool:
+        """Return whether the `ClientPause` applies to this connection. If so, arrange to continue when it ends."""
         if self.is_client:
             self._client_pause.call_at_end(self._write_answers)
         return self.is_client
 
     def _handle_series(self, out: list[Buffer]) -> bool:
-        """Handle the next requests together if they are repeated produces for one partition; else return False."""
+        """Append the next requests with one write if they are repeated Produces for the same partition.
+
+        Return False if no request was handled. The caller then handles the next request alone.
+        """
         frames = self._unhandled
         if len(frames) < 2 or self._served.get(ApiKey.PRODUCE) is not PRODUCE or self.throttle.usage.is_active:
             return False
@@ -277,7 +295,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return bool(answers)
 
     def _handle(self, frame: RequestFrame, out: list[Buffer]) -> int:
-        """Handle one request; returns the number of bytes that were added to `out`."""
+        """Handle one request, and return the number of bytes that its answer has added to `out`."""
         header, began_s = frame.header, perf_counter()
         served = self._served.get(header.api_key)
         if served is None:
@@ -296,7 +314,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return self._add_answer(header, answer, began_s, out)
 
     def _add_answer(self, header: RequestHeader, answer: "AnyAnswer", began_s: float, out: list[Buffer]) -> int:
-        """Add the answer to `out` and return its size, or let it wait for its turn."""
+        """Add the answer to `out` and return its size in bytes, if the answer can be sent now.
+
+        If the answer is not ready, or an earlier answer is still pending, queue the answer and return 0.
+        """
         if isinstance(answer, bytes) and not self._pending:  # a repeated Produce, whose answer is encoded already
             out.append(answer)
             self._on_answered(header.api_key, began_s)
@@ -324,18 +345,23 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return 0
 
     def _count_full_window(self) -> None:
-        """Let the fetches of followers know if this producer can send no more until it gets an answer."""
+        """Count that this producer has filled its window of requests, if it can send no more until it gets an answer.
+
+        The leader uses the count to decide whether a follower's fetch should wait for the producer's next requests
+        (`broker/fetches/refills.py`).
+        """
         if len(self._pending) == WINDOW_REQUESTS:
             self._context.fetches.full_windows += 1
 
     def _answer(self, served: "ServedApi", frame: RequestFrame, began_s: float) -> "AnyAnswer":
+        """Pass the request to its handler. A Produce first tries the fast path, unless quotas must be measured."""
         if self.throttle.usage.is_active and not self.identity.is_node:
             return self._throttled_answer(served, frame)
         if served is not PRODUCE:
             return self._order.decode_and_answer(self, served, frame)
         answer = self._repeated.handle(served, frame, began_s)
         if not isinstance(answer, NotRepeated):
-            self._order.until_handled = None
+            self._order.until_handled = None  # or `_keep` would see the future of an earlier request
             return answer
         try:
             request = frame.short_request(served.lists.at_once)
@@ -346,6 +372,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return usual
 
     def _counted_as(self, header: RequestHeader) -> int:
+        """Return the key under which the metrics count the request. The fetches of followers have their own key."""
         return FOLLOWERS if self._has_follower and header.api_key == ApiKey.FETCH else header.api_key
 
     def _throttled_answer(self, served: "ServedApi", frame: RequestFrame) -> "Answer":
@@ -358,7 +385,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         )
 
     def _keep(self, frame: RequestFrame) -> None:
-        """Count a large request for as long as it waits for earlier ones, or for a check of its records."""
+        """Keep the memory of a large request counted while it waits for earlier requests or for a check of records."""
         until = self._order.until_handled
         if until is None and frame.header.api_key == ApiKey.PRODUCE:
             until = self.record_checks.turn
@@ -381,8 +408,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return self._login.handshake(mechanism)
 
     def _pass_to_calls(self, mechanism: str) -> None:
+        """Hand the socket to `broker/calls/`, because the other broker wants it for calls or for forwarded records."""
         if (transport := self._transport) is not None and not transport.is_closing():
-            self.connection_lost(None)
+            self.connection_lost(None)  # releases what this object holds, and leaves the socket open
             calls = self._context.node.calls
             (calls.incoming if mechanism == CALLS_MECHANISM else calls.records.incoming).accept(transport)
             transport.resume_reading()
@@ -405,13 +433,13 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._fail(error)
 
     def _answer_soon(self) -> None:
-        """Write the answers at the next turn of the loop, so that all that complete in this turn leave together."""
+        """Write the ready answers in the next turn of the loop, so that all answers of this turn leave together."""
         if not self._answers_soon:
             self._answers_soon = True
             asyncio.get_running_loop().call_soon(self._write_answers)
 
     def _write_answers(self) -> None:
-        """Write the answers that are complete now, up to the next pending one."""
+        """Write the queued answers up to the first that is not ready, and then handle the requests that have waited."""
         self._answers_soon = False
         if self._client_pause.is_on and self._joins_pause():
             return
@@ -433,6 +461,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 pending.future.add_done_callback(self._on_answer)
                 break
             else:
+                # A list holds the buffers of an answer that `encode_long_answer` has encoded.
                 out += answer if isinstance(answer, list) else self._encode(pending.header, answer)
                 self._waiting_apis.discard(pending.header.api_key)
             self._pending.popleft()
@@ -445,7 +474,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._close()
 
     def _encode(self, header: RequestHeader, answer: Message | bytes | None) -> list[Buffer]:
-        """Encode an answer, unless it is already; None (Produce with acks=0) has none."""
+        """Return the buffers to send for an answer, and count the answer's error codes in the metrics.
+
+        An answer of type bytes is already encoded. None stands for a Produce with acks=0, and gives no buffers.
+        """
         if answer is None:
             return []
         if isinstance(answer, bytes):
@@ -470,7 +502,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._transport.resume_reading()
 
     def resume(self) -> None:
-        """Continue when there is memory again, or when the node starts to serve."""
+        """Continue a paused connection, because its client has read some answers or the node has begun to serve."""
         if self._transport is not None and self._is_paused:
             self._handle_all()
 
@@ -479,7 +511,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._handle_all()
 
     def check_deadlines(self, now_s: float) -> None:
-        """Close the connection if the client does not read, stalls in a request, or is idle; called every second."""
+        """Close the connection if a deadline has passed or the login was revoked. The listener calls this every second.
+
+        The deadlines are for a client that does not read its answers, does not finish a request, or is idle.
+        """
         settings = self._settings
         if self._transport is None or not self._context.is_serving:
             return
@@ -513,7 +548,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._transport.abort()
 
     def _close(self) -> None:
-        """Close once everything is sent."""
+        """Stop reading, and close the connection once all written answers have been sent."""
         if self._transport is not None:
             self._pause()
             self._outgoing.close()
@@ -523,6 +558,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self.abort()
 
     def _refuse(self, what: str, error: Exception) -> None:
+        """Log why the client's request is refused, drop its later requests, and close after the pending answers."""
         self._context.refusals.log_once(
             what, address=self.address, listener=self.listener.name, reason=str(error)[:300]
         )
@@ -532,8 +568,12 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self.drain()
 
     def _fail(self, error: BaseException | None) -> None:
-        """Handle a bug in a handler: a broken invariant stops the node, any other exception closes the connection."""
-        if isinstance(error, DecodeError):  # of a long request, which is the last one that was handled
+        """Close the connection because a handler has raised `error`, or was cancelled if `error` is None.
+
+        An AssertionError also stops the node, because it means that an invariant is broken.
+        """
+        if isinstance(error, DecodeError):
+            # Only a long request is decoded this late. No request is handled after it, so no other answer is lost.
             self._pending.clear()
             self._refuse("a request cannot be answered", error)
             return

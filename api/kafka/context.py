@@ -1,4 +1,7 @@
-"""What connections share: with all listeners of a node (`KafkaContext`), and with their own (`ListenerContext`)."""
+"""The state that Kafka connections share, and the interface through which a handler sees its connection.
+
+All listeners of a node share one `KafkaContext`. The connections of one listener share a `ListenerContext`.
+"""
 
 import asyncio
 import random
@@ -42,7 +45,7 @@ class Refusals:
         self._logged: set[tuple[object, ...]] = set()
 
     def log_once(self, what: str, **details: object) -> None:
-        """Log a refusal unless the same one has been logged."""
+        """Log a warning about a refusal, unless a refusal with the same text and details was logged before."""
         key = (what, *details.values())
         if key in self._logged:
             return
@@ -53,6 +56,8 @@ class Refusals:
 
 
 class KafkaContext:
+    """The limits, caches and sessions that all Kafka listeners of a node share."""
+
     def __init__(
         self,
         node: Node,
@@ -61,7 +66,7 @@ class KafkaContext:
         connections: ConnectionCount | None = None,
         chance: random.Random | None = None,
     ) -> None:
-        """`chance` draws the ids of fetch sessions; by default they cannot be guessed."""
+        """`chance` is the source of the random ids of fetch sessions. By default, clients can't guess these ids."""
         loop = asyncio.get_running_loop()
         draw = random.SystemRandom() if chance is None else chance
         self.node = node
@@ -73,7 +78,10 @@ class KafkaContext:
         self.refusals = Refusals()
         self.led = LedReplicas(image=lambda: node.image, find=node.replica)
         self.spare_destinations = SPARE_DESTINATIONS
-        """How many more partitions all connections together may remember (see `RepeatedProduces`)."""
+        """How many more partitions the connections may remember for the fast path of Produce, all together.
+
+        Each connection can also remember a few partitions without using this reserve (see `repeated_produce.py`).
+        """
         self.read_rights = ReadRights(node.authorizer, lambda: node.image)
         self.share_sessions = ShareSessions(node.config.groups.share_sessions_max)
         self.fetches = PartitionFetches(
@@ -88,7 +96,7 @@ class KafkaContext:
         )
         node.authorizer.observe(lambda: self.fetches.check_rights(self.sessions.fetch_sets()))
         self.login_bytes = 0
-        """What clients have sent before the end of their login, and what is not handled yet."""
+        """The number of bytes that all connections without a login have received and not yet handled."""
         self.written_topics = AllowedTopics(node.authorizer)
         self.pattern_matches = PatternMatches(node.authorizer, lambda: node.image)
         self.stalled_producers = StalledProducers(node.transactions, image=lambda: node.image)
@@ -96,15 +104,15 @@ class KafkaContext:
         self.is_serving = False
         self.is_draining = False
         self._when_serving: list[Callable[[], None]] = []
-        node.condition.requests_wait_ms = self._requests_wait_ms  # HTTP requests are refused instead
+        node.condition.requests_wait_ms = self._requests_wait_ms  # HTTP requests never wait for memory
         node.counts.request_bytes = lambda: self.bytes_in_flight.held_bytes
         node.counts.waiting_fetches = lambda: self.fetches.waiting_count
 
     @property
     def waiting_since_s(self) -> float | None:
-        """The time on the loop's clock since which the oldest waiting request waits for memory of this node.
+        """The time on the loop's clock at which the oldest wait for memory began, or None if no request waits for it.
 
-        Long polls, waits for acks and clients that do not read their answers do not count.
+        Long polls, waits for acks and clients that do not read their answers do not count as such waits.
         """
         return self.bytes_in_flight.waiting_since_s
 
@@ -113,7 +121,7 @@ class KafkaContext:
         return 0.0 if since_s is None else 1000 * (asyncio.get_running_loop().time() - since_s)
 
     def serve(self) -> None:
-        """Start to answer requests: this broker is in service and knows the cluster."""
+        """Start to answer requests. Call this when the broker is in service and knows the cluster."""
         if not self.is_serving:
             self.is_serving = True
             for begin in self._when_serving:
@@ -123,7 +131,7 @@ class KafkaContext:
         self._when_serving.append(begin)
 
     def fetch_set(self, follower: Follower | None, identity: Identity | None) -> FetchSet:
-        """`identity`: the consumer; None for a follower."""
+        """Return a new, empty set of partitions for a fetch. Pass `follower` for a follower, or else `identity`."""
         return FetchSet(self.node.purgatory, follower=follower, identity=identity)
 
     def drain(self) -> None:
@@ -135,7 +143,10 @@ class KafkaContext:
 
 
 class ListenerContext:
-    """One listener name. Its clients get the endpoints that brokers advertise under the same name."""
+    """What the connections of one listener share: its name, its security, and the versions of the APIs that it lists.
+
+    Its clients are sent to the endpoints that the brokers advertise under the same listener name.
+    """
 
     def __init__(
         self,
@@ -153,18 +164,20 @@ class ListenerContext:
         self.security = security
 
     def endpoint(self, broker: Broker) -> Endpoint | None:
-        """Return the broker's endpoint under this listener name; None if it has none."""
+        """Return the endpoint that the broker advertises under this listener's name, or None if there is none."""
         return broker.listeners.get(self.name)
 
 
 class Caller(Protocol):
+    """The connection on which a request has arrived, as the request's handler sees it."""
+
     client_software: str
-    """The client's name and version from its ApiVersions request (KIP-511); empty without one."""
+    """The client's name and version from its ApiVersions request (KIP-511). It is empty if the client sent none."""
 
     record_checks: RecordChecks
     throttle: Throttle
     last_long_poll: FetchSet | None
-    """The partitions of the last consumer's fetch that had to wait on this connection; it may be answered by now."""
+    """The partitions of the latest consumer fetch that had to wait on this connection. That wait may have ended."""
 
     @property
     def listener(self) -> ListenerContext: ...
@@ -183,21 +196,21 @@ class Caller(Protocol):
         """Send the pending answers, then close the connection."""
 
     def serve_follower(self) -> None:
-        """Mark the connection as a follower's: its answers do not wait for memory that consumers hold."""
+        """Mark the connection as a follower's, so that its answers never wait for memory or for a quota."""
 
     def expect_follower(self) -> None:
-        """Detect within seconds if the follower's machine or network fails."""
+        """Set short timeouts on the socket, so that a failure of the follower's machine or network shows in seconds."""
 
     def speaks_for(self, broker_id: int) -> bool:
-        """Return whether the client's certificate names this broker; True if the listener demands none."""
+        """Return whether the client's certificate names `broker_id`, or True if the listener demands no certificate."""
 
     def begin_login(self, mechanism: str) -> SaslHandshakeResponse:
-        """Begin another login on this connection."""
+        """Answer a SaslHandshake on this open connection, with which a client logs in again or a broker logs in."""
 
     async def log_in(self, message: bytes) -> SaslAuthenticateResponse:
-        """Answer the client's next message of that login."""
+        """Answer the client's next SASL message in the login that `begin_login` has started."""
 
 
 def is_librdkafka(caller: Caller) -> bool:
-    """Return whether the client is librdkafka or a binding of it (Python, Go, .NET ...): some answers differ."""
+    """Return whether the client is librdkafka or a binding of it (Python, Go, .NET), for which some answers differ."""
     return "rdkafka" in caller.client_software

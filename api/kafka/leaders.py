@@ -1,4 +1,8 @@
-"""Look up topics and leaders; answers name the current leader if this broker does not lead (KIP-951)."""
+"""Looks up topics and the leaders of partitions for the handlers.
+
+If this broker does not lead a partition, its answer names the current leader, so that the client can go there
+(KIP-951).
+"""
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable
@@ -30,17 +34,17 @@ __all__ = [
 ]
 
 NOT_LEADING: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH})
-"""Answers with these codes name the current leader."""
+"""The error codes that mean that the client has asked the wrong leader. Their answers name the current leader."""
 NO_LEADER: Final = LeaderIdAndEpoch()
 
 T = TypeVar("T")
 
 
 def after_failover(node: Node, answer: Callable[[], NowOrLater[T]]) -> NowOrLater[T]:
-    """Make an answer that names leaders; if one of them has just lost its link, wait for its successor first.
+    """Return `answer()`, which names leaders. If a leader has just lost its link, first wait for its successor.
 
-    librdkafka asks for the leaders as soon as its connection breaks. If it gets the dead one, it waits a second before
-    it asks again, however soon the cluster has elected another.
+    librdkafka asks for the leaders as soon as its connection breaks. If the answer names the dead leader, librdkafka
+    waits a second before it asks again, however soon the cluster has elected a successor.
     """
     if not node.failover.successor_wait_s():
         return answer()
@@ -53,7 +57,10 @@ def after_failover(node: Node, answer: Callable[[], NowOrLater[T]]) -> NowOrLate
 
 
 def led_replica(caller: Caller, topic: Topic, partition: int, *, current_leader_epoch: int = NO_EPOCH) -> Replica:
-    """Return this broker's replica if it leads in the client's leader epoch; raises RefusedError otherwise (S7)."""
+    """Return this broker's replica of the partition, or raise RefusedError if this broker does not lead it.
+
+    If the client has sent a `current_leader_epoch`, also raise unless that is the replica's leader epoch (S7).
+    """
     replica = caller.listener.context.node.replica(topic.topic_id, partition)
     name, epoch = f"{topic.name}-{partition}", replica.leader_epoch
     if not replica.is_leader:
@@ -71,12 +78,12 @@ def led_replica(caller: Caller, topic: Topic, partition: int, *, current_leader_
 
 
 def code_by_name(code: ErrorCode) -> ErrorCode:
-    """Return the code for answers that name topics by name, where UNKNOWN_TOPIC_ID would make no sense."""
+    """Turn UNKNOWN_TOPIC_ID into UNKNOWN_TOPIC_OR_PARTITION, for a client that asked by name. Keep all other codes."""
     return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if code is ErrorCode.UNKNOWN_TOPIC_ID else code
 
 
 def current_leader(node: Node, topic_id: UUID | None, partition: int) -> LeaderIdAndEpoch:
-    """Return the leader and its epoch from the image; (-1, -1) if it is unknown."""
+    """Return the partition's leader and leader epoch according to the image, or (-1, -1) if they are unknown."""
     image = node.image
     state = None if topic_id is None else image.partition(topic_id, partition)
     if state is None or topic_id is None:
@@ -88,13 +95,16 @@ def current_leader(node: Node, topic_id: UUID | None, partition: int) -> LeaderI
 
 
 def reachable_leader(node: Node, image: Image, topic: Topic, partition: int, reachable: Collection[int]) -> int:
-    """Return the leader to which clients should send requests; -1 if none is reachable."""
+    """Return the id of the broker to which clients should send the partition's requests.
+
+    Return -1 if the partition has no leader, or if its leader is not among the `reachable` brokers.
+    """
     leader = node.presumed_leader(image, topic, partition)
     return -1 if leader is None or leader.broker_id not in reachable else leader.broker_id
 
 
 def node_endpoints(listener: ListenerContext, leaders: Iterable[LeaderIdAndEpoch]) -> list[NodeEndpoint]:
-    """Return the endpoints of the leaders, as this listener's clients reach them."""
+    """Return the addresses at which the clients of this listener reach the given leaders, once for each broker."""
     brokers = listener.context.node.image.brokers
     found = []
     for broker_id in sorted({leader.leader_id for leader in leaders}):

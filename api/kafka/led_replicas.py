@@ -1,7 +1,7 @@
-"""A cache of topics and of the local replicas that lead their partitions, for frequent requests.
+"""A cache of topics and of this broker's replicas of them, for frequent requests such as Produce and Fetch.
 
-Unknown topics raise RefusedError. Invariant: the cache is valid for one image and is cleared with the next, so the
-first request after a deletion or a change of leader already sees it (S7).
+A look-up of an unknown topic raises RefusedError. Invariant: the cache is cleared with each new image, so the first
+request after a deletion or a change of leader already sees that change (S7).
 """
 
 from collections.abc import Callable
@@ -15,7 +15,7 @@ from wire.errors import ErrorCode, RefusedError
 
 
 def topic_by_name(image: Image, name: str) -> Topic:
-    """Return the topic; raises RefusedError(UNKNOWN_TOPIC_OR_PARTITION)."""
+    """Return the topic with this name, or raise RefusedError(UNKNOWN_TOPIC_OR_PARTITION)."""
     topic = image.topic(name)
     if topic is None:
         raise RefusedError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the topic does not exist")
@@ -23,7 +23,10 @@ def topic_by_name(image: Image, name: str) -> Topic:
 
 
 def topic_by_id(image: Image, topic_id: UUID) -> Topic:
-    """Return the topic; raises RefusedError(UNKNOWN_TOPIC_ID), also if another topic has its name now (S17)."""
+    """Return the topic with this id, or raise RefusedError(UNKNOWN_TOPIC_ID).
+
+    The id of a deleted topic stays unknown even if a new topic has the same name (S17).
+    """
     topic = image.topics.get(topic_id)
     if topic is None:
         raise RefusedError(ErrorCode.UNKNOWN_TOPIC_ID, "no topic has this id, or it was deleted")
@@ -31,6 +34,8 @@ def topic_by_id(image: Image, topic_id: UUID) -> Topic:
 
 
 class LedTopic:
+    """A cached topic, with the replicas of its partitions that were looked up so far."""
+
     __slots__ = ("_find", "_replicas", "is_internal", "topic", "validation")
 
     def __init__(self, topic: Topic, find: Callable[[UUID, int], Replica]) -> None:
@@ -41,7 +46,7 @@ class LedTopic:
         self._replicas: dict[int, Replica] = {}
 
     def replica(self, partition: int) -> Replica:
-        """Return the local replica; raises RefusedError as `Reconciler.replica`."""
+        """Return this broker's replica of the partition, which may be a follower. Raises as `Reconciler.replica`."""
         replica = self._replicas.get(partition)
         if replica is None or not replica.is_leader:
             replica = self._replicas[partition] = self._find(self.topic.topic_id, partition)
@@ -49,7 +54,7 @@ class LedTopic:
 
 
 class LedReplicas:
-    """The topics of the current image; each id is looked up once per image, since hashing it is slow."""
+    """The cache of the current image's topics, by name or id. It exists because hashing a topic id is slow."""
 
     __slots__ = ("_find", "_image", "_seen", "_topics")
 

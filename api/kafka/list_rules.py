@@ -1,4 +1,7 @@
-"""The rule of each API whose requests have a list, and the APIs whose answers grow with the cluster."""
+"""Says for each API what happens to a request with long lists, and names the APIs whose answers can be large.
+
+The folder `lists/` defines the rules: a long request is handled whole, divided into parts, or refused.
+"""
 
 from collections.abc import Mapping
 from typing import Final
@@ -10,9 +13,9 @@ from api.kafka.metadata import CreatingAtFirst
 from wire.messages import ApiKey
 
 CHANGES_MAX: Final = 10_000
-"""The most entries of a request that changes the cluster, as over HTTP."""
+"""The most entries that a request may have if it changes the cluster. The HTTP API has the same limit."""
 FEW_MAX: Final = 1_000
-"""For lists of which clients send a handful."""
+"""The most entries in a list that normally has only a handful."""
 PARTITIONS: Final = "topics.partitions"
 ACKNOWLEDGEMENTS: Final = f"{PARTITIONS}.acknowledgement_batches"
 INDEXES: Final = "topics.partition_indexes"
@@ -93,4 +96,7 @@ ONE_AT_A_TIME: Final = frozenset(
         ApiKey.SHARE_FETCH,
     )
 )
-"""APIs whose short requests can get large answers. A connection's next request of such an API waits for the answer."""
+"""The keys of the APIs in which a short request can get a large answer.
+
+While such an answer is pending, the connection does not handle another request of the same API.
+"""

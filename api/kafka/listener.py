@@ -1,7 +1,7 @@
-"""One Kafka listener: a port and its connections, whose deadlines are checked once a second.
+"""One Kafka listener: a port and its connections, whose deadlines it checks once a second.
 
-The port is opened at the start, so that a port in use is detected at once. Requests wait until `KafkaContext.serve`,
-when this broker knows the cluster.
+The port is opened when the node starts, so that a port which is already in use is detected at once. Requests wait until
+`KafkaContext.serve` is called, which happens when this broker knows the cluster.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ class KafkaListener:
 
     @property
     def port(self) -> int:
-        """The port in use; the system chooses it if 0 was configured."""
+        """The port on which the listener accepts connections. If 0 was configured, the system has chosen it."""
         assert self._server is not None, "not started"
         port: int = self._server.sockets[0].getsockname()[1]
         return port
@@ -98,7 +98,10 @@ class KafkaListener:
         )
 
     def _on_connection_open(self, connection: KafkaConnection | LoginConnection) -> None:
-        """Track a connection only after its TLS handshake: asyncio reports no end if the handshake fails."""
+        """Start to track a connection that is open, which over TLS means that its handshake has succeeded.
+
+        A connection can't be tracked earlier, because asyncio does not report its end if the handshake fails.
+        """
         self._connections[connection] = None
         self._all_closed.clear()
         self._check_later()

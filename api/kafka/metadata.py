@@ -1,13 +1,17 @@
-"""Metadata 0-13: the brokers, and the leaders of partitions, with the endpoints of the client's listener.
+"""Metadata (versions 0-13) lists the brokers, and the topics with the leaders of their partitions.
 
-0: an empty list selects all topics. 1: null does; controller. 2: cluster id. 4: whether topics may be created. 5:
-offline replicas. 7: leader epochs. 8-10: authorized operations (here all; see `rights`). 10: topic ids. 12:
-topics by id. 13: an error of the whole request.
+The answer lists only the brokers that are in service and have a listener with the name of the client's listener. If a
+partition's leader is not among them, the partition is reported as having no leader. When a broker has just died, it
+stays listed for a moment, and the answer waits for its successors (`broker/controller/failover.py`).
 
-Lists only brokers in service that have an endpoint of this name; a partition whose leader is not among them has none.
-A broker that has died stays listed for a moment, and the answer waits for its successors (`controller/failover.py`).
-The controller is the active one if clients can reach it, otherwise any broker: each forwards admin requests (KIP-590).
-A missing topic is created if `auto.create.topics.enable` and the request allow it.
+The answer names the active controller if clients can reach it. Otherwise it names another broker as the controller,
+which works because every broker forwards admin requests (KIP-590). A missing topic is created if both
+`auto.create.topics.enable` and the request allow that.
+
+In version 0 an empty list selects all topics, and from version 1 on null does. Later versions add the controller (1),
+the cluster id (2), whether topics may be created (4), offline replicas (5), leader epochs (7), topic ids (10), look-ups
+by id (12) and an error for the whole request (13). Versions 8 to 10 can ask for the authorized operations. This handler
+reports all operations, and `rights/` reduces them to what the client may do.
 """
 
 import asyncio
@@ -46,7 +50,7 @@ from wire.schema import NO_UUID, Message
 
 IDS_SINCE: Final = 12
 CREATING_S: Final = 1.0
-"""For so long a long request creates topics; it reports further ones as unknown, and its client asks again."""
+"""For how long one long request may create topics. Later topics are reported as unknown, and the client asks again."""
 
 Failures = Mapping[str, ErrorCode]
 
@@ -65,7 +69,10 @@ def handle(caller: Caller, header: RequestHeader, request: MetadataRequest) -> N
 
 
 class CreatingAtFirst(InParts):
-    """Only the first parts with missing topics create them: all could take minutes, longer than a client waits."""
+    """The list rule of Metadata. It handles a long request in parts, and creates missing topics only for `CREATING_S`.
+
+    Creating all topics of such a request could take minutes, which is longer than a client waits.
+    """
 
     def __init__(self) -> None:
         super().__init__({"topics": "topics"}, at_once=250, drops_repeats=True)
@@ -88,7 +95,7 @@ class CreatingAtFirst(InParts):
 async def _create_missing(
     caller: Caller, header: RequestHeader, request: MetadataRequest, names: list[str]
 ) -> MetadataResponse:
-    """Create the missing topics, all at once; the answer has a code for each that failed."""
+    """Create the missing topics concurrently, and then answer. A topic whose creation failed gets its error code."""
     quota = MutationQuota(caller.throttle, caller.identity, header, refuses_since=None)
     outcomes = await gather(_create(caller, name, quota) for name in names)
     failures = {name: code for name, code in zip(names, outcomes, strict=True) if code is not None}
@@ -96,6 +103,7 @@ async def _create_missing(
 
 
 async def _create(caller: Caller, name: str, quota: MutationQuota) -> ErrorCode | None:
+    """Create a topic with the default settings. Return None if the topic then exists, or else the error code."""
     context = caller.listener.context
     REQUESTER.set(caller.identity)
     try:
@@ -132,9 +140,10 @@ async def _answer(caller: Caller, version: int, request: MetadataRequest, failur
 
 
 def reachable_brokers(caller: Caller, image: Image) -> dict[int, Endpoint]:
-    """Return the brokers in service, with the endpoints that this listener's clients reach.
+    """Return the brokers in service by id, each with the endpoint at which this listener's clients reach it.
 
-    If all are fenced, returns this broker: clients that get no broker wait for their next refresh.
+    If all brokers are fenced, return this broker alone, because a client that gets no broker at all would wait until
+    its next refresh of the metadata.
     """
     listening = {broker_id: caller.listener.endpoint(broker) for broker_id, broker in image.brokers.items()}
     found = {broker_id: endpoint for broker_id, endpoint in listening.items() if endpoint is not None}
@@ -144,13 +153,13 @@ def reachable_brokers(caller: Caller, image: Image) -> dict[int, Endpoint]:
 
 
 def _lately_fenced(caller: Caller, image: Image) -> dict[int, Endpoint]:
-    """Return the dead brokers that stay listed for a moment, although they lead nothing."""
+    """Return the endpoints of the brokers that have just died. They lead nothing, but stay listed for a moment."""
     fenced = (image.brokers[broker_id] for broker_id in caller.listener.context.node.failover.lately_fenced_ids())
     return {broker.broker_id: endpoint for broker in fenced if (endpoint := caller.listener.endpoint(broker))}
 
 
 def controller_among(caller: Caller, reachable: Collection[int]) -> int:
-    """Return the broker to which clients should send admin requests; -1 if none is reachable."""
+    """Return the broker to which clients should send admin requests, or -1 if no broker is reachable."""
     node = caller.listener.context.node
     preferred = (node.quorum.leader_id, node.broker_id, *sorted(reachable))
     return next((broker_id for broker_id in preferred if broker_id is not None and broker_id in reachable), -1)

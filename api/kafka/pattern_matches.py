@@ -1,6 +1,7 @@
-"""The topics that the patterns of group members match, as far as each client may describe them.
+"""Finds the topics that match the pattern of a group's member, among the topics that the client may describe.
 
-Every heartbeat asks, so the results are kept until topics or rights change; then only new names are matched.
+Heartbeats ask for the same matches again and again, so the results are cached until the topics or the rights change.
+After a change of the topics, only the new names are matched against the pattern.
 """
 
 from __future__ import annotations
@@ -25,33 +26,41 @@ if TYPE_CHECKING:
 PATTERNS_MAX: Final = 10_000
 CLIENTS_MAX: Final = 20_000
 IDLE_S: Final = 300.0
-"""A pattern that no heartbeat has had for so long is forgotten."""
+"""A pattern is removed from the cache if no heartbeat has used it for this long."""
 
 
 @dataclass(slots=True)
 class _Pattern:
+    """The cached results of one pattern."""
+
     used_s: float = 0.0
     matching: asyncio.Lock = field(default_factory=asyncio.Lock)
     tried: Mapping[str, object] | None = None
-    """The topics against which it was last matched."""
+    """The topics, by name, against which the pattern was last matched. None before the first match."""
     names: frozenset[str] = frozenset()
     by_client: dict[Identity | None, Matches] = field(default_factory=dict)
-    """None: all clients, while access control is off."""
+    """The matches that each client may describe. While access control is off, all clients share the key None."""
     shown: frozenset[str] = frozenset()
-    """The latest of them. Clients with the same rights share it, and the coordinator need not compare their names."""
+    """The set of names that was last given to a client.
+
+    Clients with the same matches get this same object, so that the coordinator need not compare the names one by one.
+    """
 
 
 class PatternMatches:
     def __init__(self, authorizer: Authorizer, image: Callable[[], Image]) -> None:
         self._authorizer = authorizer
         self._image = image
-        self._patterns: dict[str, _Pattern] = {}  # the one used last at the end
+        self._patterns: dict[str, _Pattern] = {}  # from the least to the most recently used
         self._version = 0
         self._topics: object = None
         self._rights = 0
 
     def find(self, pattern: str, identity: Identity) -> NowOrLater[Matches]:
-        """The matches for a client; the future raises RefusedError(INVALID_REGULAR_EXPRESSION)."""
+        """Return the topics that match the pattern and that the client may describe, or a future of them.
+
+        The future raises RefusedError(INVALID_REGULAR_EXPRESSION) if the pattern can't be used.
+        """
         entry = self._entry(pattern)
         client = None if self._authorizer.is_off else identity
         known = entry.by_client.get(client)
@@ -68,6 +77,7 @@ class PatternMatches:
         return entry
 
     def _present_version(self) -> int:
+        """Return a number that grows whenever the topics or the rights have changed, and so outdates cached matches."""
         topics, rights = self._image().topic_ids, self._authorizer.changes
         if topics is not self._topics or rights != self._rights:
             self._version, self._topics, self._rights = self._version + 1, topics, rights
@@ -77,6 +87,7 @@ class PatternMatches:
         async with entry.matching:
             version, topics = self._present_version(), self._image().topic_ids
             known = entry.by_client.get(client)
+            # Another heartbeat may have computed the matches while this call waited for the lock.
             if known is not None and known.version == version:
                 return known
             if topics is not entry.tried:

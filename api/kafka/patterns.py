@@ -1,7 +1,7 @@
-"""Match names against a client's regular expression, in RE2's syntax as in Kafka.
+"""Matches names against a client's regular expression, which has RE2's syntax as in Kafka.
 
-RE2 takes linear time and matches without the GIL; with Python's `re` one pattern could stop the node. It is installed
-with Kraft only on the platforms for which it has wheels.
+RE2 takes linear time and releases the GIL while it matches. With Python's `re`, a single pattern could block the node.
+RE2 is installed with Kraft only on the platforms for which it has wheels.
 """
 
 import asyncio
@@ -12,19 +12,26 @@ from typing import Final
 from wire.errors import ErrorCode, RefusedError
 
 PATTERN_LENGTH_MAX: Final = 768
-"""RE2 holds the GIL while it parses: about 0.1 ms for each character of the worst patterns. Consumers join all their
-patterns into one."""
+"""The most characters in a pattern.
+
+RE2 holds the GIL while it parses, for about 0.1 ms a character with the worst patterns. The limit still has to allow
+for consumers, which join all their patterns into one.
+"""
 MEMORY_BYTES_MAX: Final = 256 * 1024
-"""Of a compiled pattern; it also bounds the time to compile, and the time for each character of a name."""
+"""The most memory for a compiled pattern. It also bounds the time to compile, and to match a character of a name."""
 TURN_CPU_S: Final = 0.02
-"""After so long the thread is free for other work, and a cancelled request ends."""
+"""The CPU time of one turn of matching. Between turns the thread is free for other work, and a request can end."""
 TOTAL_CPU_S: Final = 5.0
 
 Matcher = Callable[[bytes], object]
 
 
 async def matching_names(pattern: str, names: Iterable[str]) -> set[str]:
-    """The names that match as a whole; `names` is read in a thread. Raises RefusedError(INVALID_REGULAR_EXPRESSION)."""
+    """Return the names that the pattern matches from their first to their last character.
+
+    `names` is iterated in a thread. Raise RefusedError(INVALID_REGULAR_EXPRESSION) if the pattern is invalid or too
+    costly, or if RE2 is not installed.
+    """
     matches = await asyncio.to_thread(_compile, pattern)
     rest, found, cpu_s = iter(names), set[str](), 0.0
     while (turn_s := await asyncio.to_thread(_match_some, matches, rest, found)) is not None:
@@ -35,7 +42,7 @@ async def matching_names(pattern: str, names: Iterable[str]) -> set[str]:
 
 
 def _match_some(matches: Matcher, names: Iterator[str], found: set[str]) -> float | None:
-    """Add matching names to `found` for one turn; returns its seconds, or None after the last name."""
+    """Match names for one turn, and add the matches to `found`. Return the turn's CPU seconds, or None when done."""
     began_s = time.thread_time()
     for name in names:
         if matches(name.encode()):

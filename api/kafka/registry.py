@@ -1,9 +1,11 @@
-"""The APIs that listeners serve, with their handlers; ApiVersions lists them.
+"""The table of the APIs that listeners serve, with their handlers. ApiVersions lists these APIs to clients.
 
-Every listed API works, since clients infer features from the list. The served versions may start later than the listed
-ones (Produce: librdkafka compresses only if version 0 is listed, KAFKA-18659). Each API declares what its clients must
-be allowed to do (`rights`), and the state that it reads or changes if other requests of a connection use it too
-(`request_order`). One whose requests have a list needs a rule in `list_rules.py`.
+Every listed API must work, because clients infer a broker's features from the list. An API may list old versions that
+it refuses: Produce lists version 0, because librdkafka compresses only if it finds that version (KAFKA-18659).
+
+Each entry declares the rights that a client needs (`rights/`). If other requests of a connection can use the same
+state, the entry also declares which state the API reads or changes (`order/request_order.py`). An API whose requests
+contain a list also needs a rule in `list_rules.py`.
 """
 
 from collections.abc import Callable, Mapping
@@ -38,11 +40,13 @@ from wire.messages import API, ApiKey
 
 class _Api(NamedTuple):
     handle: Handler | str
-    """The handler, or its path below `api.kafka`. A path is imported with the first request, so that a node holds no
-    code of APIs that its clients do not use."""
+    """The handler, or its dotted path below `api.kafka`.
+
+    A path is imported at the first request, so that a node does not load the code of APIs that its clients never use.
+    """
     needs: Needs
     access: Access | None = None
-    """How the API uses state that other requests of its connection use too; None if it is independent of them."""
+    """Whether a request reads, appends to or changes its `scope`. None if it need not be ordered with others."""
     scope: Callable[[Caller, Any], Scope] = request_scope.all_topics
 
 
@@ -294,10 +298,10 @@ VERSIONS: Final[Mapping[ApiKey, range]] = MappingProxyType({key: API[key].versio
 SERVED_WITHOUT_LOGIN: Final[Mapping[int, ServedApi]] = MappingProxyType(
     {key.value: SERVED[key] for key in (ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)}
 )
-"""What a client may still send after its session has ended (KIP-368)."""
+"""The APIs that a client may still use after its SASL session has expired, so that it can log in again (KIP-368)."""
 SERVED_TO_LOG_IN: Final[Mapping[int, ServedApi]] = MappingProxyType(
     {key.value: SERVED[key] for key in (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)}
 )
-"""What a client may send while its address opens connections too fast. Only a login as a broker lets it go on."""
+"""The APIs for a new connection from an address above its connection quota. Only a broker's login lets it go on."""
 SERVED_TO_FOLLOWERS: Final[Mapping[int, ServedApi]] = MappingProxyType({ApiKey.FETCH: SERVED[ApiKey.FETCH]})
-"""What a follower may send on a SASL listener without a login, while the cluster has no secret to log in with."""
+"""The APIs that a follower may use on a SASL listener without a login, while the cluster has no secret for logins."""

@@ -1,8 +1,8 @@
-"""Send the admin requests of Kafka clients to the controller, with a deadline; the admin APIs share this.
+"""What the admin APIs share: sending changes to the controller within a deadline, and reporting their failures.
 
-Any node accepts them and forwards them (`Node.admin`). The deadline is the client's `timeout_ms`, capped by the
-settings. Invariant (S15): REQUEST_TIMED_OUT means that nothing was changed or that the outcome is unknown, and the
-message says which.
+Any node accepts an admin request and forwards it to the controller (`Node.admin`). The deadline is the client's
+`timeout_ms`, capped by the settings. Invariant (S15): REQUEST_TIMED_OUT means either that nothing was changed or that
+the outcome is unknown, and the message says which.
 """
 
 import asyncio
@@ -20,7 +20,10 @@ from metadata.topic_names import check_name
 from wire.errors import ErrorCode, RefusedError
 
 AT_ONCE: Final = 16
-"""Parts of one request in progress: enough to share the quorum's syncs, and few enough for other requests."""
+"""How many items of one request are in progress at once.
+
+That is enough for them to share the quorum's syncs, and few enough that other requests get their turns.
+"""
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -28,15 +31,17 @@ Key = TypeVar("Key", bound=Hashable)
 
 
 class Failure(NamedTuple):
-    """Why a part of a request failed, or may have failed."""
+    """The error code and message for an item of a request that was refused, or whose outcome is unknown."""
 
     code: ErrorCode
     message: str
 
 
 class AdminCall:
+    """The calls to the controller for one admin request. They share one deadline, and are audited as the client's."""
+
     def __init__(self, caller: Caller, *, timeout_ms: int | None = None) -> None:
-        """`timeout_ms`: the client's; None if its API has none."""
+        """`timeout_ms` is the timeout in the client's request, or None if the request has no such field."""
         context = caller.listener.context
         self.node = context.node
         REQUESTER.set(caller.identity)
@@ -46,18 +51,21 @@ class AdminCall:
 
     @property
     def left_s(self) -> float:
-        """The remaining time; not positive after the deadline."""
+        """The seconds until the deadline. After the deadline it is zero or negative."""
         return self._until_s - self._loop.time()
 
     async def ask(self, request: AdminRequest) -> AdminAnswer:
-        """Return the controller's answer once this node has applied it. Raises RefusedError or OutcomeUnknownError."""
+        """Send a request to the controller, and return the answer once this node has applied the change.
+
+        Raise RefusedError if nothing was changed, or OutcomeUnknownError if that is not known.
+        """
         left_s = self.left_s
         if left_s <= 0:
             raise RefusedError(ErrorCode.REQUEST_TIMED_OUT, "the request's timeout was over: nothing was changed")
         return await self.node.admin(request, timeout_s=left_s)
 
     async def each(self, items: Iterable[Item], do: Callable[[Item], Awaitable[Result]]) -> list[Result | Failure]:
-        """Run `do` for every item, several at a time; returns its results or failures in the order of the items."""
+        """Run `do` for every item, several at a time. Return the results or failures in the order of the items."""
         parts = list(items)
         results: dict[int, Result | Failure] = {}
         waiting = iter(enumerate(parts))
@@ -65,7 +73,7 @@ class AdminCall:
         async def work() -> None:
             for index, item in waiting:
                 results[index] = await attempt(do(item))
-                await asyncio.sleep(0)  # a refusal may come without a wait
+                await asyncio.sleep(0)  # let other requests run, because `do` may refuse without ever waiting
 
         await asyncio.gather(*(work() for _ in range(min(AT_ONCE, len(parts)))))
         return [results[index] for index in range(len(parts))]
@@ -82,18 +90,22 @@ async def attempt(work: Awaitable[Result]) -> Result | Failure:
 
 
 def failure_of(refused: RefusedError) -> Failure:
-    """Translate a refusal; a missing controller is a timeout, since Java clients give up on BROKER_NOT_AVAILABLE."""
+    """Return the `Failure` for a refusal.
+
+    BROKER_NOT_AVAILABLE means that no controller could take the request. It becomes REQUEST_TIMED_OUT, because Java
+    clients would give up on the original code.
+    """
     is_absent = refused.code is ErrorCode.BROKER_NOT_AVAILABLE
     return Failure(ErrorCode.REQUEST_TIMED_OUT if is_absent else refused.code, refused.message)
 
 
 def duplicates(keys: Iterable[Key]) -> set[Key]:
-    """Return the keys that occur more than once; requests for them contradict each other, so all are refused."""
+    """Return the keys that occur more than once. Handlers refuse all entries with such a key, as they may conflict."""
     return {key for key, count in Counter(keys).items() if count > 1}
 
 
 def topic_by_name(call: AdminCall, name: str) -> Topic:
-    """Return the topic; raises RefusedError(UNKNOWN_TOPIC_OR_PARTITION | INVALID_TOPIC_EXCEPTION)."""
+    """Return the topic, or refuse with UNKNOWN_TOPIC_OR_PARTITION, or INVALID_TOPIC_EXCEPTION for a bad name."""
     topic = call.node.image.topic(name)
     if topic is None:
         check_name(name)

@@ -1,7 +1,7 @@
-"""AlterPartitionReassignments 0-1: move partitions to other replicas while clients use them (KIP-455).
+"""AlterPartitionReassignments (versions 0-1) moves partitions to other brokers while clients use them (KIP-455).
 
-Null replicas cancel a move. The answer comes when the move has begun; ListPartitionReassignments shows the progress. 1:
-the client may forbid a change of the replication factor (KIP-860).
+A null list of replicas cancels a move. The answer is sent when the move has begun, and ListPartitionReassignments shows
+its progress. In version 1 the client can forbid a change of the replication factor (KIP-860).
 """
 
 import asyncio

@@ -1,7 +1,7 @@
-"""AlterReplicaLogDirs 1-2: confirm that replicas are in the named log directories (KIP-113).
+"""AlterReplicaLogDirs (versions 1-2) only confirms that replicas already are in the named log directories (KIP-113).
 
-2: flexible. Replicas never move between directories. `kafka-reassign-partitions` sends this nevertheless, because its
-plans name a directory for each replica, and continues if that is the right one.
+Kraft never moves a replica between directories. `kafka-reassign-partitions` sends this request nevertheless, because
+its plans name a directory for each replica, and it continues if that directory is the right one. Version 2 is flexible.
 """
 
 from collections.abc import Mapping
@@ -19,7 +19,7 @@ from wire.messages.alter_replica_log_dirs import (
 from wire.messages.headers import RequestHeader
 
 Homes = Mapping[tuple[UUID, int], DirectoryState]
-"""The directory of each replica."""
+"""The log directory that holds each of this broker's replicas, by topic id and partition."""
 
 
 def handle(caller: Caller, _: RequestHeader, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse:
@@ -48,7 +48,7 @@ def _code(caller: Caller, states: list[DirectoryState], homes: Homes, path: str,
     if topic is None or not 0 <= partition < len(topic.partitions):
         return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     home = homes.get((topic.topic_id, partition))
-    is_due = home is None and len(states) > 1  # it is being created; the tool asks again
+    is_due = home is None and len(states) > 1  # the replica is still being created, and the tool asks again
     if is_due or node.broker_id not in topic.partitions[partition].replicas:
         return ErrorCode.REPLICA_NOT_AVAILABLE
     return ErrorCode.NONE if home is None or home is named else ErrorCode.LOG_DIR_NOT_FOUND

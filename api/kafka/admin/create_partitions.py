@@ -1,6 +1,6 @@
-"""CreatePartitions 0-3: add partitions to topics; `count` is the new total.
+"""CreatePartitions (versions 0-3) adds partitions to topics. The request's `count` is a topic's new total.
 
-1: throttle time. 2: flexible. 3: THROTTLING_QUOTA_EXCEEDED (KIP-599).
+Version 1 adds the throttle time, version 2 is flexible, and version 3 adds THROTTLING_QUOTA_EXCEEDED (KIP-599).
 """
 
 import asyncio

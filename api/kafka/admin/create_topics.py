@@ -1,7 +1,8 @@
-"""CreateTopics 2-7: create topics with partitions, assignments and configs; each succeeds or fails alone.
+"""CreateTopics (versions 2-7) creates topics with their partitions, assignments and configs.
 
-4: -1 partitions or replicas means the cluster's default (KIP-464; accepted in all versions). 5: flexible; the answer
-has the topic's configs (KIP-525). 6: THROTTLING_QUOTA_EXCEEDED (KIP-599). 7: the topic's id (KIP-516).
+Each topic succeeds or fails by itself. -1 as the number of partitions or replicas means the cluster's default
+(KIP-464). Kafka allows that from version 4 on, and Kraft in all versions. Version 5 is flexible and returns the topic's
+configs (KIP-525). Version 6 adds THROTTLING_QUOTA_EXCEEDED (KIP-599), and version 7 returns the topic's id (KIP-516).
 """
 
 import asyncio
@@ -30,7 +31,7 @@ from wire.schema import NO_UUID
 DEFAULT: Final = -1
 QUOTA_SINCE: Final = 6
 PARTITIONS_MAX: Final = 10_000
-"""Per request, as in Kafka: this many can be created before the client's timeout."""
+"""The most partitions that one request may create, as in Kafka. This many fit into the client's timeout."""
 
 
 def handle(caller: Caller, header: RequestHeader, request: CreateTopicsRequest) -> asyncio.Future[CreateTopicsResponse]:
@@ -77,7 +78,7 @@ def _partitions_count(topic: CreatableTopic, default_count: int) -> int:
 
 
 def _request(topic: CreatableTopic, *, validate_only: bool) -> CreateTopicRequest:
-    """Build the request to the controller; raises RefusedError if the client's request contradicts itself."""
+    """Return the request to the controller for one topic. Raise RefusedError if the topic's fields are inconsistent."""
     if topic.assignments and (topic.num_partitions, topic.replication_factor) != (DEFAULT, DEFAULT):
         raise RefusedError(
             ErrorCode.INVALID_REQUEST,

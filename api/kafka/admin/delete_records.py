@@ -1,7 +1,8 @@
-"""DeleteRecords 0-2: delete the oldest records of partitions (KIP-107); offset -1 means all committed ones.
+"""DeleteRecords (versions 0-2) deletes the records of partitions below an offset (KIP-107).
 
-1: unchanged. 2: flexible. Sent to each partition's leader, which answers once every replica in service has followed,
-with the lowest offset that any of them holds.
+Offset -1 deletes all committed records. The client sends the request to each partition's leader. The leader answers
+once every replica in service has deleted the records too, and returns the lowest offset that any of these replicas
+still holds. Version 1 equals version 0, and version 2 is flexible.
 """
 
 import asyncio
@@ -45,6 +46,7 @@ async def _delete_all(caller: Caller, request: DeleteRecordsRequest) -> DeleteRe
             raise RefusedError(ErrorCode.INVALID_REQUEST, "the partition is named twice: name it once")
         replica = led_replica(caller, topic_by_name(call, deletion.topic), deletion.partition)
         purgatory = call.node.purgatory
+        # Share groups look at the records first, so that they can count the jobs that the deletion takes away (Q2).
         await call.node.shares.before_trim(*replica.key)
         return await delete_records(
             replica,

@@ -1,7 +1,8 @@
-"""DeleteTopics 1-6: delete topics; each succeeds or fails alone. Internal topics are refused.
+"""DeleteTopics (versions 1-6) deletes topics. Each succeeds or fails by itself, and internal topics are refused.
 
-1: throttle time. 3: TOPIC_DELETION_DISABLED, which every version gets. 4: flexible. 5: messages;
-THROTTLING_QUOTA_EXCEEDED (KIP-599). 6: by name or id (KIP-516).
+Every version can get TOPIC_DELETION_DISABLED, although Kafka added that code in version 3. Other versions add the
+throttle time (1), the flexible encoding (4), error messages and THROTTLING_QUOTA_EXCEEDED (5, KIP-599), and topics by
+id (6, KIP-516).
 """
 
 import asyncio

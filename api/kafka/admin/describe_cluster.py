@@ -1,6 +1,8 @@
-"""DescribeCluster 0-2: the cluster's id, controller and brokers (KIP-700), with the endpoints of the client's listener.
+"""DescribeCluster (versions 0-2) returns the cluster's id, its controller and its brokers (KIP-700).
 
-1: brokers or controllers (KIP-919); a Kafka listener describes only brokers. 2: fenced brokers on request.
+Each broker is listed with its endpoint for the client's listener. In version 1 a client can ask for the controllers
+instead (KIP-919), which is refused because a Kafka listener describes only brokers. Version 2 includes fenced brokers
+on request.
 """
 
 from collections.abc import Collection

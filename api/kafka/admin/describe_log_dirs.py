@@ -1,7 +1,8 @@
-"""DescribeLogDirs 1-5: this broker's log directories, their replicas, and the sizes of their disks (KIP-113).
+"""DescribeLogDirs (versions 1-5) returns this broker's log directories with the sizes of their replicas (KIP-113).
 
-2: flexible. 3: an error of the whole request. 4: the sizes of the disks (KIP-827). 5: whether a directory is cordoned,
-which none is. Replicas never move between directories, so none has a lag.
+No replica has an offset lag, because replicas never move between directories. Later versions add the flexible encoding
+(2), an error for the whole request (3) and the sizes of the disks (4, KIP-827). Version 5 says whether a directory is
+cordoned, which is never the case.
 """
 
 from api.kafka.context import Caller

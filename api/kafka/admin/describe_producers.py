@@ -1,6 +1,6 @@
-"""DescribeProducers 0: the producers of partitions, with their last sequence and open transaction (KIP-664).
+"""DescribeProducers (version 0) lists a partition's producers, their last sequences and open transactions (KIP-664).
 
-Every broker with a replica answers, for `kafka-transactions describe-producers --broker-id`.
+Followers answer as well as the leader, so that `kafka-transactions describe-producers --broker-id` works.
 """
 
 import asyncio
@@ -36,7 +36,8 @@ async def _describe(node: Node, request: DescribeProducersRequest) -> DescribePr
         partitions = []
         for partition in topic.partition_indexes:
             partitions.append(_partition(node, topic.name, partition))
-            await asyncio.sleep(0)  # a log without writes since the start must first load its producers
+            # Let other requests run, because a log without writes since the node's start must first load its producers.
+            await asyncio.sleep(0)
         topics.append(DescribeProducersTopicResult(topic.name, partitions))
     return DescribeProducersResponse(topics=topics)
 

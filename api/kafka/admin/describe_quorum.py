@@ -1,8 +1,8 @@
-"""DescribeQuorum 0-2: the leader and voters of the metadata quorum, with their progress (KIP-595).
+"""DescribeQuorum (versions 0-2) returns the metadata quorum's leader and voters, with their progress (KIP-595).
 
-Any broker answers, but only the quorum's leader knows the progress of the others. So it is asked first; if that fails,
-this node answers with what it knows. 1: the time of each voter's last fetch (KIP-836). 2: messages, and the voters'
-endpoints (KIP-853).
+Any broker answers, but only the quorum's leader knows the progress of the other nodes. So a broker forwards the request
+to that leader, and answers with what it knows itself only if that fails. Version 1 adds the time of each voter's last
+fetch (KIP-836). Version 2 adds error messages and the voters' endpoints (KIP-853).
 """
 
 import asyncio
@@ -32,9 +32,9 @@ from wire.schema import NO_UUID
 
 TOPIC: Final = "__cluster_metadata"
 LISTENER: Final = "CONTROLLER"
-"""Kafka's name for the listener of the voters; here it is the peer link."""
+"""The listener name under which the voters' peer links are reported. Kafka uses this name for its voters."""
 FORWARDED_CLIENT_ID: Final = "kraft-describe-quorum"
-"""The client id of a broker that asks the leader; a request with this id is not forwarded again."""
+"""The client id with which a broker forwards the request to the leader. Such a request is not forwarded again."""
 LEADER_TIMEOUT_S: Final = 1.0
 UNKNOWN: Final = -1
 
@@ -96,6 +96,7 @@ def _partition(status: QuorumStatus, observers: list[int]) -> PartitionData:
         error_message=None,
         leader_id=UNKNOWN if status.leader_id is None else status.leader_id,
         leader_epoch=status.term,
+        # A Raft index names the last entry, while Kafka's offsets name the entry after it.
         high_watermark=status.commit_index + 1,
         current_voters=[_voter(status, voter, now_ms) for voter in status.voters],
         observers=[_follower(broker_id, known.get(broker_id), now_ms) for broker_id in observers],

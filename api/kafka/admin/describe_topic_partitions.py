@@ -1,7 +1,8 @@
-"""DescribeTopicPartitions 0: topics with their partitions, in pages, with eligible leader replicas (KIP-966).
+"""DescribeTopicPartitions (version 0) describes topics and their partitions in pages (KIP-966).
 
-Topics are ordered by name; without names all are described. A full page has the cursor of the next one. Without
-eligible replicas the list is empty, never null, which Kafka's own tools cannot read.
+Topics are ordered by name, and a request that names none gets all topics. A full page has the cursor for the next page.
+Each partition has its list of eligible leader replicas. That list may be empty but is never null, because Kafka's own
+tools can't read null there.
 """
 
 from collections.abc import Iterator
@@ -32,7 +33,7 @@ from wire.messages.headers import RequestHeader
 from wire.schema import Message
 
 PARTITIONS_MAX: Final = 2_000
-"""Per page: Kafka's max.request.partition.size.limit."""
+"""The most partitions on one page. It equals the default of Kafka's max.request.partition.size.limit."""
 
 
 def handle(
@@ -50,7 +51,10 @@ def handle(
 
 
 class OnePage(ListRule):
-    """Passes on only the topics that can be on the page: clients name all their topics for each page."""
+    """The list rule for a long request, which passes only the topics that can be on the requested page to the handler.
+
+    That saves work, because clients name all their topics again in the request for each page.
+    """
 
     async def answer(self, handle: Handler, caller: Caller, header: RequestHeader, request: Any) -> Message | None:
         start = (request.cursor or Cursor()).topic_name
@@ -77,7 +81,7 @@ class _Page:
         self._left = max(1, min(request.response_partition_limit, PARTITIONS_MAX))
 
     def add(self, name: str, *, from_partition: int) -> bool:
-        """Add the topic, or as many of its partitions as fit; returns False if the page is full."""
+        """Add the topic's partitions from `from_partition` on, as many as fit. Return False if some did not fit."""
         topic = self._image.topic(name)
         if topic is None:
             self.topics.append(

@@ -1,8 +1,8 @@
-"""ElectLeaders 0-2: elect preferred leaders, or unclean ones if no other replica can lead (KIP-460).
+"""ElectLeaders (versions 0-2) elects preferred leaders, or unclean leaders where no other replica can lead (KIP-460).
 
-An unclean election may lose acknowledged records; the operator accepts that. Null partitions select all that need an
-election, and the answer then has only those that changed. 1: the kind of election, and an error of the whole request.
-2: flexible.
+An unclean election may lose acknowledged records, which the operator accepts by asking for it. A null list selects all
+partitions that need an election, and the answer then lists only the partitions that have changed. Version 1 adds the
+type of election and an error for the whole request, and version 2 is flexible.
 """
 
 import asyncio

@@ -1,6 +1,6 @@
-"""ListPartitionReassignments 0: the moves in progress (KIP-455), of named partitions or of all.
+"""ListPartitionReassignments (version 0) lists the moves in progress, of the named partitions or of all (KIP-455).
 
-Leaves out partitions that do not move or do not exist, as Kafka does.
+As in Kafka, the answer leaves out the partitions that are not moving or do not exist.
 """
 
 from collections.abc import Iterable

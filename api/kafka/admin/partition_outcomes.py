@@ -1,4 +1,4 @@
-"""The outcomes of an election or a reassignment in Kafka's protocol, by the names that the client gave."""
+"""Sends elections or reassignments to the controller, and collects an outcome for each partition that was named."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple, TypeVar
@@ -19,7 +19,7 @@ class Name(NamedTuple):
 
 
 Outcomes = dict[Name, Failure | None]
-"""None: success."""
+"""The outcome for each partition: its failure, or None if the change has succeeded."""
 
 
 async def outcomes_of(
@@ -27,7 +27,11 @@ async def outcomes_of(
     changes: Iterable[tuple[Name, Change]],
     request: Callable[[Sequence[Change]], AdminRequest],
 ) -> Outcomes:
-    """Send the changes; if the outcome of a command is unknown or timed out, that applies to all its partitions."""
+    """Send the changes to the controller in as many commands as they need, and return each partition's outcome.
+
+    `request` builds the controller's request for a slice of the changes. If a whole command fails, times out or has an
+    unknown outcome, all its partitions get that failure. A partition that is named twice is refused.
+    """
     listed = list(changes)
     twice = duplicates(name for name, _ in listed)
     outcomes: Outcomes = {name: TWICE if name in twice else None for name, _ in listed}

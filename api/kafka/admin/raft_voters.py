@@ -1,7 +1,8 @@
-"""AddRaftVoter 0-1 and RemoveRaftVoter 0: change the voters of the metadata quorum (KIP-853).
+"""AddRaftVoter (versions 0-1) and RemoveRaftVoter (version 0) change the voters of the metadata quorum (KIP-853).
 
-The node must be a registered broker. Its address is the one that it advertises itself, so the request's listeners are
-not used, and the answer always waits for the commit. As over HTTP, the cluster stops keeping its voters by itself.
+The node must be a registered broker. The quorum uses the address that the node advertises itself, so the listeners in
+the request are ignored. The answer always waits until the change is committed. As over HTTP, such a change switches off
+the cluster's automatic choice of voters.
 """
 
 import asyncio
@@ -52,7 +53,10 @@ async def _change(
 
 
 def _check(call: AdminCall, cluster_id: str | None, node_id: int, directory_id: UUID, *, is_voter: bool) -> None:
-    """Refuse as Kafka does what would change nothing; over HTTP that is a success."""
+    """Raise RefusedError if the request is for another cluster, has a negative id, or would not change the voters.
+
+    Kafka refuses to add an existing voter or to remove an unknown voter, whereas the HTTP API reports a success.
+    """
     if cluster_id not in (None, call.node.cluster_id):
         raise RefusedError(ErrorCode.INCONSISTENT_CLUSTER_ID, f"this is cluster {call.node.cluster_id}")
     if node_id < 0:

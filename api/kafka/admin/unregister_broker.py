@@ -1,4 +1,4 @@
-"""UnregisterBroker 0: remove a broker that is stopped and holds no replicas; the controller checks both."""
+"""UnregisterBroker (version 0) removes a broker. The controller checks that it is stopped and holds no replicas."""
 
 import asyncio
 

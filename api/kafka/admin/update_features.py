@@ -1,8 +1,10 @@
-"""UpdateFeatures 0-2: change the levels of the cluster's features (KIP-584).
+"""UpdateFeatures (versions 0-2) changes the levels of the cluster's features (KIP-584).
 
-1: validate only. 2: one result for the whole request. `kraft.metadata.version` is the cluster's metadata version, which
-only rises. `transaction.version` rises and falls. `kraft.version` and the features of groups come with
-metadata version 4. Kafka's `metadata.version` is refused. As in Kafka, one refused update refuses the whole request.
+`kraft.metadata.version` is the cluster's metadata version, and can only rise. `transaction.version` can rise and fall.
+`kraft.version` and the features of groups can't be changed, and get their levels with metadata version 4. Kafka's
+`metadata.version` is refused. As in Kafka, one refused update makes the whole request fail.
+
+Version 1 can validate without changing anything. Version 2 has only one result for the whole request.
 """
 
 import asyncio
@@ -57,7 +59,11 @@ async def _change_levels(call: AdminCall, request: UpdateFeaturesRequest) -> Non
 
 
 def _changes(updates: dict[str, FeatureUpdateKey], image: Image) -> Iterator[AdminRequest]:
-    """Yield the requests for the controller. All but the first are checked here, so that none fails halfway."""
+    """Yield the requests to the controller that carry out the updates, beginning with the metadata version.
+
+    The later updates are checked here and raise RefusedError. The caller collects all requests before it sends the
+    first, so that an invalid update does not leave the work half done.
+    """
     metadata_version = image.cluster_metadata_version
     if METADATA_FEATURE in updates:
         metadata_version = updates[METADATA_FEATURE].max_version_level
@@ -75,7 +81,7 @@ def _changes(updates: dict[str, FeatureUpdateKey], image: Image) -> Iterator[Adm
 
 
 def _check_level(update: FeatureUpdateKey) -> None:
-    """Refuse an update that is impossible in any cluster of this release."""
+    """Raise RefusedError if this release does not know the feature, or does not support the requested level."""
     supported = {feature.name: range(feature.min_version, feature.max_version + 1) for feature in SUPPORTED_FEATURES}
     name, level = update.feature, update.max_version_level
     if name not in supported:

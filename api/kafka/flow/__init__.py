@@ -1,1 +1,1 @@
-"""The memory that requests and answers of a connection occupy, and the checks of their records."""
+"""Flow control for Kafka connections: the memory of requests and answers, quotas, pauses, and checks of records."""

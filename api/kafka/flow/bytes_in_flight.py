@@ -1,12 +1,14 @@
-"""The limit on the memory of a node's Kafka connections (`queued.max.request.bytes`), and the queues for it.
+"""Limits the memory of all Kafka connections of a node (`queued.max.request.bytes`).
 
-Half the limit is for large requests that are received or wait to be handled, half for answers that clients have not
-read. Neither waits for the other, so consumers that do not read their answers cannot block producers. Small requests
-and answers to followers (one per broker) are counted, but never wait. A full share refuses nothing: its next user waits
-in a queue.
+The limit is divided into two equal shares. One is for large requests that are being received or wait to be handled, and
+the other is for answers that clients have not read. The shares are independent, so consumers that do not read their
+answers can't block producers. A full share refuses nothing: the next connection that needs memory waits in a queue.
+Small requests and the answers to followers (one for each broker) are counted too, but never wait.
 
-Invariants: a large request gets memory for its whole size before the rest is read, so incomplete requests never wait
-for each other; all memory is released when its connection ends, at the latest.
+Invariants:
+- A large request gets memory for its whole size before its rest is read. So half-received requests never wait for each
+  other.
+- A connection's memory is released when the connection ends, at the latest.
 """
 
 import asyncio
@@ -16,9 +18,12 @@ from typing import Final, NamedTuple
 SMALL_REQUEST_BYTES: Final = 64 * 1024
 """Requests up to this size are read without waiting for memory."""
 SMALL_ANSWER_BYTES: Final = 64 * 1024
-"""One fetch may always return this much."""
+"""A fetch may always return this many bytes, however little memory is free once its turn has come."""
 ANSWER_PARTS: Final = 8
-"""One fetch may take this fraction of the free space: answers get smaller as the share fills, and consumers go on."""
+"""One fetch may use the free memory for answers divided by this number.
+
+So answers get smaller as the memory fills up, and consumers keep making progress.
+"""
 
 Admitted = Callable[[], None]
 
@@ -29,7 +34,7 @@ class _Wait(NamedTuple):
 
 
 class Share:
-    """The memory for large requests, or for answers."""
+    """One half of the memory limit, for large requests or for answers, with the connections that wait for it."""
 
     __slots__ = ("_waiting", "bytes_max", "held_bytes")
 
@@ -40,18 +45,22 @@ class Share:
 
     @property
     def is_pressed(self) -> bool:
-        """Whether the share is so full that clients which hold memory without progress will soon block others."""
+        """Whether memory is short: a connection waits for it, or more than three quarters of it are in use.
+
+        Clients that hold memory without making progress then get shorter deadlines, because they would block others.
+        """
         return bool(self._waiting) or 4 * self.held_bytes > 3 * self.bytes_max
 
     @property
     def waiting_since_s(self) -> float | None:
-        """The time since which the first user in the queue waits; None if the queue is empty."""
+        """The time at which the first connection in the queue began to wait, or None if the queue is empty."""
         return next((wait.since_s for wait in self._waiting.values()), None)
 
     def reserve(self, size_bytes: int, on_admitted: Admitted, *, now_s: float) -> bool:
-        """Reserve memory; returns False if it must wait, and calls `on_admitted` once the memory is reserved.
+        """Reserve memory and return True, or join the queue and return False if the memory is not free.
 
-        A size above the whole limit is admitted when no other memory is in use.
+        After False, `on_admitted` is called as soon as the memory has been reserved. A size above the whole limit is
+        admitted when no other memory is in use.
         """
         if self._waiting or not self._fits(size_bytes):
             self._waiting[on_admitted] = _Wait(size_bytes, now_s)
@@ -61,11 +70,11 @@ class Share:
 
     @property
     def must_wait(self) -> bool:
-        """Whether the next answer, however small, must wait."""
+        """Whether the share is so full that even a small answer must wait in the queue."""
         return bool(self._waiting) or not self._fits(SMALL_ANSWER_BYTES)
 
     async def turn(self) -> None:
-        """Wait until the next answer fits; the caller counts it once it exists."""
+        """Wait in the queue until a small answer fits. Nothing stays reserved, so the real answer is counted later."""
         loop = asyncio.get_running_loop()
         turn: asyncio.Future[None] = loop.create_future()
 
@@ -85,12 +94,12 @@ class Share:
                 self.change(-SMALL_ANSWER_BYTES)
 
     def leave_queue(self, on_admitted: Admitted) -> None:
-        """Leave the queue; no effect for a user that does not wait."""
+        """Cancel the wait that `reserve` began with this callback. Do nothing if there is no such wait."""
         if self._waiting.pop(on_admitted, None) is not None:
             self._admit()
 
     def change(self, count: int) -> None:
-        """Count memory that is in use already, or release some."""
+        """Add `count` bytes that are already in use, even above the limit. A negative count releases memory."""
         self.held_bytes += count
         assert self.held_bytes >= 0, self.held_bytes
         if count < 0 and self._waiting:
@@ -110,7 +119,7 @@ class Share:
 
 
 class BytesInFlight:
-    """The memory of a node's Kafka connections."""
+    """The memory that all Kafka connections of a node use: the two shares, and the bytes that never have to wait."""
 
     __slots__ = ("answers", "exempt_bytes", "requests")
 
@@ -125,21 +134,24 @@ class BytesInFlight:
 
     @property
     def is_pressed(self) -> bool:
-        """Whether either share is pressed: a client that does not read its answers also holds its later requests."""
+        """Whether memory is short in either share.
+
+        Both shares matter, because a client that does not read its answers also keeps its later requests in memory.
+        """
         return self.answers.is_pressed or self.requests.is_pressed
 
     @property
     def waiting_since_s(self) -> float | None:
-        """The time since which the oldest waiting request or answer waits for memory."""
+        """The time at which the oldest wait for memory in either share began, or None if nothing waits."""
         begins = (self.requests.waiting_since_s, self.answers.waiting_since_s)
         return min((since_s for since_s in begins if since_s is not None), default=None)
 
     @property
     def answer_bytes_max(self) -> int:
-        """The most that the next fetch of a consumer may return."""
+        """The most bytes that the next fetch of a consumer may return, given the memory that is free."""
         return max((self.answers.bytes_max - self.answers.held_bytes) // ANSWER_PARTS, SMALL_ANSWER_BYTES)
 
     def change_exempt(self, count: int) -> None:
-        """Count memory that never waits, as `Share.change` does."""
+        """Add `count` bytes to the memory that is counted but not limited. A negative count releases memory."""
         self.exempt_bytes += count
         assert self.exempt_bytes >= 0, self.exempt_bytes

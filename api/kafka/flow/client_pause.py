@@ -1,13 +1,14 @@
-"""The pause of all Kafka clients while a stopping broker's leaderships move (`broker.handovers.leadership_handover`).
+"""Pauses all Kafka clients while a stopping broker hands its leaderships over.
 
-Requests are not handled and answers are not sent during it. Connections of other brokers go on.
+During the pause, the clients' requests are not handled and their answers are not sent. The connections of other brokers
+go on. `broker/handovers/leadership_handover.py` begins and ends the pause.
 """
 
 from collections.abc import Callable
 
 
 class ClientPause:
-    """Shared by the Kafka listeners of a node."""
+    """The switch that pauses the clients of all Kafka listeners of a node."""
 
     def __init__(self) -> None:
         self.is_on = False
@@ -18,14 +19,14 @@ class ClientPause:
         self._listeners.append(has_clients)
 
     def are_connected(self) -> bool:
-        """Whether any listener has a connection that is not another broker's."""
+        """Return whether any listener has a connection from a client, as opposed to another broker."""
         return any(has_clients() for has_clients in self._listeners)
 
     def pause(self) -> None:
         self.is_on = True
 
     def call_at_end(self, on_end: Callable[[], None]) -> None:
-        """Call `on_end` once when the pause ends, however often it is passed."""
+        """Call `on_end` when the pause ends. A callback that is passed several times is called only once."""
         self._waiting[on_end] = None
 
     def resume(self) -> None:

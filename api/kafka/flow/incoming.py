@@ -1,9 +1,11 @@
-"""The incoming side of a connection: assembles requests, and reserves memory for large ones.
+"""The incoming side of a connection, which assembles requests from bytes and reserves memory for large requests.
 
-The rest of a large request is read only after memory for its whole size is reserved; until then the connection holds
-just the first read. Invalid requests raise InvalidFrameError. Invariants: memory is reserved for a request only while
-its connection is read, or once the request is complete; a request that was passed on (`keep`) counts as long as it is
-in memory, even after the connection has closed.
+The rest of a large request is read only after memory for its whole size has been reserved. Until then the connection
+holds just the bytes of the first read. Bytes that are not a valid request raise InvalidFrameError.
+
+Invariants:
+- Memory is reserved for a request only while its connection is being read, or once the request is complete.
+- A request that was passed to `keep` is counted as long as it is in memory, even after the connection has closed.
 """
 
 import asyncio
@@ -14,13 +16,13 @@ from api.kafka.flow.bytes_in_flight import SMALL_REQUEST_BYTES, BytesInFlight
 from wire.connection import InvalidFrameError, ReceiveBuffers, RequestFrame, ServerConnection
 
 DEADLINE_BYTES: Final = 16 * 1024 * 1024
-"""The request deadline applies up to this size; larger requests get proportionally more time."""
+"""A request of up to this size must arrive within the usual deadline. A larger one gets proportionally more time."""
 PRESSED_DEADLINE_S: Final = 5.0
-"""While others wait for memory, an incomplete request must make progress within this time."""
+"""While memory is short, a connection is closed if no byte of its incomplete request arrives for this long."""
 
 
 class IncomingRequests:
-    """The incoming side of one connection."""
+    """Cuts the bytes of one connection into requests, and keeps their memory counted in `BytesInFlight`."""
 
     __slots__ = (
         "_account",
@@ -51,24 +53,29 @@ class IncomingRequests:
         self._on_admitted = on_admitted
         self._is_waiting = False
         self._has_whole_size = False
+        """Whether memory is reserved for the whole of the large request that is being received."""
         self._is_closed = False
         self._is_throttled = False
         self._begun_bytes = self._held_bytes = self._exempt_bytes = 0
         self._received_s = self._loop.time()
         self._has_whole_requests = False
-        """Whether a request has arrived since the last call of `idle_s`. Reading the clock for each one would cost too
-        much."""
+        """Whether a request has arrived since the last call of `idle_s`. The flag saves reading the clock each time."""
         self._begun_s: float | None = None
+        """When the incomplete request began to arrive, or None if there is no incomplete request."""
 
     def idle_s(self, now_s: float) -> float:
-        """Return how long the client has sent nothing. It is called every second, and is only as exact as that."""
+        """Return for how many seconds the client has sent nothing. Called once a second, it is only that exact."""
         if self._has_whole_requests:
             self._has_whole_requests = False
             self._received_s = now_s
         return now_s - self._received_s
 
     def space(self) -> memoryview:
-        """Return the buffer for the next read; a small one while large requests wait, for it may start another."""
+        """Return the buffer for the next read from the socket.
+
+        While memory for requests is short the buffer is small, because the read may begin a large request that has no
+        memory reserved yet.
+        """
         space = self._wire.space()
         requests = self._account.requests
         if not requests.held_bytes or self._has_whole_size or not requests.is_pressed:
@@ -76,7 +83,10 @@ class IncomingRequests:
         return space[:SMALL_REQUEST_BYTES]
 
     def received(self, count: int) -> list[RequestFrame]:
-        """Return the requests that the last `count` bytes complete; after InvalidFrameError there are no more."""
+        """Return the requests that the `count` bytes of the last read have completed.
+
+        Raise InvalidFrameError if the bytes are not a valid request. No request can be received after that.
+        """
         try:
             frames = self._wire.received(count)
         except InvalidFrameError as error:
@@ -97,7 +107,7 @@ class IncomingRequests:
         return frames
 
     def keep(self, frame: RequestFrame, until: asyncio.Future[None]) -> None:
-        """Count a request that was passed on, until `until` is done."""
+        """Count the memory of a request that its handler still holds, until the future `until` is done."""
         size_bytes, change = frame.size_bytes, self._account.requests.change
         change(size_bytes)
         until.add_done_callback(lambda _: change(-size_bytes))
@@ -109,9 +119,11 @@ class IncomingRequests:
             self._begun_s = self._received_s
 
     def settle(self, unhandled: Collection[RequestFrame], *, is_throttled: bool) -> bool:
-        """Update the memory in use; returns whether reading may continue.
+        """Bring the count of this connection's memory up to date, and return whether the connection may be read.
 
-        With `is_throttled` only a request that has memory for its whole size is read on.
+        `unhandled` are the complete requests that wait to be handled. If a large request has begun to arrive, try to
+        reserve its memory. A throttled connection may be read only to finish a request whose memory is already
+        reserved.
         """
         self._is_throttled = is_throttled
         begun_bytes = self._begun_bytes
@@ -139,7 +151,7 @@ class IncomingRequests:
         return not self._is_waiting and (self._has_whole_size or not is_throttled)
 
     def is_overdue(self, now_s: float, deadline_s: float) -> bool:
-        """Return whether the current request takes too long to arrive."""
+        """Return whether the request that has begun to arrive has missed its deadline."""
         if self._begun_s is None or self._is_waiting or self._is_closed:
             return False
         if self._is_throttled and not self._has_whole_size:
@@ -149,7 +161,7 @@ class IncomingRequests:
         return now_s - self._begun_s > deadline_s * max(1.0, self._wire.frame_bytes / DEADLINE_BYTES)
 
     def close(self) -> None:
-        """Release all memory; nothing more is received."""
+        """Release all memory of this connection. Nothing can be received afterwards."""
         self._is_closed = True
         self._begun_bytes = 0
         self._wire.close()

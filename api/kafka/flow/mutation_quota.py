@@ -1,7 +1,7 @@
-"""The quota for partitions that a client creates and deletes, for one request (KIP-599).
+"""Applies the quota on creating and deleting partitions to one request (KIP-599).
 
-A client that has used it up is refused with THROTTLING_QUOTA_EXCEEDED. Versions that do not know this code, and topics
-that Metadata creates, are never refused; their client waits afterwards.
+A client that has used up its quota is refused with THROTTLING_QUOTA_EXCEEDED. A request is never refused if its version
+does not know that code, or if it is a Metadata request that creates topics. Its client is throttled afterwards instead.
 """
 
 from collections.abc import Iterator
@@ -18,14 +18,17 @@ class MutationQuota:
     def __init__(
         self, throttle: Throttle, identity: Identity, header: RequestHeader, *, refuses_since: int | None
     ) -> None:
-        """`refuses_since`: the API's first version that knows the code."""
+        """`refuses_since` is the API's first version that knows THROTTLING_QUOTA_EXCEEDED, or None if none does."""
         self._throttle = throttle
         self._client = quota_client(identity, header.client_id)
         self._refuses = refuses_since is not None and header.api_version >= refuses_since
 
     @contextmanager
     def changing(self, partitions: int) -> Iterator[None]:
-        """Count partitions while they are created or deleted. Raises AboveQuotaError before anything is done."""
+        """Charge the client for the partitions that the `with` block creates or deletes.
+
+        Raise AboveQuotaError before the block runs if the request must be refused.
+        """
         throttle = self._throttle
         usage = throttle.usage
         if not usage.is_active or throttle.is_exempt:

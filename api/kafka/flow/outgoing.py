@@ -1,10 +1,13 @@
-"""The outgoing side of a connection: sends answers, counts unread bytes, and notices clients that do not read.
+"""The outgoing side of a connection, which sends answers, counts unsent bytes, and notices clients that do not read.
 
-What the socket accepts at once is written without a copy. The rest waits in a queue, from which the transport gets one
-piece at a time; so the progress of every piece is known, also over TLS, where asyncio does not report what it has
-encrypted. Invariants: bytes leave in the order of `write`; all unsent bytes are counted, including those in the
-transport's buffers, and the count is updated with each piece and every `check_progress`; bytes that the client has read
-do not count.
+Bytes that the socket accepts at once are written without a copy. The rest waits in a queue, from which the transport
+gets one piece at a time. So the progress of every piece is known, even over TLS, where asyncio does not report what it
+has encrypted.
+
+Invariants:
+- Bytes leave in the order in which they were passed to `write`.
+- All unsent bytes are counted, including the bytes in the transport's buffers. The count is updated with each piece and
+  at each `check_progress`. Bytes that the client has read are not counted.
 """
 
 import asyncio
@@ -20,11 +23,11 @@ from wire.schema import Buffer
 
 PIECE_BYTES: Final = 64 * 1024
 WRITEV_MAX: Final = 1024
-"""IOV_MAX of Linux and macOS."""
+"""The most buffers that one `writev` accepts on Linux and macOS (IOV_MAX)."""
 
 
 class OutgoingAnswers:
-    """The outgoing side of one connection."""
+    """Sends the encoded answers of one connection, and keeps their memory counted in `BytesInFlight`."""
 
     __slots__ = (
         "_account",
@@ -59,8 +62,7 @@ class OutgoingAnswers:
         self._queue: deque[Buffer] = deque()
         self._sent_of_first = 0
         self.queued_bytes = 0
-        """The size of the queued answers. Each buffer counts whole, since it stays in memory until its last byte has
-        left."""
+        """The size of the queued buffers. A partly sent buffer counts in full, because all of it is still in memory."""
         self._kept_bytes = 0
         self._held_bytes = 0
         self._given_bytes = self._taken_bytes = 0
@@ -70,16 +72,22 @@ class OutgoingAnswers:
         self._is_for_follower = False
 
     def start(self) -> None:
-        """Make asyncio report whenever its buffer starts to fill or becomes empty; it may do so at once."""
-        # With 0 its TLS transport would report an empty buffer as full.
+        """Have asyncio call `pause_writing` whenever its buffer holds bytes, and `resume_writing` when it is empty.
+
+        asyncio may make the first such call before this method returns.
+        """
+        # With a limit of 0, asyncio's TLS transport would report an empty buffer as full.
         self._transport.set_write_buffer_limits(high=0 if self._writes_directly else 1, low=0)
 
     def stalled_s(self, now_s: float) -> float:
-        """Return how long the client has read nothing of its answers, or has kept a closing connection open."""
+        """Return for how many seconds the client has read none of its answers, or has kept a closing connection open.
+
+        Return 0 if the connection is not closing and has nothing to send.
+        """
         return now_s - self._taken_s if self._is_closing or self._held_bytes > self._kept_bytes else 0.0
 
     def write(self, buffers: list[Buffer]) -> None:
-        """Send the buffers after those written before; no effect after `close`."""
+        """Send the buffers after all buffers that were written before. Do nothing if the connection is closing."""
         if self._is_closing or self._transport.is_closing():
             return
         if not self._queue and not self._is_paused:
@@ -97,12 +105,12 @@ class OutgoingAnswers:
         self._feed()
 
     def keep(self, count: int) -> None:
-        """Count answers that wait for an earlier one, or release some."""
+        """Count `count` bytes of encoded answers that wait behind an earlier answer. A negative count releases them."""
         self._kept_bytes += count
         self._note()
 
     def serve_follower(self) -> None:
-        """Exempt the connection's answers from the limit from now on: a follower must not wait for consumers."""
+        """Exempt this connection's answers from the memory limit, because a follower must not wait for consumers."""
         if not self._is_for_follower:
             held_bytes, self._held_bytes = self._held_bytes, 0
             self._account.answers.change(-held_bytes)
@@ -110,11 +118,11 @@ class OutgoingAnswers:
             self._note()
 
     def pause(self) -> None:
-        """Note that the transport's buffer is not empty."""
+        """Stop passing pieces to the transport, because its buffer holds unsent bytes."""
         self._is_paused = True
 
     def resume(self) -> None:
-        """Continue with the queue: the transport's buffer is empty."""
+        """Continue to send the queue, because the transport's buffer has become empty."""
         self._is_paused = False
         self._taken_s = self._loop.time()
         if self._queue:
@@ -126,7 +134,10 @@ class OutgoingAnswers:
             self._note()
 
     def check_progress(self, now_s: float) -> None:
-        """Update the progress once a second, including that of the kernel's buffer, which nothing reports."""
+        """Find out whether the client has read anything since the last call, which was about a second ago.
+
+        This polls the kernel's send buffer too, because no event reports that the client has taken bytes from it.
+        """
         if self._held_bytes <= self._kept_bytes:
             return
         left_bytes = self.queued_bytes - self._sent_of_first + unsent_bytes(self._transport)
@@ -150,7 +161,7 @@ class OutgoingAnswers:
         self._hold(0)
 
     def _feed(self) -> None:
-        """Pass pieces to the transport until its buffer holds something."""
+        """Pass pieces of the queue to the transport until the transport has to buffer bytes, or the queue is empty."""
         queue = self._queue
         while queue and not self._is_paused and can_send(self._transport):
             first, start = queue[0], self._sent_of_first
@@ -167,7 +178,10 @@ class OutgoingAnswers:
             self._end()
 
     def _with_following(self, first: Buffer) -> Buffer:
-        """Fill a piece from the queue: an answer may have two buffers for each partition, and a write is slow."""
+        """Return `first` joined with as many of the next queued buffers as fit into a piece, and dequeue those buffers.
+
+        Joining saves slow writes, because an answer may have two buffers for each partition.
+        """
         queue, parts, size_bytes = self._queue, [first], len(first)
         while queue and size_bytes + len(queue[0]) <= PIECE_BYTES:
             parts.append(queue.popleft())
@@ -176,7 +190,11 @@ class OutgoingAnswers:
         return first if len(parts) == 1 else b"".join(parts)
 
     def _end(self) -> None:
-        """Close the transport. Over TLS this may never end if the client closed its side while requests were unread."""
+        """Close the transport, and restart the time that `stalled_s` measures.
+
+        The close needs that deadline, because over TLS it may never finish if the client closed its side while some of
+        its requests were unread.
+        """
         self._taken_s = self._loop.time()
         self._transport.close()
 
@@ -191,10 +209,10 @@ class OutgoingAnswers:
             self.queued_bytes -= len(queue.popleft())
 
     def _write_now(self, buffers: list[Buffer]) -> tuple[int, int]:
-        """Write what the socket accepts at once; returns the number of complete buffers, and the bytes of the next one.
+        """Write directly to the socket as much as it accepts without blocking.
 
-        This avoids the copies that asyncio makes: before Python 3.12 two for each fetched MiB, more than all other
-        work.
+        Return how many buffers were sent completely, and how many bytes of the next buffer were sent. Bypassing asyncio
+        avoids its copies. Before Python 3.12 it copies fetched bytes twice, which costs more than all other work.
         """
         assert self._socket_fd is not None
         try:

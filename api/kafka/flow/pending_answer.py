@@ -1,4 +1,4 @@
-"""An answer that is pending, or that waits for an earlier one of its connection."""
+"""The place of an answer in its connection's queue, while it is not ready or waits behind an earlier answer."""
 
 import asyncio
 from typing import TYPE_CHECKING, Any
@@ -13,7 +13,7 @@ class PendingAnswer:
     __slots__ = ("began_s", "buffers", "future", "header", "size_bytes")
 
     def __init__(self, header: RequestHeader, future: asyncio.Future[Any] | None, began_s: float) -> None:
-        """`future`: of the answer; None if `buffers` have it."""
+        """`future` will give the answer. It is None if the answer is ready, and the caller then sets `buffers`."""
         self.header = header
         self.began_s = began_s
         self.future = future
@@ -21,6 +21,6 @@ class PendingAnswer:
         self.size_bytes = 0
 
     def cancel(self) -> None:
-        """The connection has closed."""
+        """Cancel the work on this answer, because its connection has closed."""
         if self.future is not None:
             self.future.cancel()

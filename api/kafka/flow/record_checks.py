@@ -1,7 +1,8 @@
-"""Check the records of a connection's produce requests, and keep their order.
+"""Keeps the Produce requests of a connection in order while some of them wait for a check of their records.
 
-A request whose check runs in a thread, or whose transaction is being verified, delays later ones of its connection, but
-no others: so appends keep their order (S14), and the sequences of idempotent producers arrive in order (S13).
+A request waits while a thread checks its records, or while its transaction is being verified. It then delays the later
+Produce requests of its own connection, but not those of other connections. So appends keep their order (S14), and the
+sequences of an idempotent producer reach the log in order (S13).
 """
 
 import asyncio
@@ -15,11 +16,14 @@ from wire.errors import RefusedError
 
 T = TypeVar("T")
 Steps = Generator[asyncio.Future[Any], Any, None]
-"""Appends batch by batch; yields the checks to wait for, and receives their results or refusals."""
+"""A generator that appends the batches of one request.
+
+It yields the future of each check that it must wait for, and is resumed with the check's result or RefusedError.
+"""
 
 
 class RecordChecks(BatchSample):
-    """The checks of one connection."""
+    """Runs the Produce requests of one connection in turn, and chooses the batches whose records are all checked."""
 
     __slots__ = ("_check", "_turn")
 
@@ -27,15 +31,18 @@ class RecordChecks(BatchSample):
         super().__init__()
         self._turn: asyncio.Future[None] | None = None
         self._check: asyncio.Future[Any] | None = None
-        """The last check in a thread; only one runs at a time."""
+        """The future of the check that was started last. A connection runs only one check at a time."""
 
     @property
     def turn(self) -> asyncio.Future[None] | None:
-        """Done when the last request is appended or cancelled; None if no request waits for a check."""
+        """A future that is done when the latest Produce is appended or cancelled. None if none waits for a check."""
         return self._turn
 
     def run(self, steps: Steps, conclude: Callable[[], T]) -> T | asyncio.Future[Any]:
-        """Run all `steps` and return the result of `conclude`, or a future of it if a step must wait."""
+        """Run `steps` to their end after all earlier requests, and then return `conclude()`.
+
+        Return a future of that result if a step or an earlier request has to wait for a check.
+        """
         pending = None
         if self._turn is None:
             pending = next(steps, None)
@@ -47,7 +54,10 @@ class RecordChecks(BatchSample):
         return later
 
     def _end(self, turn: asyncio.Future[None], _: object = None) -> None:
-        """End the turn once no thread reads the records any more: a check outlives a cancelled request."""
+        """End a request's turn, so that the next request can run.
+
+        If the request was cancelled, its check may still be reading the records. The turn then ends after that check.
+        """
         if turn.done():
             return
         if self._check is not None and not self._check.done():
@@ -79,6 +89,7 @@ class RecordChecks(BatchSample):
 
 
 async def _step(steps: Steps, pending: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
+    """Wait for a check and resume `steps` with its outcome. Return the next check, or None if the steps have ended."""
     try:
         try:
             checked = await asyncio.shield(pending)  # a thread cannot be stopped

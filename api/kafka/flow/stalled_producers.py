@@ -1,14 +1,17 @@
-"""Wakes producers of librdkafka that wait for a group's coordinator which has left the cluster.
+"""Wakes librdkafka producers that are stuck waiting for a group coordinator which has left the cluster.
 
-Such a producer keeps the broker that coordinates a group until a TxnOffsetCommit fails there. Since 2.10 it also ends
-the thread of a broker that Metadata no longer lists. If that comes first, the next `send_offsets_to_transaction` sends
-AddOffsetsToTxn and then waits for that broker, without a timeout, until any of the producer's connections opens or
-closes (`rd_kafka_coord_req_fsm` in rdkafka_coord.c). So the coordinator of the transaction closes its connection if the
-transaction stays open and the group has moved since the producer's last offsets. A producer that was only slow
-connects again; that happens at most once for each move of the group.
+A transactional producer remembers the broker that coordinates a group until a TxnOffsetCommit fails there. Since
+version 2.10, librdkafka also ends its thread for a broker that Metadata does not list any more. If the thread ends
+first, the next `send_offsets_to_transaction` sends AddOffsetsToTxn and then waits for that broker without a timeout.
+The wait ends only when one of the producer's connections opens or closes (`rd_kafka_coord_req_fsm` in rdkafka_coord.c).
 
-The producer asks for the coordinator at most once a second, and may have got the former one just before the move. So
-the connection closes a while after the move, also if the transaction has timed out meanwhile.
+So the transaction's coordinator closes the producer's connection if the transaction stays open and the group has moved
+to another broker since the producer last added offsets. A producer that was only slow connects again. That happens at
+most once for each move of the group.
+
+The connection is closed a while after the move, even if the transaction has timed out meanwhile. The delay is needed
+because the producer asks for the coordinator at most once a second, and may have got the former coordinator just before
+the move.
 """
 
 import asyncio
@@ -31,24 +34,30 @@ FIRST_LEADER_EPOCH: Final = 0
 
 @dataclass(slots=True)
 class _Offsets:
-    """The offsets that a producer last added for one partition of the offsets topic."""
+    """What is remembered of a producer's latest AddOffsetsToTxn for one partition of the offsets topic."""
 
     leader_epoch: int
+    """The partition's leader epoch at that time. A different epoch later means that the group may have moved."""
     check: asyncio.TimerHandle
 
 
 class StalledProducers:
-    """Watches the transactions that this node coordinates for producers that have stalled."""
+    """Watches the transactions that this node coordinates, and closes the connections of producers that seem stuck."""
 
     def __init__(self, transactions: TransactionHost, image: Callable[[], Image]) -> None:
         self._transactions = transactions
         self._image = image
         self._latest = OrderedDict[int, _Offsets]()
-        """The offsets that producers last added, the most recent last. The key is a hash, since an id may have 32
-        KiB."""
+        """The latest AddOffsetsToTxn of each transactional id and partition, from the oldest to the newest.
+
+        The key is a hash of the two, because a transactional id may be 32 KiB long.
+        """
 
     def on_offsets_added(self, transactional_id: str, offsets: TransactionPartition, close: Callable[[], None]) -> None:
-        """Watch the transaction until it ends; `close` closes the producer's connection."""
+        """Watch a transaction to which its producer has just added the partition `offsets` of the offsets topic.
+
+        If the producer seems stuck, call `close`, which must close the producer's connection.
+        """
         key, loop = hash((transactional_id, offsets)), asyncio.get_running_loop()
         known_epoch = FIRST_LEADER_EPOCH
         if (earlier := self._latest.pop(key, None)) is not None:

@@ -1,7 +1,8 @@
 """Slows down a connection whose client is above a quota (KIP-219).
 
-Answers leave at once and say how long the client must wait. For so long the connection is not read; requests that have
-arrived by then are handled. A change of quotas ends all waits. Nodes of the cluster are never slowed down.
+Answers are not delayed, but say how long the client must wait. The connection is not read for that time, although the
+requests that have already arrived are handled. Any change of the quotas ends all waits. The nodes of the cluster are
+never slowed down.
 """
 
 import asyncio
@@ -25,17 +26,17 @@ T = TypeVar("T")
 
 
 class Throttle:
-    """The waits of one connection."""
+    """Charges the requests of one connection to its client's quotas, and tracks how long the client must wait."""
 
     __slots__ = ("_forget", "_loop", "_on_change", "_timer", "_until_s", "is_exempt", "is_on", "usage")
 
     def __init__(self, usage: QuotaUsage, on_change: Callable[[], None]) -> None:
-        """`on_change` is called soon after a wait began or ended: it pauses reading, or continues."""
+        """`on_change` is called soon after a wait has begun or ended, so that reading can stop or resume."""
         self.usage = usage
         self.is_on = False
         """Whether the client must wait."""
         self.is_exempt = False
-        """Whether the client is a node of the cluster."""
+        """Whether no quota applies, because the connection belongs to a follower."""
         self._on_change = on_change
         self._loop = asyncio.get_running_loop()
         self._until_s = 0.0
@@ -43,7 +44,10 @@ class Throttle:
         self._forget: Callable[[], None] | None = None
 
     def measure(self, client: QuotaClient, api_key: int, size_bytes: int, handle: Callable[[], T]) -> T:
-        """Handle a request, and count the time that this takes, and the bytes of a Produce."""
+        """Return `handle()`, and charge the client for the time that it takes and for the bytes of a Produce.
+
+        If that puts the client above a quota, the client's wait begins.
+        """
         began_s = perf_counter()
         answer = handle()
         if not self.is_exempt:
@@ -55,9 +59,10 @@ class Throttle:
         return answer
 
     def may_fetch(self, client: QuotaClient, size_bytes: int) -> bool:
-        """Whether the client may get these records now; if not, it waits and then fetches them again.
+        """Return whether the client may get `size_bytes` of records, and charge its quota if so.
 
-        A client within its limit gets them, even if it must wait afterwards: so large batches get through too.
+        A client that is already above its quota must wait and then fetch the records again. Any other client gets them,
+        even if they put it above the quota, so that a large batch can get through too.
         """
         key = QuotaKey.CONSUMER_BYTE_RATE
         if excess_ms := self.usage.excess_ms(key, client):
@@ -67,7 +72,7 @@ class Throttle:
         return True
 
     def wait(self, wait_ms: int) -> None:
-        """Let the client wait for so long from now; no effect if it must wait longer already."""
+        """Make the client wait for `wait_ms` from this moment, unless it already has to wait longer."""
         until_s = self._loop.time() + wait_ms / 1000
         if wait_ms <= 0 or (self.is_on and until_s <= self._until_s):
             return
@@ -81,7 +86,10 @@ class Throttle:
             self._loop.call_soon(self._on_change)
 
     def announce(self, answer: Message) -> Message:
-        """The answer with the time that the client must still wait; unchanged if it has no field for that."""
+        """Return the answer with its `throttle_time_ms` set to the time that the client must still wait.
+
+        Return the answer unchanged if the client need not wait, or if the answer has no such field.
+        """
         if not self.is_on or THROTTLE_TIME not in answer.__struct_fields__:
             return answer
         left_ms = max(math.ceil((self._until_s - self._loop.time()) * 1000), 1)
@@ -94,7 +102,7 @@ class Throttle:
             self._on_change()
 
     def close(self) -> None:
-        """Release the timer of a closed connection."""
+        """End the wait without calling `on_change`, and release the timer. A closed connection must call this."""
         self.is_on = False
         if self._timer is not None:
             self._timer.cancel()

@@ -1,7 +1,7 @@
-"""ConsumerGroupDescribe 0-1: groups of KIP-848, with the present and the target assignment of each member.
+"""ConsumerGroupDescribe (versions 0-1) describes KIP-848 groups, with each member's current and target assignment.
 
-1: the protocol of each member (KIP-1099). Clients ask for every group here first, and with DescribeGroups after
-GROUP_ID_NOT_FOUND.
+Version 1 adds the protocol that each member uses (KIP-1099). Clients try this API first for every group, and fall back
+to DescribeGroups if they get GROUP_ID_NOT_FOUND.
 """
 
 from collections.abc import Iterable
@@ -51,6 +51,7 @@ async def _describe(caller: Caller, group_id: str, operations: int, pace: Pace) 
     if not isinstance(group, ConsumerFacts):
         reason = "not found" if group is None else "is not a consumer group"
         return DescribedGroup(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id[:1000]} {reason}.", group_id)
+    # The targets and the members are copied, because the group may change while `pace` pauses.
     image, targets = node.image, dict(group.targets)
     return DescribedGroup(
         group_id=group_id,

@@ -1,7 +1,10 @@
-"""ConsumerGroupHeartbeat 0-1: join, stay in and leave a group whose coordinator assigns the partitions (KIP-848).
+"""ConsumerGroupHeartbeat (versions 0-1) lets a member join, stay in or leave a KIP-848 group.
 
-1: patterns, and members choose their own ids (KIP-1082). It is listed at every metadata version, since librdkafka waits
-in silence for a missing API; before version 4 the answer says what to do.
+In such a group the coordinator assigns the partitions. Version 1 adds subscriptions by pattern, and lets members choose
+their own ids (KIP-1082).
+
+The API is listed even before metadata version 4, which these groups need, because librdkafka would wait silently for a
+missing API. The answer then says what the operator has to do.
 """
 
 import asyncio

@@ -1,6 +1,7 @@
-"""DeleteGroups 0-3: delete groups without members, with their committed offsets (KIP-229).
+"""DeleteGroups (versions 0-3) deletes groups that have no members, together with their committed offsets (KIP-229).
 
-1: throttle time. 2: flexible. 3: a message with each error. Answered once the deletion is in the coordinator's log.
+The answer is sent once the deletion is in the coordinator's log. Version 1 adds the throttle time, version 2 is
+flexible, and version 3 adds a message to each error.
 """
 
 import asyncio

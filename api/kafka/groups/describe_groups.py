@@ -1,8 +1,10 @@
-"""DescribeGroups 0-6: groups with their members.
+"""DescribeGroups (versions 0-6) describes groups with their members.
 
-1: throttle time. 3: authorized operations (here all; see `rights`). 4: static members (KIP-345). 5:
-flexible. 6: GROUP_ID_NOT_FOUND with a message for an unknown group, which is a group in state Dead in older versions
-(KIP-1043). Unlike Kafka it describes groups of KIP-848 too, for the tools that know no other API.
+Unlike Kafka, it also describes KIP-848 groups, for the tools that know no other API. An unknown group gets
+GROUP_ID_NOT_FOUND with a message from version 6 on (KIP-1043), and is shown in state Dead in older versions.
+
+Other versions add the throttle time (1), the authorized operations (3), static members (4, KIP-345) and the flexible
+encoding (5). This handler reports all operations, and `rights/` reduces them to what the client may do.
 """
 
 from typing import Final

@@ -1,11 +1,11 @@
-"""FindCoordinator 0-6: the broker that coordinates a group or a transactional id.
+"""FindCoordinator (versions 0-6) returns the broker that coordinates a group or a transactional id.
 
-1: kinds of keys, throttle time. 3: flexible. 4: many keys at once (KIP-699). 5: a new error for transactions. 6: share
-groups (KIP-932).
+The first request for a group, or for a transactional id, creates the internal topic of those coordinators. While that
+topic needs more brokers than the cluster has, the answer is COORDINATOR_NOT_AVAILABLE and clients retry. Before
+metadata version 3, a request for a transactional id gets an error that is fatal to clients.
 
-The first request of a kind creates its topic; while that needs more brokers than there are, the answer is
-COORDINATOR_NOT_AVAILABLE, and clients retry. Before metadata version 3, transactions get an error that is fatal to
-clients. Share groups are not supported.
+Later versions add the key type and the throttle time (1), the flexible encoding (3), many keys at once (4, KIP-699) and
+a new error for transactions (5). Version 6 adds a key type for the state of share groups (KIP-932), which is refused.
 """
 
 import asyncio
@@ -48,10 +48,10 @@ def handle(
 
 
 def _end_long_poll(caller: Caller) -> None:
-    """End the wait of an earlier fetch on this connection, because answers leave in the order of their requests.
+    """Make a fetch that is waiting on this connection answer soon, because this answer can't overtake it.
 
-    librdkafka repeats a failed commit after 0.1 s. If it learns the coordinator later than that, the commit fails again
-    and it asks once more. Behind the fetches of a quiet partition, that would go on for many seconds.
+    librdkafka repeats a failed commit after 0.1 s. If it has not learned the coordinator by then, the commit fails
+    again and it asks once more. Behind the long polls of a quiet partition, that would go on for many seconds.
     """
     if caller.last_long_poll is not None and (waiting := caller.last_long_poll.waiting) is not None:
         waiting.end_soon()
@@ -97,7 +97,7 @@ def _host(caller: Caller, key_type: int) -> Host:
     try:
         check_transactions(node.image)
     except RefusedError as refused:
-        if is_librdkafka(caller):  # it retries all errors except those of authorization until its timeout
+        if is_librdkafka(caller):  # it would retry any error but an authorization error until its timeout
             raise RefusedError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, refused.message) from None
         raise
     return node.transactions

@@ -1,6 +1,6 @@
-"""Heartbeat 0-4: keep a member in its group; the answer announces a rebalance.
+"""Heartbeat (versions 0-4) keeps a member in its classic group. The answer says whether a rebalance has begun.
 
-1: throttle time. 3: static members (KIP-345). 4: flexible.
+Version 1 adds the throttle time, version 3 adds static members (KIP-345), and version 4 is flexible.
 """
 
 from api.kafka.context import Caller
@@ -16,6 +16,7 @@ def handle(caller: Caller, _: RequestHeader, request: HeartbeatRequest) -> NowOr
     try:
         code = groups.heartbeat(request.group_id, request.member_id, request.group_instance_id, request.generation_id)
         if code in FINAL_CODES:
+            # The client takes this error as final, so first confirm that this broker is still the coordinator (S23).
             confirmed = groups.shard(request.group_id).when_confirmed(code)
             return then(confirmed, lambda given: HeartbeatResponse(error_code=given))
     except RefusedError as refused:

@@ -1,10 +1,11 @@
-"""JoinGroup 0-9: join a group and wait for its next generation.
+"""JoinGroup (versions 0-9) adds a member to a classic group, and waits for the group's next generation.
 
-1: a separate rebalance timeout. 4: members get their id first (KIP-394). 5: static members (KIP-345). 6: flexible. 7:
-the protocol's type. 8: the reason (KIP-800). 9: a leader that can skip the assignment (KIP-814).
+If the connection closes before the answer, the member must send another request within its session timeout. A member
+that never learned its id is removed at once.
 
-If the connection closes before the answer, the member must send another request within its session timeout; one that
-never got its id is removed at once.
+From version 4 on, a new member first gets its id and then joins again (KIP-394). Other versions add a separate
+rebalance timeout (1), static members (5, KIP-345), the flexible encoding (6), the protocol type (7), the reason for
+joining (8, KIP-800), and a leader that may skip the assignment (9, KIP-814).
 """
 
 import uuid
@@ -20,7 +21,7 @@ from wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
 MEMBER_ID_FIRST_SINCE: Final = 4
 SKIPPING_SINCE: Final = 9
 NAME_LENGTH_MAX: Final = 249
-"""The longest name in a member id; Kafka's limit for instance ids."""
+"""The most characters of the instance id or client id that begins a member id. It is Kafka's limit for instance ids."""
 
 
 def handle(caller: Caller, header: RequestHeader, request: JoinGroupRequest) -> NowOrLater[JoinGroupResponse]:

@@ -1,7 +1,7 @@
-"""LeaveGroup 0-5: remove members from a group.
+"""LeaveGroup (versions 0-5) removes members from a group.
 
-1: throttle time. 3: many members, also by instance id alone, for administrators (KIP-345). 4: flexible. 5: the reason
-(KIP-800).
+Version 3 can remove many members, and lets an administrator name a member by its instance id alone (KIP-345). Other
+versions add the throttle time (1), the flexible encoding (4) and the reason for leaving (5, KIP-800).
 """
 
 from typing import Final

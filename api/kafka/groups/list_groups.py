@@ -1,7 +1,8 @@
-"""ListGroups 0-5: the groups that this broker coordinates.
+"""ListGroups (versions 0-5) lists the groups that this broker coordinates.
 
-1: throttle time. 3: flexible. 4: filter by state (KIP-518). 5: filter by type (KIP-848). The answer is
-COORDINATOR_LOAD_IN_PROGRESS while a partition's groups are being loaded, since an incomplete list would mislead.
+While the groups of a partition are being loaded, the answer is COORDINATOR_LOAD_IN_PROGRESS, because an incomplete list
+would mislead. Later versions add the throttle time (1), the flexible encoding (3), a filter by state (4, KIP-518) and a
+filter by type (5, KIP-848).
 """
 
 from api.kafka.context import Caller

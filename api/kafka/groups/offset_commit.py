@@ -1,10 +1,11 @@
-"""OffsetCommit 2-10: store the offsets up to which a group has read.
+"""OffsetCommit (versions 2-10) stores the offsets up to which a group has read.
 
-2 to 4: a retention of its own. 3: throttle time. 6: leader epochs. 7: static members (KIP-345). 8: flexible. 9:
-GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH instead of ILLEGAL_GENERATION (KIP-848). 10: topic ids (KIP-516).
+Each partition has its own error code, so an unknown partition does not prevent the other commits. The empty group id is
+valid, because old clients without a group commit to it. Only a group with members needs a name.
 
-Each partition has its own code; unknown ones do not prevent the others. The empty group id is valid: old clients
-without a group commit to it. Only members need a name.
+Versions 2 to 4 can set their own retention time. Other versions add the throttle time (3), leader epochs (6), static
+members (7, KIP-345), the flexible encoding (8) and topic ids (10, KIP-516). From version 9 on, GROUP_ID_NOT_FOUND and
+STALE_MEMBER_EPOCH are used where older versions get ILLEGAL_GENERATION (KIP-848).
 """
 
 from typing import Final
@@ -43,6 +44,7 @@ def handle(caller: Caller, header: RequestHeader, request: OffsetCommitRequest) 
         commit_request.offsets,
         request.retention_time_ms if has_retention else None,
     )
+    # A commit without a generation does not come from a member of the group, so it is written to the audit log.
     if commit.generation_id < 0:
         answer = node.groups.set_offsets(commit, caller.identity, connection=caller.port)
     else:
@@ -51,7 +53,7 @@ def handle(caller: Caller, header: RequestHeader, request: OffsetCommitRequest) 
 
 
 class _Commit:
-    """The offsets of one request, and the refusals of invalid partitions."""
+    """Picks the offsets of existing partitions out of one request, and builds the answer for all its partitions."""
 
     def __init__(self, image: Image, version: int, request: OffsetCommitRequest) -> None:
         self._version = version

@@ -1,7 +1,7 @@
-"""OffsetDelete 0: delete a group's committed offsets of topics that it no longer reads (KIP-496).
+"""OffsetDelete (version 0) deletes a group's committed offsets for topics that the group does not read (KIP-496).
 
-Topics to which members are subscribed get GROUP_SUBSCRIBED_TO_TOPIC. Answered once the deletion is in the coordinator's
-log.
+A topic to which a member is subscribed gets GROUP_SUBSCRIBED_TO_TOPIC. The answer is sent once the deletion is in the
+coordinator's log.
 """
 
 from api.kafka.context import Caller

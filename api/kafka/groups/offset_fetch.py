@@ -1,12 +1,14 @@
-"""OffsetFetch 1-10: the committed offsets of groups; -1 for a partition without one.
+"""OffsetFetch (versions 1-10) returns the committed offsets of groups, or -1 for a partition without a commit.
 
-2: null topics select all of the group's; an error of the whole request. 3: throttle time. 5: leader epochs. 6:
-flexible. 7: on request UNSTABLE_OFFSET_COMMIT while a transaction has an offset for the partition (KIP-447). 8: many
-groups (KIP-709). 9: the member and its epoch, which a group of KIP-848 checks. 10: topic ids (KIP-516);
-deleted topics are left out when all are selected.
+After a partition's log may have lost records, a commit may have to move back (G4). While a requested offset is being
+checked for that, its group answers COORDINATOR_LOAD_IN_PROGRESS, which every client retries.
 
-A group answers COORDINATOR_LOAD_IN_PROGRESS, which every client retries, while a wanted offset is checked against a cut
-of its log (G4).
+What the versions add:
+- 2: a null list selects all topics of the group, and the whole request can have an error.
+- 3: the throttle time. 5: leader epochs. 6: the flexible encoding.
+- 7: the client can ask for UNSTABLE_OFFSET_COMMIT while a transaction has an offset for the partition (KIP-447).
+- 8: many groups at once (KIP-709). 9: the member and its epoch, which a KIP-848 group checks.
+- 10: topic ids (KIP-516). An answer about all topics then leaves out deleted topics.
 """
 
 import asyncio
@@ -82,7 +84,10 @@ async def _when_confirmed(
     groups: list[OffsetFetchResponseGroup],
     doubts: list[tuple[NowOrLater[ErrorCode], list[str]]],
 ) -> OffsetFetchResponse:
-    """Answer once the coordinators are confirmed: a consumer that starts at an old offset reads records twice (T5)."""
+    """Return the answer once this broker has confirmed that it still coordinates the groups, and refuse the others.
+
+    A replaced coordinator may have outdated offsets, and a consumer that starts there would read records twice (T5).
+    """
     refused: dict[str, OffsetFetchResponseGroup] = {}
     for confirmation, group_ids in doubts:
         if code := await result_of(confirmation):

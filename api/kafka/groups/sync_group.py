@@ -1,7 +1,8 @@
-"""SyncGroup 0-5: the group's leader sends the assignments, and every member gets its own.
+"""SyncGroup (versions 0-5) takes the assignments from the group's leader, and gives each member its own.
 
-1: throttle time. 3: static members (KIP-345). 4: flexible. 5: the protocol's type and name, which must be the group's.
-Answered once the assignments are in the coordinator's log, so that the next coordinator knows them.
+The answer is sent once the assignments are in the coordinator's log, so that the next coordinator knows them. Later
+versions add the throttle time (1), static members (3, KIP-345) and the flexible encoding (4). Version 5 sends the
+protocol's type and name, which must match the group's.
 """
 
 from typing import Final

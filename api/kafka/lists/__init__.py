@@ -1,1 +1,1 @@
-"""Requests and answers with long lists: they are handled in steps, or refused."""
+"""Handles requests and answers with long lists in steps, or refuses them, so that they do not block the event loop."""

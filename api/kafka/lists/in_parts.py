@@ -1,6 +1,7 @@
-"""Divide a long request into short ones, handle these in turn, and join their answers.
+"""Divides a long request into short requests, handles these parts one after another, and joins their answers.
 
-The handler and the check of rights see ordinary requests. It suits APIs whose entries each have their own outcome.
+The handler and the check of rights see only ordinary short requests. This works for the APIs in which each entry has
+its own outcome.
 """
 
 import asyncio
@@ -19,11 +20,13 @@ from wire.schema import Message
 
 PART_ENTRIES: Final = 250
 UNUSED_FIELDS: Final = frozenset({"member_id", "member_epoch"})
-"""Entries that differ only in these get the same answer."""
+"""The fields that are ignored when entries are compared. Entries that differ only in them get the same answer."""
 ERROR_CODE: Final = "error_code"
 
 
 class InParts(ListRule):
+    """The list rule that handles a long request as several requests of about `part_entries` entries each."""
+
     def __init__(
         self,
         paths: Mapping[str, str],
@@ -33,10 +36,11 @@ class InParts(ListRule):
         drops_repeats: bool = False,
         waits_together: bool = False,
     ) -> None:
-        """`paths`: for lists of the request, such as `topics.partitions`, those of the answer; one for each version.
+        """`paths` maps the request's list to divide, such as `topics.partitions`, to the answer's list to join.
 
-        `drops_repeats`: an entry that is named again is answered once, or a few bytes could ask for gigabytes.
-        `waits_together`: a part does not wait for the answer to the one before it.
+        It has several items if the list's name depends on the version. With `drops_repeats`, an entry that occurs
+        several times is answered once, because otherwise a few bytes could ask for gigabytes. With `waits_together`,
+        each part is handled without waiting for the answer to the previous part.
         """
         super().__init__(at_once=at_once)
         self.paths = [(asked.split("."), answered.split(".")) for asked, answered in paths.items()]
@@ -63,25 +67,30 @@ class InParts(ListRule):
         finally:
             for answer in answers:
                 if isinstance(answer, asyncio.Future) and not answer.cancel() and not answer.cancelled():
-                    answer.exception()  # only the first is raised
+                    answer.exception()  # only the first failure is raised, and asyncio would log the others
         whole: Message | None = joined.entry
         return whole
 
 
 class _Division:
-    """Cuts one request."""
+    """Cuts one request into parts, and remembers its entries if repeated entries are to be dropped."""
 
     def __init__(self, part_entries: int, *, drops_repeats: bool) -> None:
         self._part_entries = part_entries
         self._seen: set[object] | None = set() if drops_repeats else None
 
     def parts(self, entry: Any, path: Sequence[str], parents: object) -> Iterator[tuple[Any, int] | None]:
-        """Yield copies of the entry with a share of its lists, and the weight of each; None for a repeat."""
+        """Yield copies of `entry` that each have a slice of the nested list at `path`, together with their weights.
+
+        The weight is the number of entries, and long strings count extra. `parents` identifies the entries around
+        `entry`. None is yielded in place of a dropped repeat, so that the caller can still pause.
+        """
         name = path[0] if path else None
         inner = None if name is None else getattr(entry, name)
         values = _own_values(entry, name)
         weight = 1 + sum(len(value) for value in values if isinstance(value, str)) // TEXT_BYTES_AN_ENTRY
         if name is None or not inner:
+            # A null list selects everything, so its answer may be large. It weighs as much as a whole part.
             asks_for_all = name is not None and inner is None
             is_repeat = self._is_repeat((parents, values, asks_for_all))
             yield None if is_repeat else (entry, self._part_entries if asks_for_all else weight)
@@ -110,7 +119,7 @@ class _Division:
 
 
 def _own_values(entry: Any, list_name: str | None) -> tuple[Any, ...]:
-    """Return what identifies an entry: all but the list that is divided, and its error."""
+    """Return the values that identify an entry: its fields without `list_name`, the error code and `UNUSED_FIELDS`."""
     if not isinstance(entry, Message):
         return (entry,)
     return tuple(
@@ -121,7 +130,7 @@ def _own_values(entry: Any, list_name: str | None) -> tuple[Any, ...]:
 
 
 class _JoinedEntry:
-    """An answer, or one of its entries, of which several parts may each have a share."""
+    """Builds the whole answer, or one entry of it such as a topic, from the pieces in the answers to the parts."""
 
     __slots__ = ("_inner", "_path", "entry")
 
@@ -131,7 +140,7 @@ class _JoinedEntry:
         self.entry: Any = None
 
     def add(self, share: Any) -> None:
-        """Add a share. The error of one share is that of the whole entry."""
+        """Add the piece `share` that one part has answered. The first piece with an error replaces the whole entry."""
         name, rest = self._path[0], self._path[1:]
         if self.entry is not None and getattr(self.entry, ERROR_CODE, None):
             return
@@ -139,7 +148,7 @@ class _JoinedEntry:
             self.entry = structs.replace(share, **{name: []})
         elif getattr(share, ERROR_CODE, None):
             for field, value in structs.asdict(share).items():
-                structs.force_setattr(self.entry, field, value)  # its parent has it already
+                structs.force_setattr(self.entry, field, value)  # in place, because the parent's list has this object
             return
         else:
             self._add_other_lists(share)
@@ -156,7 +165,7 @@ class _JoinedEntry:
                 entries.append(inner.entry)
 
     def _add_other_lists(self, share: Any) -> None:
-        """Merge the share's other lists, which name the leaders of its partitions, without repeating a broker."""
+        """Merge the other lists of `share`, which hold the endpoints of leaders, into the answer without repeats."""
         for field, value in structs.asdict(share).items():
             if field != self._path[0] and value and isinstance(value, list):
                 brokers = {one.node_id: one for one in (*getattr(self.entry, field), *value)}

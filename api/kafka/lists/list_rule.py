@@ -1,4 +1,4 @@
-"""What an API does with a request whose lists are long: it takes it whole, or refuses it above a limit of its own."""
+"""The two simple rules for a request with long lists: handle it whole, or refuse it above a limit."""
 
 import asyncio
 from collections.abc import Callable
@@ -15,28 +15,34 @@ from wire.schema import Message, fields_in
 DECODED_AT_ONCE: Final = 1_000
 
 Answer = Message | asyncio.Future[Any] | None
-"""A message, a future of one, or None if there is no answer (Produce with acks=0)."""
+"""What a handler returns: a message, a future of a message, or None if there is no answer (Produce with acks=0)."""
 Handler = Callable[[Caller, RequestHeader, Any], Answer]
 
 
 class ListRule:
-    """The handler takes the whole request: it works in steps itself, or does little for an entry."""
+    """The default rule for a long request, which passes the whole request to the handler.
+
+    It suits a handler that works in steps by itself, or that does little work for each entry.
+    """
 
     def __init__(self, *, at_once: int = DECODED_AT_ONCE) -> None:
         self.at_once = at_once
-        """A request with no more entries goes straight to its handler."""
+        """The most entries of a short request, which is decoded at once and goes to its handler without this rule."""
 
     async def answer(self, handle: Handler, caller: Caller, header: RequestHeader, request: Any) -> Message | None:
-        """Return the answer to a request with more entries."""
+        """Return the answer to a long request, which has more than `at_once` entries."""
         answer: Message | None = await result_of(handle(caller, header, request))
         return answer
 
 
 class AtMost(ListRule):
-    """For requests that can't be divided, since they are checked, timed or applied as a whole."""
+    """The rule that refuses a request with more than `count` entries in a list.
+
+    It is for requests that can't be divided, because they are checked, timed or applied as a whole.
+    """
 
     def __init__(self, count: int, *paths: str) -> None:
-        """`paths`: lists such as `topics.partitions`; the limit is for the topics, and for all their partitions."""
+        """`paths` name the limited lists. `topics.partitions` limits the topics, and the total of their partitions."""
         super().__init__(at_once=min(count, DECODED_AT_ONCE))
         self.count = count
         self.paths = paths
@@ -51,7 +57,7 @@ class AtMost(ListRule):
         return await super().answer(handle, caller, header, request)
 
     def _refuse(self, caller: Caller, header: RequestHeader, name: str, count: int) -> Message:
-        """Return an answer with the error; raises DecodeError if it has no field for one, as with a bad request."""
+        """Return an answer with INVALID_REQUEST. If the answer has no error code, raise DecodeError to disconnect."""
         api = API[header.api_key]
         message = f"{api.name} has {count} {name}, at most {self.count} are allowed: send fewer at once"
         fields = {field.name for field in fields_in(api.response, header.api_version)}

@@ -1,7 +1,7 @@
-"""Decode and encode messages with long lists in steps. Short ones, nearly all, never come here.
+"""Decodes and encodes messages with long lists in steps. Nearly all messages are short, and do not come here.
 
-A request is long if it has more entries than its API decodes at once (`list_rules`), and is refused above
-`ENTRIES_MAX`. Each item of each list is an entry, and so are each 256 bytes of a string.
+A request is long if it has more entries than its API decodes at once (`list_rules.py`). It is refused if it has more
+than `ENTRIES_MAX`. Each item of each list counts as an entry, and so does every 256 bytes of a string.
 """
 
 from functools import partial
@@ -19,12 +19,15 @@ from wire.entry_counts import has_more_entries
 from wire.schema import Buffer, Message
 
 ENTRIES_MAX: Final = 50_000
-"""Enough to move 10,000 topics, each with a partition of three replicas."""
+"""The most entries in any request. It is enough to move 10,000 topics that each have a partition of three replicas."""
 ENCODED_AT_ONCE: Final = 2_000
 
 
 async def answer_long_request(caller: Caller, handle: Handler, rule: ListRule, frame: RequestFrame) -> Message | None:
-    """Return the answer; raises DecodeError if the request is refused and its answer has no way to say so."""
+    """Decode a long request in steps, and return the answer that the API's list rule gives.
+
+    Raise DecodeError, which closes the connection, if the request is refused and no answer can report that.
+    """
     header, pace = frame.header, Pace()
     try:
         request = await pace.finish(
@@ -41,7 +44,7 @@ async def answer_long_request(caller: Caller, handle: Handler, rule: ListRule, f
 
 
 def _measured(handle: Handler, caller: Caller, header: RequestHeader, request: Message) -> Answer:
-    """Handle a request or a part of it, at the expense of the client's quota of time."""
+    """Handle a request or a part of it, and charge the time that this takes to the client's request quota."""
     client = quota_client(caller.identity, header.client_id)
     return caller.throttle.measure(client, header.api_key, 0, partial(handle, caller, header, request))
 
@@ -51,7 +54,7 @@ def is_long_answer(answer: Message) -> bool:
 
 
 async def encode_long_answer(caller: Caller, header: RequestHeader, answer: Message) -> list[Buffer]:
-    """Return the frame of the answer, and count its errors."""
+    """Encode a long answer in steps and return the buffers to send. Its error codes are counted in the metrics."""
     pace = Pace()
     if codes := error_codes(answer):
         caller.listener.context.node.counts.on_errors(header.api_key, codes)

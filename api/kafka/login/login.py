@@ -1,7 +1,7 @@
-"""The login of one connection: mechanism, exchange, and what the client has proven.
+"""The login state of one connection: the SASL mechanism, the exchange under way, and what the client has proven.
 
-A client may log in again before its session ends (KIP-368), never as another principal. Another broker of the cluster
-may log in on every listener. Invariant: a failed login changes nothing about an earlier one.
+A client may log in again before its session ends (KIP-368), but never as another principal. Another broker of the
+cluster may log in on every listener. Invariant: a failed login does not change what an earlier login has proven.
 """
 
 import asyncio
@@ -27,8 +27,9 @@ from wire.messages.sasl_handshake import SaslHandshakeResponse
 
 TOO_FAST: Final = "this address opens connections faster than its quota allows"
 CERTIFICATE: Final = "certificate"
-"""In the log, in place of a SASL mechanism."""
+"""The word that the audit log shows in place of a SASL mechanism when a client's certificate is refused."""
 NODE_LOGIN_S: Final = 3.0
+"""The time that a connection from an address above its connection quota has to log in as a broker."""
 
 
 class Login:
@@ -37,13 +38,17 @@ class Login:
     )  # fmt: skip
 
     def __init__(self, listener: ListenerContext, address: str, principal: str = ANONYMOUS) -> None:
-        """`principal`: of the client's certificate."""
+        """`principal` comes from the client's certificate. It counts only if the listener has no SASL mechanisms."""
         self.address = address
         self.proof: Proof | None = None if listener.security.mechanisms else Proof(principal)
+        """What the client has proven. It is None until the client has logged in, if the listener demands a login."""
         self.has_failed = False
-        """The client was refused: close the connection after the answer."""
+        """Whether the login was refused, so that the connection must close after the answer."""
         self.node_login_due_s: float | None = None
-        """Set if the address opens connections faster than its quota allows: only a broker may go on, by a login."""
+        """The loop time by which the client must have logged in as a broker, or None if it need not.
+
+        It is set if the client's address opens connections faster than its quota allows. Only brokers may do that.
+        """
         self._listener = listener
         self._mechanism = ""
         self._exchange: Exchange | None = None
@@ -51,7 +56,10 @@ class Login:
 
     @classmethod
     def at_connect(cls, listener: ListenerContext, transport: asyncio.Transport) -> "Login":
-        """For a new connection, whose client may have shown a certificate."""
+        """Return the login state of a new connection, and charge the connection to the quota of its address.
+
+        The principal is that of the client's certificate, if the listener identifies clients by their certificates.
+        """
         peer = transport.get_extra_info("peername")
         address = str(peer[0]) if peer else "unknown"
         login = cls(listener, address, _principal_of_certificate(listener, transport, address))
@@ -74,7 +82,7 @@ class Login:
     # -- the exchange ---------------------------------------------------------------------------------------------
 
     def handshake(self, mechanism: str) -> SaslHandshakeResponse:
-        """Begin a login by this mechanism."""
+        """Answer a SaslHandshake, and begin a login with this mechanism if the client may use it."""
         enabled = self._listener.security.mechanisms
         self._exchange = None
         if mechanism == NODE_MECHANISM and self._node.image.access.secret:
@@ -82,6 +90,7 @@ class Login:
         elif self.node_login_due_s is not None:
             raise DecodeError(TOO_FAST)
         elif not enabled or (self.proof is not None and self._session_end_s is None):
+            # The listener has no SASL, or the client has a session without an end, which it can't renew.
             return SaslHandshakeResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE)
         elif mechanism not in enabled:
             self.has_failed = self.proof is None
@@ -99,7 +108,7 @@ class Login:
         return ScramExchange(self._node, ScramMechanism(mechanism))
 
     async def authenticate(self, message: bytes) -> SaslAuthenticateResponse:
-        """Answer the client's next message; a failure is answered after a delay."""
+        """Answer the client's next SASL message. A failed login is answered only after the listener's failure delay."""
         exchange, self._exchange = self._exchange, None
         if exchange is None:
             return SaslAuthenticateResponse(
@@ -119,15 +128,18 @@ class Login:
         return SaslAuthenticateResponse(error_message=None, auth_bytes=answer, session_lifetime_ms=lifetime_ms)
 
     def _log(self, error: LoginError) -> None:
-        """Log a failed login.
+        """Write a failed login to the audit log.
 
-        The name of an unknown user is left out, since it may be a password in the wrong field.
+        The name of an unknown user is left out, because it may be a password that was typed into the wrong field.
         """
         user = error.user if error.user in self._node.image.access.users else None
         self._node.audit.login_failed(FailedLogin(self.address, self._listener.name, self._mechanism, user, str(error)))
 
     def _accept(self, proof: Proof) -> int:
-        """Start the session; returns its length in ms, 0 without end."""
+        """Start the session for a finished login, and return its length in ms, or 0 if it has no end.
+
+        Raise LoginError if the password has changed meanwhile, or if a client renews its session as another principal.
+        """
         if proof.credential is not None and not proof.credential.is_valid(self._node.image.access):
             raise LoginError(FAILED, proof.credential.user)  # it changed during the exchange
         if self.proof is not None and self._session_end_s is not None and self.proof.principal != proof.principal:
@@ -143,15 +155,18 @@ class Login:
     # -- the session ----------------------------------------------------------------------------------------------
 
     def is_too_fast(self, now_s: float) -> bool:
-        """Whether the connection must be closed, since its address opens too many."""
+        """Return whether to close the connection: its address is above its quota, and no broker logged in in time."""
         return self.node_login_due_s is not None and now_s >= self.node_login_due_s
 
     def has_ended(self, now_s: float) -> bool:
-        """Whether the client must log in again before anything else."""
+        """Return whether the session has expired, so that the client must log in again before any other request."""
         return self._session_end_s is not None and now_s >= self._session_end_s
 
     def is_revoked(self) -> bool:
-        """Whether the client could not log in like this any more: the user was deleted or has another password."""
+        """Return whether the login has become invalid, because the user was deleted or has another password.
+
+        A follower that was accepted without a login is revoked as soon as the cluster has a secret to log in with.
+        """
         if (proof := self.proof) is None:
             return False
         if proof.principal == UNPROVEN_FOLLOWER:
@@ -159,9 +174,10 @@ class Login:
         return proof.credential is not None and not proof.credential.is_valid(self._node.image.access)
 
     def accept_follower(self) -> bool:
-        """Let another broker follow without a login, if the cluster has no secret to prove itself with.
+        """Accept the client as a follower without a login if the cluster has no secret yet. Return True if accepted.
 
-        Where other machines reach the listener, it must wait for the secret: any client could say that it is a broker.
+        That is allowed only on a replication listener that trusts brokers. Where other machines can reach the listener,
+        followers normally have to wait for the secret, because any client could claim to be a broker.
         """
         is_trusted = self._listener.is_replication and self._listener.security.trusts_brokers
         if is_trusted and not self._node.image.access.secret:
@@ -170,7 +186,10 @@ class Login:
 
 
 def _principal_of_certificate(listener: ListenerContext, transport: asyncio.Transport, address: str) -> str:
-    """Anonymous without a certificate, and before a login; closes the connection if no rule maps the certificate."""
+    """Return the principal that the client's certificate maps to. If no rule maps it, abort the connection.
+
+    Return ANONYMOUS if there is no certificate or no mapping, or if the listener uses SASL, where the login decides.
+    """
     principal_of, tls = listener.security.principal_of_certificate, transport.get_extra_info("ssl_object")
     if (
         listener.security.mechanisms

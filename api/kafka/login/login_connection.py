@@ -1,7 +1,8 @@
-"""A connection whose client has not logged in yet.
+"""A connection on a SASL listener whose client has not logged in yet.
 
-It serves ApiVersions and the login, one request at a time, with small requests and a deadline. After the login a
-`KafkaConnection` takes over. After SaslHandshake 0, bare tokens follow instead of requests.
+It serves only ApiVersions and the login, one request at a time, and limits the size of the requests and the time for
+the login. After the login a `KafkaConnection` takes over the socket. A client that uses SaslHandshake version 0 sends
+its SASL messages as bare tokens with a length, instead of SaslAuthenticate requests.
 """
 
 import asyncio
@@ -22,11 +23,17 @@ from wire.messages.sasl_handshake import SaslHandshakeRequest
 from wire.schema import Buffer, Message
 
 LOGIN_DEADLINE_S: Final = 30.0
-"""The time from the connect to the end of the login; a client may need some seconds to get a token."""
+"""The time that a client has from connecting to finishing its login. It may need some seconds to get a token."""
 LOGIN_REQUESTS_MAX: Final = 20
-"""A login takes up to five. More would keep the loop busy, and pile up answers that the client does not read."""
+"""The most requests that a client may send before it has logged in. A login takes up to five.
+
+Without a limit, a client could keep the loop busy and pile up answers that it does not read.
+"""
 LARGE_BYTES: Final = 16 * 1024
-"""Most logins are smaller. A larger one is read only while all logins of this node hold less than `ALL_BYTES_MAX`."""
+"""A connection that buffers more than this is aborted if all logins together hold more than `ALL_BYTES_MAX`.
+
+Most logins are smaller, so a flood of large logins does not lock them out.
+"""
 ALL_BYTES_MAX: Final = 32 * 1024 * 1024
 LOGIN_APIS: Final = (ApiKey.API_VERSIONS, ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)
 _LENGTH: Final = struct.Struct(">i")
@@ -35,7 +42,7 @@ _log: Final = logger(api="kafka")
 
 
 class LoginConnection(asyncio.Protocol):
-    """From accept to the end of the login, or to the close."""
+    """The asyncio protocol of a connection from its accept until its client has logged in, or until it closes."""
 
     def __init__(
         self,
@@ -44,7 +51,7 @@ class LoginConnection(asyncio.Protocol):
         on_open: Callable[["LoginConnection"], None],
         on_lost: Callable[["LoginConnection"], None],
     ) -> None:
-        """`on_login` takes over the transport; its bytes were received after the login."""
+        """`on_login` must take over the transport. It also gets the bytes that the client has sent after its login."""
         self.listener = listener
         self.client_software = ""
         self.login: Login
@@ -85,7 +92,7 @@ class LoginConnection(asyncio.Protocol):
             self.listener.context.refusals.log_once("too many large logins at once", listener=self.listener.name)
             self.transport.abort()
         elif len(self._received) > _LENGTH.size + self.listener.security.login_bytes_max:
-            self.transport.pause_reading()  # there is a whole frame
+            self.transport.pause_reading()  # the buffer holds a whole frame, or one that is too large
         self._progress.set()
 
     # -- the login ------------------------------------------------------------------------------------------------
@@ -115,7 +122,10 @@ class LoginConnection(asyncio.Protocol):
             self._on_lost(self)
 
     async def _next_frame(self) -> bytes:
-        """The next frame, once this broker serves clients. Raises DecodeError for one that is too large."""
+        """Wait for the client's next frame, and for this broker to serve clients. Return the frame without its length.
+
+        Raise DecodeError if the frame is too large, or if the client has sent too many.
+        """
         received, bytes_max = self._received, self.listener.security.login_bytes_max
         while True:
             if len(received) >= _LENGTH.size and self.listener.context.is_serving:
@@ -144,6 +154,7 @@ class LoginConnection(asyncio.Protocol):
         request = read_request(memoryview(frame))
         answer: Message
         if request.header.api_key == ApiKey.FETCH and request.has_known_version and self.login.accept_follower():
+            # Put the fetch back, so that the `KafkaConnection` which takes over handles it.
             self._received[:0] = _LENGTH.pack(len(frame)) + frame
             return []
         is_for_login = request.header.api_key in LOGIN_APIS and request.has_known_version
@@ -162,18 +173,21 @@ class LoginConnection(asyncio.Protocol):
         return ServerConnection.respond(request, answer)
 
     async def _respond_to_token(self, token: bytes) -> list[Buffer]:
-        """A failure has no answer, and closes the connection."""
+        """Return the answer to a bare SASL token. A failed login gets no answer, and its connection is then closed."""
         answer = await self.login.authenticate(token)
         return [] if answer.error_code else [_LENGTH.pack(len(answer.auth_bytes)), answer.auth_bytes]
 
     # -- for the listener -----------------------------------------------------------------------------------------
 
     def resume(self) -> None:
-        """Continue when the node starts to serve."""
+        """Continue the login, because the node has begun to serve clients."""
         self._progress.set()
 
     def check_deadlines(self, now_s: float) -> None:
-        """The login has a deadline of its own."""
+        """Abort the connection if its address is above its connection quota and no broker has logged in in time.
+
+        The deadline of the login itself is enforced by `_log_in`.
+        """
         if self.login.is_too_fast(now_s):
             self.transport.abort()
 
@@ -184,7 +198,7 @@ class LoginConnection(asyncio.Protocol):
         self.transport.abort()
 
     def _count_bytes(self, size_bytes: int) -> None:
-        """Note how much this connection has received and not handled."""
+        """Record in the node's `login_bytes` that this connection holds `size_bytes` of unhandled input."""
         self.listener.context.login_bytes += size_bytes - self._counted_bytes
         self._counted_bytes = size_bytes
 

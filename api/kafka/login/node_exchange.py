@@ -1,4 +1,4 @@
-"""The login of another broker of the cluster (`broker/access/node_login.py`)."""
+"""The SASL exchange with which another broker proves that it belongs to the cluster (`broker/access/node_login.py`)."""
 
 from api.kafka.login.proof import LoginError, Proof
 from broker.access.identity import node_principal
@@ -12,7 +12,7 @@ class NodeExchange:
         self._challenge: bytes | None = None
 
     async def respond(self, message: bytes) -> tuple[bytes, Proof | None]:
-        """The first message is empty."""
+        """Answer the broker's first, empty message with a challenge, and check its reply to that challenge."""
         if self._challenge is None:
             self._challenge = self._node.machine.new_id().bytes
             return self._challenge, None

@@ -1,6 +1,7 @@
-"""OAUTHBEARER (RFC 7628): one message with a signed token.
+"""The SASL mechanism OAUTHBEARER (RFC 7628), in which the client sends one message with a signed token.
 
-A refused token is answered with a JSON text; the client acknowledges it, and then the login fails.
+A refused token is first answered with an error in JSON. The client acknowledges that, and only then does the login
+fail.
 """
 
 import json
@@ -41,7 +42,7 @@ class OAuthBearerExchange:
 
 
 def _parse(message: bytes) -> tuple[str, str]:
-    """The authorization id, which may be empty, and the token."""
+    """Return the authorization id, which may be empty, and the token of a client's message. Raises LoginError."""
     first = _FIRST.fullmatch(message)
     pairs = {} if first is None else dict(pair.split(b"=", 1) for pair in first["pairs"].split(b"\x01")[:-1])
     bearer = _BEARER.fullmatch(pairs.get(b"auth", b""))

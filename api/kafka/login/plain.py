@@ -1,4 +1,4 @@
-"""PLAIN (RFC 4616): one message with name and password."""
+"""The SASL mechanism PLAIN (RFC 4616), in which the client sends one message with its user name and password."""
 
 import asyncio
 from typing import Final
@@ -9,7 +9,10 @@ from broker.node import Node
 from wire.errors import RefusedError
 
 RETRY_S: Final = 0.05
-"""The pause before another attempt while too many passwords wait for their check, until the login's deadline."""
+"""The pause before a password check is tried again, when too many other passwords are waiting for their checks.
+
+The attempts go on until the deadline of the login.
+"""
 
 
 class PlainExchange:
@@ -24,6 +27,7 @@ class PlainExchange:
             raise LoginError("expected a PLAIN message with user name and password") from None
         if authorization_id not in ("", user):
             raise LoginError("a user cannot log in for another one")
+        # The credential is read before the check, so that `Login` notices if the password changes during the check.
         mechanism, credential = self._node.passwords.checked_credential(user)
         if not await self._is_password(user, password):
             raise LoginError(FAILED, user)

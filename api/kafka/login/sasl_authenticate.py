@@ -1,4 +1,7 @@
-"""SaslAuthenticate 0-2 on an open connection, which ends if the login fails."""
+"""SaslAuthenticate (versions 0-2) on an established connection. The connection closes if the login fails.
+
+The first login on a SASL listener does not come here, because `login_connection.py` handles it.
+"""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""SaslHandshake 0-1 on an open connection: to log in again (KIP-368), or as a broker."""
+"""SaslHandshake (versions 0-1) on an established connection, for a client's next login (KIP-368) or a broker's."""
 
 from typing import Final
 
@@ -11,6 +11,6 @@ REQUESTS_SINCE: Final = 1
 
 
 def handle(caller: Caller, header: RequestHeader, request: SaslHandshakeRequest) -> SaslHandshakeResponse:
-    if header.api_version < REQUESTS_SINCE:  # bare tokens would follow
+    if header.api_version < REQUESTS_SINCE:  # bare tokens would follow, which only `LoginConnection` can read
         return SaslHandshakeResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE)
     return caller.begin_login(request.mechanism)

@@ -1,4 +1,7 @@
-"""SCRAM-SHA-256 and SCRAM-SHA-512: the password never travels, and the node proves that it knows the user."""
+"""The SASL mechanisms SCRAM-SHA-256 and SCRAM-SHA-512.
+
+The password is never sent, and the node proves to the client that it knows the user's credential.
+"""
 
 from api.kafka.login.proof import CheckedCredential, LoginError, Proof
 from broker.access.identity import user_principal

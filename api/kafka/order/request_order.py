@@ -1,14 +1,17 @@
-"""The order in which requests of one connection take effect.
+"""Decides in which order the requests of one connection take effect.
 
 Requests are handled and answered in the order of their arrival, and a pending answer does not delay the handling of
-later requests. But Kafka handles one request at a time, so a client may commit an offset and fetch it without waiting.
-Therefore a request waits for earlier ones that write what it reads or changes (`registry` declares both), and for no
-others. A request with long lists is handled as by Kafka: after all earlier writes, and before any later request.
+later requests. But Kafka handles one request of a connection at a time, and clients rely on that. For example, a client
+may commit an offset and fetch it without waiting for the first answer.
+
+So a request waits for those earlier requests that write the state which it reads or changes, and for no others.
+`registry.py` declares that state for each API. A request with long lists is handled as in Kafka: after all earlier
+writes, and before any later request.
 
 Invariants:
-- no request waits for one that only reads, such as a long poll;
-- appends keep their order (S14), and wait for each other only behind a request that waits;
-- a request waits only for requests that are answered by their own deadline (L1).
+- No request waits for a request that only reads, such as a long poll.
+- Appends keep their order (S14). An append waits for an earlier append only if that append is itself waiting.
+- A request waits only for requests that are answered by their own deadline (L1).
 """
 
 import asyncio
@@ -32,32 +35,41 @@ PendingAnswer = asyncio.Future[Any]
 
 
 class RequestOrder:
+    """Tracks the unanswered writes of one connection, and delays the requests that depend on them."""
+
     __slots__ = ("_appends", "_changes", "is_held", "until_handled")
 
     def __init__(self) -> None:
         self._appends: deque[tuple[PendingAnswer, ServedApi, ref[Any]]] = deque()
-        """The scope of an append is rarely needed, so it is computed on demand. The reference is weak, because the
-        records are large; the handler keeps the request until it is answered."""
+        """The unanswered appends, each with its API and its request, from which its scope is computed when needed.
+
+        The scope is rarely needed. The reference to the request is weak because records are large, and the handler
+        keeps the request alive until it is answered.
+        """
         self._changes: deque[tuple[PendingAnswer, Scope]] = deque()
+        """The other unanswered writes, and the appends that had to wait, each with its scope."""
         self.until_handled: asyncio.Future[None] | None = None
-        """Done when the last request can be dropped from memory; None if it did not have to wait for earlier ones."""
+        """A future that is done when the latest request can leave memory. None if that request did not have to wait."""
         self.is_held = False
-        """Whether a long request is being handled, or has failed: no other may follow."""
+        """Whether the connection must handle no further request, because a long request is running or has failed."""
 
     @property
     def has_changes(self) -> bool:
-        """Whether an append may have to wait for earlier requests."""
+        """Whether a new append may have to wait, because an earlier change may still be unanswered."""
         return bool(self._changes)
 
     def add_append(self, answer: PendingAnswer, served: ServedApi, request: Any) -> None:
-        """Let later requests wait for an append that is done but not answered yet; the caller keeps `request`."""
+        """Register an append whose answer is pending, so that later requests for the same state wait for that answer.
+
+        The caller must keep `request` alive, because only a weak reference to it is stored.
+        """
         appends = self._appends
         while appends and appends[0][0].done():
             appends.popleft()
         appends.append((answer, served, ref(request)))
 
     def decode_and_answer(self, caller: Caller, served: ServedApi, frame: RequestFrame) -> Answer:
-        """As `answer`, or `answer_long`; raises DecodeError."""
+        """Decode the request and pass it to `answer`, or to `answer_long` if its lists are long. Raises DecodeError."""
         try:
             request = frame.short_request(served.lists.at_once)
         except TooManyEntriesError:
@@ -65,7 +77,7 @@ class RequestOrder:
         return self.answer(caller, served, frame.header, request)
 
     def answer(self, caller: Caller, served: ServedApi, header: RequestHeader, request: Any) -> Answer:
-        """Handle a request, at once or after the earlier requests with which it overlaps."""
+        """Call the request's handler at once, or after the unanswered writes whose scopes overlap with its scope."""
         self.until_handled = None
         access = served.access
         if access is not None and (self._changes or (self._appends and access is not APPENDS)):
@@ -88,7 +100,7 @@ class RequestOrder:
         return answer
 
     def answer_long(self, caller: Caller, served: ServedApi, frame: RequestFrame) -> PendingAnswer:
-        """Handle a request with more entries than its API decodes at once."""
+        """Handle a request with too many entries to decode at once, after earlier writes and before later requests."""
         earlier = [one[0] for one in self._changes] + [one[0] for one in self._appends]
         later = asyncio.ensure_future(_answer_long_after(earlier, caller, served, frame))
         handled = self.until_handled = asyncio.get_running_loop().create_future()
@@ -102,7 +114,7 @@ class RequestOrder:
         return later
 
     def _overlapping_writes(self, caller: Caller, scope: Scope, *, is_append: bool) -> list[PendingAnswer]:
-        """Return the unanswered writes that overlap with `scope`."""
+        """Return the pending answers of the writes that overlap with `scope`. With `is_append`, skip `_appends`."""
         for writes in (self._changes, self._appends):
             while writes and writes[0][0].done():
                 writes.popleft()
@@ -141,7 +153,7 @@ async def _answer_long_after(
 
 
 def _end_handling(caller: Caller, handled: asyncio.Future[None]) -> None:
-    """Mark the request as handled, at once or after the check of its records."""
+    """Complete `handled`, which says that a request can leave memory, once no Produce waits for a check of records."""
     if (turn := caller.record_checks.turn) is None:
         _set_done(handled)
     else:

@@ -1,8 +1,8 @@
-"""The state that a request reads or changes: records of partitions, offsets of groups, transactions, or metadata.
+"""Computes the scope of a request, which is the state that the request reads or changes.
 
-`registry` assigns one of these functions to each API, and `request_order` compares their results for the requests of
-one connection. Topics are identified by name, since some requests use names and others ids; unknown ones have no state.
-Pure: reads only the image and the fetch sessions.
+`registry.py` assigns one of these functions to each API, and `request_order.py` compares the scopes of a connection's
+requests. A scope always identifies topics by name, because some requests use names and others use ids. An unknown topic
+id has no state. The functions change nothing, and read only the image and the fetch sessions.
 """
 
 from collections.abc import Iterable
@@ -43,27 +43,27 @@ from wire.messages.write_txn_markers import WriteTxnMarkersRequest
 
 
 class State(Enum):
-    """The kinds of state, which are independent."""
+    """The kinds of state that a request can use. A change of one kind does not affect the others."""
 
     RECORDS = auto()
-    """By topic and partition."""
+    """The records of partitions. A scope names them by (topic name, partition)."""
     GROUPS = auto()
-    """By group id."""
+    """The members and offsets of groups. A scope names them by group id."""
     TRANSACTIONS = auto()
-    """By transactional id."""
+    """The state of transactions. A scope names them by transactional id."""
     TOPICS = auto()
-    """By topic name; brokers and defaults affect all topics."""
+    """The metadata of topics. A scope names them by topic name. Requests about brokers or defaults use all topics."""
     ACCESS = auto()
     """Users, ACLs and quotas."""
 
 
 class Scope(NamedTuple):
-    """A kind of state, and the names in it; None: all."""
+    """The state that a request uses: a kind of state, and the names of things of that kind, or None for all of them."""
 
     state: State
     names: frozenset[object] | None
     transactional_id: str | None = None
-    """Of a write of records or offsets, which also uses the state of its transaction."""
+    """The transaction in which the request writes records or offsets, if any. The request uses its state too."""
 
     def overlaps(self, other: "Scope") -> bool:
         if self.state is not other.state:
@@ -83,7 +83,10 @@ ALL_GROUPS: Final = Scope(State.GROUPS, None)
 
 
 def produced_partitions(caller: Caller, request: ProduceRequest) -> Scope:
-    """Return the partitions of a Produce; none with acks=0, which has no answer to wait for."""
+    """Return the partitions that a Produce writes.
+
+    With acks=0 the scope has no partitions, because there is no answer for which a later request could wait.
+    """
     topics = caller.listener.context.node.image.topics
     names: set[object] = set()
     for topic in request.topic_data if request.acks else ():
@@ -95,7 +98,7 @@ def produced_partitions(caller: Caller, request: ProduceRequest) -> Scope:
 
 
 def fetched_partitions(caller: Caller, request: FetchRequest) -> Scope:
-    """Return the partitions in the request and in its fetch session."""
+    """Return the scope of a Fetch: the partitions that it names, and the partitions of its fetch session."""
     context = caller.listener.context
     topics = context.node.image.topics
     asked = [(topic.topic or topic.topic_id, one.partition) for topic in request.topics for one in topic.partitions]
@@ -154,7 +157,7 @@ def all_groups(*_: object) -> Scope:
 
 
 def one_transaction(_: Caller, request: InitProducerIdRequest | AddOffsetsToTxnRequest | EndTxnRequest) -> Scope:
-    """Return the request's transactional id; an empty scope for a producer that is only idempotent."""
+    """Return a scope with the request's transactional id, or an empty scope if the producer is only idempotent."""
     return Scope(State.TRANSACTIONS, frozenset((request.transactional_id,) if request.transactional_id else ()))
 
 
@@ -195,12 +198,18 @@ def named_topics(
     | ListPartitionReassignmentsRequest
     | DescribeTopicPartitionsRequest,
 ) -> Scope:
-    """Return the named topics; the two APIs that describe select all topics if none is named."""
+    """Return a scope with the topics that the request names, or with all topics if it names none.
+
+    ListPartitionReassignments and DescribeTopicPartitions select all topics in that way.
+    """
     return _topics(topic.name for topic in request.topics) if request.topics else ALL_TOPICS
 
 
 def topics_by_name_or_id(caller: Caller, request: MetadataRequest | DeleteTopicsRequest) -> Scope:
-    """Return the topics; Metadata without topics selects all, or only the brokers."""
+    """Return a scope with the topics that the request gives by name or id, or with all topics if it gives none.
+
+    A Metadata request without topics asks for all topics, or only for the brokers.
+    """
     known = caller.listener.context.node.image.topics
     names: set[object] = set(request.topic_names if isinstance(request, DeleteTopicsRequest) else ())
     for topic in request.topics or ():
@@ -220,7 +229,10 @@ def topics_with_elections(_: Caller, request: ElectLeadersRequest) -> Scope:
 def configured_topics(
     _: Caller, request: DescribeConfigsRequest | AlterConfigsRequest | IncrementalAlterConfigsRequest
 ) -> Scope:
-    """Return the topics; configs of brokers are the defaults of all topics."""
+    """Return a scope with the topics whose configs the request names.
+
+    A resource that is not a topic makes it all topics, because the configs of brokers are the defaults of every topic.
+    """
     if any(one.resource_type != TOPIC for one in request.resources):
         return ALL_TOPICS
     return _topics(one.resource_name for one in request.resources)

@@ -1,4 +1,4 @@
-"""An API as listeners serve it: its handler, and the state that its requests read or change."""
+"""Describes an API for the listeners: its handler, and the state that its requests read or change."""
 
 from collections.abc import Callable
 from enum import Enum, auto
@@ -16,13 +16,13 @@ class Access(Enum):
 
     READS = auto()
     APPENDS = auto()
-    """Appends to logs, which keep the order: an append need not wait for another."""
+    """The request appends to logs. It need not wait for an earlier append's answer, because a log keeps the order."""
     CHANGES = auto()
-    """All other writes; they also depend on the earlier state."""
+    """The request writes in any other way. Its result depends on the state, so it waits for earlier writes to it."""
 
 
 class ServedApi(NamedTuple):
-    """One API: handler, versions, and the state that its requests share with others of the connection."""
+    """What a connection needs to serve one API: the handler, the versions, and the rules for order and long lists."""
 
     handle: Handler
     versions: range

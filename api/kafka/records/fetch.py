@@ -1,17 +1,20 @@
-"""Fetch 4-18: record batches from partitions that this broker leads, for consumers and followers.
+"""Fetch (versions 4-18) gives consumers and followers record batches from the partitions that this broker leads.
 
-4: the isolation level (KIP-98). 5: log start offsets. 7: fetch sessions (KIP-227). 9: the client's leader
-epoch (KIP-320). 11: rack (only leaders are read). 12: flexible; divergence (KIP-595). 13: topic ids instead of names
-(KIP-516). 15: a follower's id and broker epoch (KIP-903). 16: the current leader (KIP-951). 17: directory ids, which
-are not used. 18: the follower's high watermark (KIP-1166), which does not speed up the answer here.
-
-Consumers read up to the high watermark. With read_committed they read up to the last stable offset, and drop the
+Consumers read up to the high watermark. With read_committed they read up to the last stable offset, and they drop the
 batches of the aborted transactions that the answer lists (T1).
 
-Followers read up to the log end. A follower (S9) must be a registered broker in its
-current epoch, use the replication listener and version 15 or later, and present its own certificate if one is demanded;
-after a login as a broker any certificate will do. Other requests of a follower are refused as a whole, without any
-effect, and logged once. The partition's leader checks that the follower is assigned.
+Followers read up to the end of the log. A follower must be a registered broker, send its current broker epoch (S9), and
+use the replication listener and version 15 or later. If the listener demands certificates, the follower must present
+its own, unless it has logged in as a broker. A follower's request that fails these checks is refused as a whole, has no
+effect, and is logged once. Each partition also checks that the follower is one of its replicas.
+
+What the versions add:
+- 4: the isolation level (KIP-98). 5: log start offsets. 7: fetch sessions (KIP-227).
+- 9: the client's leader epoch (KIP-320). 11: the client's rack, which has no effect because only leaders serve reads.
+- 12: the flexible encoding, and diverging epochs (KIP-595). 13: topic ids instead of names (KIP-516).
+- 15: the follower's id and broker epoch (KIP-903). 16: the current leader (KIP-951). 17: directory ids, which are
+  ignored.
+- 18: the follower's high watermark (KIP-1166), which does not make this broker answer sooner.
 """
 
 import asyncio
@@ -50,7 +53,10 @@ READ_COMMITTED: Final = 1
 AT_ONCE: Final = 2_000
 """A request or an answer with more partitions than this is handled in steps."""
 SESSION_PARTITIONS_MAX: Final = 50_000
-"""The most partitions of a session, as of one request. Without it, each request could make a session grow."""
+"""A fetch session with more partitions than this is closed at its next request.
+
+One request can't name more either. Without this limit, each request could make the session grow further.
+"""
 NO_DIVERGENCE: Final = EpochEndOffset()
 
 
@@ -76,7 +82,7 @@ def handle(
 
 
 class _Fetch:
-    """One request: its fetch session, if any, its partitions and its answer."""
+    """The state of one Fetch request: its fetch session if it has one, its partitions, and the making of its answer."""
 
     __slots__ = ("_caller", "_client_id", "_is_incremental", "_request", "_session", "_version", "fetched")
 
@@ -112,12 +118,16 @@ class _Fetch:
         _add_partitions(self.fetched, topics, uses_ids=self._version >= IDS_SINCE)
 
     def open_session(self) -> None:
-        """Begin a session if the client asks for one; call it once the fetch has its partitions."""
+        """Open a fetch session if the client has asked for a new session. Call this after adding the partitions."""
         if self._request.session_epoch == FULL_EPOCH:
             sessions, uses_ids = self._caller.listener.context.sessions, self._version >= IDS_SINCE
             self._session = sessions.open(self.fetched, uses_topic_ids=uses_ids, connection=self._caller)
 
     def begin(self) -> FetchResponse | asyncio.Future[FetchResponse]:
+        """Read the partitions within the limits of the request, the memory and the quota, and return the answer.
+
+        Return a future if the fetch waits for records, or if it has so many partitions that it is answered in steps.
+        """
         request, context = self._request, self._caller.listener.context
         max_bytes = min(request.max_bytes, context.settings.fetch_bytes_max)
         if self.fetched.follower is None:
@@ -146,7 +156,7 @@ class _Fetch:
         return answer
 
     async def begin_in_steps(self) -> FetchResponse:
-        """Take the partitions of a long request, and start the fetch."""
+        """Add the partitions of a long request with pauses for other work, then fetch them and return the answer."""
         pace = Pace()
         for topic in self._request.topics:
             for some in runs(topic.partitions, AT_ONCE):
@@ -161,13 +171,13 @@ class _Fetch:
         return answer if isinstance(answer, FetchResponse) else await answer
 
     async def begin_in_turn(self) -> FetchResponse:
-        """Start the fetch once there is memory for its answer, which other consumers may still occupy."""
+        """Wait until the unread answers of other consumers leave enough memory, then fetch and return the answer."""
         await self._caller.listener.context.bytes_in_flight.answers.turn()
         answer = self.begin()
         return answer if isinstance(answer, FetchResponse) else await answer
 
     def _is_above_quota(self, answers: Answers) -> bool:
-        """Whether the client must wait before it gets these records."""
+        """Return whether the client's quota forbids sending these records. If it does not, charge them to the quota."""
         throttle = self._caller.throttle
         if not throttle.usage.is_active or self.fetched.follower is not None:
             return False
@@ -176,7 +186,10 @@ class _Fetch:
         return size_bytes > 0 and not throttle.may_fetch(client, size_bytes)
 
     def _answer_without_records(self) -> FetchResponse:
-        """As Kafka answers a client above its quota: a full fetch begins no session, an incremental one goes on."""
+        """Return the empty answer for a client above its quota.
+
+        As in Kafka, a full fetch then gets no session, and an incremental fetch keeps its session.
+        """
         if self._session is None or self._is_incremental:
             self._forget()
             return FetchResponse(session_id=NO_SESSION if self._session is None else self._session.session_id)
@@ -201,7 +214,10 @@ class _Fetch:
         return self._response(by_topic, has_refusals=has_refusals)
 
     def _add_answers(self, by_topic: dict[TopicKey, list[PartitionData]], answers: Answers) -> bool:
-        """Add what the client must learn of these partitions; returns whether one is refused."""
+        """Add the results of these partitions to `by_topic`, and return whether any added partition has an error.
+
+        An incremental fetch leaves out the partitions in which nothing has changed since the session's last answer.
+        """
         topic: TopicKey | None = None
         found: list[PartitionData] = []
         refused = False
@@ -233,7 +249,7 @@ class _Fetch:
         return FetchResponse(0, 0, session_id, self._topics(by_topic), endpoints)
 
     def _forget(self) -> None:
-        """Drop the partitions unless a session keeps them."""
+        """Release the partitions of this fetch, unless a session keeps them for the next request."""
         if self._session is None:
             self.fetched.close()
 
@@ -246,7 +262,7 @@ class _Fetch:
         ]
 
     def _aborted_transactions(self, aborted: tuple[tuple[int, int], ...]) -> list[AbortedTransaction] | None:
-        """Null for consumers that read uncommitted records."""
+        """Return the answer's list of aborted transactions, or None unless the client reads with read_committed."""
         if self._request.isolation_level != READ_COMMITTED:
             return None
         return [AbortedTransaction(producer_id, first_offset) for producer_id, first_offset in aborted]
@@ -327,7 +343,10 @@ def _check_cluster(caller: Caller, request: FetchRequest) -> None:
 
 
 def _follower(caller: Caller, version: int, request: FetchRequest) -> Follower | None:
-    """Return the follower that fetches, after all checks of S9; None for a consumer."""
+    """Return the follower that has sent the request, or None if a consumer has sent it.
+
+    Raise RefusedError if the sender may not fetch as that broker, or if its broker epoch is not the current one (S9).
+    """
     state = request.replica_state
     broker_id = state.replica_id if version >= REPLICA_EPOCH_SINCE else request.replica_id
     if broker_id < 0:

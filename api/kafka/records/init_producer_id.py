@@ -1,7 +1,8 @@
-"""InitProducerId 0-5: the id and epoch of an idempotent or transactional producer (KIP-98).
+"""InitProducerId (versions 0-5) gives an idempotent or transactional producer its id and epoch (KIP-98).
 
-2: flexible. 3: the producer's current id (KIP-360); without a transactional id it gets a new one, as in Kafka. 4:
-PRODUCER_FENCED. With a transactional id it fences earlier producers, and aborts their transaction first (T4).
+A request with a transactional id fences the earlier producers with that id, and first aborts their open transaction
+(T4). Version 2 is flexible. From version 3 on a producer can send its current id (KIP-360), but as in Kafka it gets a
+new id if it has no transactional id. Version 4 adds PRODUCER_FENCED.
 """
 
 import asyncio

@@ -1,12 +1,12 @@
-"""ListOffsets 1-11: the offset for a timestamp, or of either end of a partition.
+"""ListOffsets (versions 1-11) returns the offset for a timestamp, or the start or end of a partition.
 
-1: one offset per partition. 2: the isolation level (KIP-98). 4: leader epochs. 5: OFFSET_NOT_AVAILABLE
-(KIP-207). 6: flexible. 7: the record with the greatest timestamp (KIP-734). 8, 9, 11: the ends of tiered storage
-(KIP-405, KIP-1005, KIP-1023). 10: a timeout, which has no effect.
+Consumers see the log up to the high watermark, or up to the last stable offset with read_committed. Followers
+(replica_id 0 or more) and debuggers (replica_id -2) see it up to its end. If only the leader's own fsync holds back the
+high watermark, a consumer's request for the end waits for that fsync.
 
-Consumers see the log up to the high watermark, followers (replica_id from 0 on) and debuggers (-2) up to its end. If
-only the leader's own fsync holds back the high watermark, a consumer's request for the end waits for it.
-With read_committed a consumer sees the log up to the last stable offset.
+Version 1 returns one offset for each partition. Later versions add the isolation level (2, KIP-98), leader epochs (4),
+OFFSET_NOT_AVAILABLE (5, KIP-207), the flexible encoding (6), the record with the greatest timestamp (7, KIP-734), and
+the offsets of tiered storage (8, 9 and 11: KIP-405, KIP-1005, KIP-1023). The timeout of version 10 has no effect.
 """
 
 import asyncio
@@ -47,6 +47,7 @@ KNOWN_SINCE: Final = {
     LATEST_TIERED_TIMESTAMP: 9,
     EARLIEST_PENDING_UPLOAD_TIMESTAMP: 11,
 }
+"""The first version that may use each of the special negative timestamps."""
 
 
 class _FoundOffset(NamedTuple):
@@ -62,6 +63,8 @@ def handle(caller: Caller, header: RequestHeader, request: ListOffsetsRequest) -
     finder = _OffsetFinder(
         caller, header.api_version, request.replica_id, committed_only=request.isolation_level == READ_COMMITTED
     )
+    # This first pass also finds out whether a partition has to wait for an fsync or for the store. If so, its result is
+    # dropped, and `_answer_later` answers all partitions again after the wait.
     answer = _answer(finder, request)
     return asyncio.ensure_future(_answer_later(finder, request)) if finder.unsynced or finder.searches else answer
 
@@ -90,13 +93,16 @@ def _refusal(query: ListOffsetsPartition, code: ErrorCode) -> ListOffsetsPartiti
 
 
 def _with_epoch(replica: Replica, offset: int) -> _FoundOffset:
-    """The log knows no epochs below its start."""
+    """Return the offset with its leader epoch, which is NO_EPOCH if the offset is below the start of the local log."""
     epoch = replica.log.leader_epochs.epoch_for(offset)
     return _FoundOffset(offset, -1, NO_EPOCH if epoch is None else epoch)
 
 
 def _stored_end(replica: Replica, timestamp: int) -> _FoundOffset:
-    """The last offset that the store has, or the next one that it gets; neither while it has none."""
+    """Return the last offset in tiered storage for LATEST_TIERED_TIMESTAMP, or else the next offset to be uploaded.
+
+    Return NOTHING if the store has no records of the partition.
+    """
     if not replica.log.config.remote_storage_enable or not (stored := replica.store.stored(replica.log)).has_records:
         return NOTHING
     if timestamp == LATEST_TIERED_TIMESTAMP:
@@ -109,14 +115,14 @@ def _newest_ms(replica: Replica) -> int:
 
 
 class _OffsetFinder:
-    """Answers the queries of one request."""
+    """Finds the offset for each partition of one request, and notes the partitions whose answers have to wait."""
 
     def __init__(self, caller: Caller, version: int, replica_id: int, *, committed_only: bool = False) -> None:
         self.caller = caller
         self.unsynced: list[Replica] = []
-        """Replicas whose high watermark will rise after the leader's own fsync."""
+        """The replicas whose high watermark will rise once the leader's own fsync has finished."""
         self.searches: dict[tuple[Replica, int], TimestampOffset | RefusedError | None] = {}
-        """The results for the replicas and timestamps that need the store."""
+        """The searches that need tiered storage, by replica and timestamp. `search_store` fills in their results."""
         self._version = version
         self._is_consumer = replica_id == CONSUMER
         self._committed_only = committed_only and self._is_consumer
@@ -142,11 +148,11 @@ class _OffsetFinder:
 
     def _find(self, replica: Replica, timestamp: int) -> _FoundOffset:
         match timestamp:
-            case -2:
+            case -2:  # EARLIEST_TIMESTAMP
                 return _with_epoch(replica, replica.earliest_offset)
-            case -4:
+            case -4:  # EARLIEST_LOCAL_TIMESTAMP
                 return _with_epoch(replica, max(replica.earliest_offset, replica.log.log_start_offset))
-            case -5 | -6:
+            case -5 | -6:  # LATEST_TIERED_TIMESTAMP, EARLIEST_PENDING_UPLOAD_TIMESTAMP
                 return _stored_end(replica, timestamp)
         if self._is_consumer and replica.end_once_synced > replica.high_watermark:
             self.unsynced.append(replica)
@@ -154,11 +160,16 @@ class _OffsetFinder:
             return self._latest(replica)
         found = self._search(replica, timestamp)
         if found is None and self._is_consumer:
-            self._latest(replica)  # KIP-207: without a high watermark, "not found" could be wrong
+            # This raises while a new leader does not know the high watermark, as "not found" could be wrong (KIP-207).
+            self._latest(replica)
         return NOTHING if found is None else _FoundOffset(found.offset, found.timestamp_ms, found.leader_epoch)
 
     def _search(self, replica: Replica, timestamp: int) -> TimestampOffset | None:
-        """Search the log now; a search that needs the store is left for `search_store`, and answered after it."""
+        """Return the offset that a search by timestamp finds, or None if no record fits.
+
+        If the search needs tiered storage, note it in `searches` and raise a retriable RefusedError. When
+        `search_store` has run, the same call returns the result.
+        """
         if (replica, timestamp) in self.searches:
             if isinstance(found := self.searches[replica, timestamp], RefusedError):
                 raise found

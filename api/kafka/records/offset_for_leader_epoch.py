@@ -1,6 +1,7 @@
-"""OffsetForLeaderEpoch 2-4: the end offset of a leader epoch, for consumers that check for truncation (KIP-320).
+"""OffsetForLeaderEpoch (versions 2-4) returns the offset at which a leader epoch ends.
 
-2: the client's leader epoch. 3: the replica id. 4: flexible. Followers get the same from Fetch (KIP-595).
+Consumers use it to detect a truncation (KIP-320). Followers get the same information from Fetch (KIP-595). Version 2
+adds the client's current leader epoch, version 3 adds the replica id, and version 4 is flexible.
 """
 
 import asyncio
@@ -52,7 +53,11 @@ def _end_offset(
     asked: OffsetForLeaderPartition,
     doubts: dict[tuple[str, int], asyncio.Future[bool]],
 ) -> OffsetForLeaderPartitionResult:
-    """Answer one query; adds to `doubts` if the answer holds only once the leader is confirmed."""
+    """Return the result for one partition.
+
+    If the result may be sent only after this broker has confirmed that it still leads, add that confirmation to
+    `doubts`.
+    """
     try:
         topic = topic_by_name(image, name)
         replica = led_replica(caller, topic, asked.partition, current_leader_epoch=asked.current_leader_epoch)

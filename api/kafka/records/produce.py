@@ -1,12 +1,13 @@
-"""Produce 3-13: append record batches to partitions that this broker leads.
-
-0-2: listed, but answered with UNSUPPORTED_VERSION (librdkafka compresses only if 0 is listed; KAFKA-18659). 7: zstd. 8:
-error messages, and the invalid records (KIP-467). 10: the current leader (KIP-951). 11: TRANSACTION_ABORTABLE. 12: adds
-its partitions to the transaction (KIP-890). 13: topic ids instead of names (KIP-516).
+"""Produce (versions 3-13) appends record batches to the partitions that this broker leads.
 
 Each partition has its own outcome. With acks=0 there is no answer, so an error closes the connection. With acks=all the
-answer waits in the purgatory, without a task, until the high watermark has passed the records (S2). Invariant (S15):
-errors after the append are retriable, since the records may have been written.
+answer waits in the purgatory, without a task, until the high watermark has passed the records (S2). Invariant (S15): an
+error that occurs after the append is retriable, because the records may have been written.
+
+Versions 0 to 2 are answered with UNSUPPORTED_VERSION. They are listed only because librdkafka does not compress unless
+version 0 is listed (KAFKA-18659). Later versions add zstd (7), error messages and the list of invalid records (8,
+KIP-467), the current leader (10, KIP-951), TRANSACTION_ABORTABLE (11), and topic ids instead of names (13, KIP-516).
+From version 12 on, a request adds its partitions to its transaction by itself (KIP-890).
 """
 
 import asyncio
@@ -50,11 +51,14 @@ SERVED_SINCE: Final = 3
 ZSTD_SINCE: Final = 7
 IDS_SINCE: Final = 13
 APPENDED_AT_ONCE: Final = 150
-"""Every so many partitions one is checked in a thread, which ends the loop's turn: an append may have to open files."""
+"""One in this many batches of a request is checked in a thread, even if its check would be quick.
+
+Waiting for the thread lets other requests run, which matters because each append may have to open files.
+"""
 
 
 class NoAnswerError(Exception):
-    """A request without an answer failed: the connection closes to report it."""
+    """Raised when a Produce with acks=0 fails. It has no answer, so the connection is closed to report the failure."""
 
 
 def handle(
@@ -73,7 +77,7 @@ def handle(
 def refuse(
     caller: Caller, header: RequestHeader, request: ProduceRequest, refused: RefusedError
 ) -> ProduceResponse | asyncio.Future[ProduceResponse] | None:
-    """The answer if nothing is written; raises NoAnswerError if the client wants none."""
+    """Return an answer that refuses every partition of the request. With acks=0, raise NoAnswerError instead."""
     produce = _Produce(caller, header.api_version, request)
     produce.refuse_all(refused)
     return produce.conclude()
@@ -82,7 +86,7 @@ def refuse(
 def refusal(
     caller: Caller, header: RequestHeader, request: Message, error: RefusedError | OutcomeUnknownError, topic: Topic
 ) -> ProduceResponse:
-    """The answer with the error of the only partition; raises NoAnswerError if the client wants none."""
+    """Return the answer to a request whose only partition has failed with `error`. With acks=0, raise NoAnswerError."""
     assert isinstance(request, ProduceRequest), request
     produce = _Produce(caller, header.api_version, request)
     answer = produce.refuse_all(error, topic)
@@ -91,12 +95,12 @@ def refusal(
 
 
 def wait_ms(settings: KafkaSettings, request: ProduceRequest) -> int:
-    """How long a request with acks=all may wait for followers."""
+    """Return how long a request with acks=all may wait for the followers: its own timeout, capped by the settings."""
     return max(0, min(request.timeout_ms, settings.produce_timeout_ms_max))
 
 
 class _Produce:
-    """One request: the outcome of each partition, and the appends that wait for followers."""
+    """The state of one Produce request: the outcome of each partition, and the appends that wait for the followers."""
 
     __slots__ = (
         "_caller", "_count", "_is_refused", "_later", "_left", "_read_weight", "_request", "_responses",
@@ -111,13 +115,17 @@ class _Produce:
         self._is_refused = False
         self._read_weight = self._validated_weight = self._count = 0
         self._waiters: list[Waiter] = []
-        self._left = 0  # unfinished waiters
+        self._left = 0  # how many waits for followers, and confirmations of the leader, have not ended
         self._later: asyncio.Future[ProduceResponse] | None = None
 
     # -- appending
 
     def append_all(self) -> Steps:
-        """Append the batches of all partitions; yields the verification of a transaction, and checks in a thread."""
+        """Append the batch of each partition, and note each outcome.
+
+        This generator is run by `RecordChecks`. It yields a future whenever it must wait, either for the verification
+        of the transaction or for a check in a thread.
+        """
         led, by_id, acks = self._caller.listener.context.led, self._version >= IDS_SINCE, self._request.acks
         name = self._request.transactional_id
         transaction = None if name is None else ProducedTransaction(self._caller.listener.context, name, self._version)
@@ -158,7 +166,10 @@ class _Produce:
     def _begin_check(
         self, replica: Replica, records: Buffer, validation: Validation | None
     ) -> CheckedBatches | asyncio.Future[CheckedBatches] | None:
-        """Check the records, if need be in a thread; returns None if the append can do it quickly."""
+        """Check the batch and return the result, or return a future if the check is so costly that a thread does it.
+
+        Return None if only the quick checks are due, which the append does by itself.
+        """
         if validation is not None:
             return self._begin_validation(replica, records, validation)
         config, size_bytes = replica.log.config, len(records)
@@ -179,7 +190,10 @@ class _Produce:
     def _begin_validation(
         self, replica: Replica, records: Buffer, validation: Validation
     ) -> CheckedBatches | asyncio.Future[CheckedBatches]:
-        """As `_begin_check`, for a topic that demands schemas. That reads every record, so no sample is needed."""
+        """Check the batch of a topic that demands schemas, and return the result or a future of it.
+
+        The connection's sample of batches is not used here, because the validation reads every record anyway.
+        """
         node, config = self._caller.listener.context.node, replica.log.config
         now_ms = node.machine.clock.wall_ms()
         self._validated_weight += weight_of_batch(records) if len(records) >= HEADER_BYTES else 0
@@ -196,7 +210,10 @@ class _Produce:
     # -- answering
 
     def conclude(self) -> ProduceResponse | asyncio.Future[ProduceResponse] | None:
-        """Return the answer after all appends; raises NoAnswerError if a failed request has none."""
+        """Return the answer once all batches are appended, or a future of it if a partition still waits.
+
+        With acks=0 return None, or raise NoAnswerError if a partition has failed.
+        """
         if self._left:
             return self._answer_later()
         self._waiters.clear()
@@ -249,7 +266,10 @@ class _Produce:
         return wait_ms(self._caller.listener.context.settings, self._request)
 
     def _wait(self, wait: "_Wait") -> None:
-        """Wait until the append is safe; called at once, while later batches of the request may still be checked."""
+        """Start to wait in the purgatory until the appended records are committed.
+
+        The wait starts right after the append, while later batches of the same request may still be being checked.
+        """
         key, threshold, purgatory = wait.replica.safe_key, wait.appended.last_offset + 1, self._purgatory
         self._left += 1
         self._waiters.append(
@@ -278,7 +298,11 @@ class _Produce:
         data: PartitionProduceData,
         answers: list[PartitionProduceResponse],
     ) -> None:
-        """Hold the last of `answers` back until the leader is confirmed, if it is a final refusal (S23)."""
+        """Delay the answer until this broker has confirmed that it still leads, if the producer takes `error` as final.
+
+        The refusal is the last item of `answers`. If the confirmation fails, a retriable error replaces it, because a
+        newer leader with a longer log might have accepted the batch (S23).
+        """
         if replica is None or self._request.acks == ACKS_NONE or not rests_on_log_end(error):
             return
         position, unconfirmed = len(answers) - 1, replica.unconfirmed_error()
@@ -293,7 +317,7 @@ class _Produce:
             confirming.add_done_callback(on_result)
 
     def _answer_later(self) -> asyncio.Future[ProduceResponse]:
-        """Return a future of the answer, done when every partition is safe or its outcome is unknown."""
+        """Return a future of the answer, done when each partition is committed, refused or of unknown outcome."""
         for topic in self._request.topic_data:
             for data in topic.partition_data:
                 force_setattr(data, "records", None)  # all records are in the log, so the request's memory can be freed
@@ -317,9 +341,10 @@ class _Produce:
 def _record_errors(
     caller: Caller, data: PartitionProduceData, error: RefusedError | OutcomeUnknownError
 ) -> list[BatchIndexAndErrorMessage]:
-    """Return the invalid records: clients report the others of the batch as refused because of them (KIP-467).
+    """Return the answer's list of the invalid records in a refused batch (KIP-467).
 
-    librdkafka 2 ignores a list with one entry and blames all records, so it gets the entry twice if there are others.
+    Clients report the batch's other records as refused only because of these. librdkafka 2 ignores a list with a single
+    entry and blames all records, so it gets that entry twice if the batch has other records.
     """
     if not isinstance(error, InvalidRecordsError):
         return []
@@ -331,7 +356,7 @@ def _record_errors(
 
 
 class _Wait(NamedTuple):
-    """An append that is not safe yet, and the position of its answer."""
+    """An append that is not committed yet. Its result is `answers[position]`, which is replaced if the wait fails."""
 
     topic: Topic
     data: PartitionProduceData
@@ -348,10 +373,10 @@ def _refuse_internal(topic: Topic) -> NoReturn:
 
 
 def _mutable_batch(records: Buffer | None, version: int) -> bytearray | memoryview:
-    """Return the partition's only batch, in a writable buffer; the log writes offsets into it.
+    """Return the partition's batch in a writable buffer, because the log writes the offsets into it.
 
-    As in Kafka, an incomplete batch after it is dropped, and zstd needs version 7 (KIP-110). The log checks everything
-    else.
+    Raise RefusedError unless there is exactly one batch, or if the batch uses zstd before version 7 (KIP-110). As in
+    Kafka, an incomplete second batch is dropped without an error. The log checks everything else.
     """
     if not records:
         raise RefusedError(ErrorCode.INVALID_RECORD, "there is no record batch: send one for each partition")

@@ -1,4 +1,7 @@
-"""The bytes of repeated Produce requests for one partition: where their records are, and their prepared answer."""
+"""Works on the raw bytes of repeated Produce requests for one partition, for the fast path in `repeated_produce.py`.
+
+It finds the batch in a request without decoding the request, and makes the answer from a prepared template.
+"""
 
 from struct import Struct
 from typing import Final
@@ -22,10 +25,13 @@ from wire.messages.produce import (
 from wire.record_batch import HEADER_BYTES, LENGTH_END
 
 BATCH_BYTES_MAX: Final = LOOP_WEIGHT_MAX * PLAIN_BYTES
-"""A larger batch takes the usual way, where a thread checks it."""
+"""The largest batch for the fast path. A larger batch goes to `produce.handle`, which checks it in a thread."""
 NO_RECORDS_BYTES: Final = 4
-"""After the index of the only partition, a request without records has so many bytes: in flexible versions a length of
-one byte and three empty lists of tags, in others a length of four bytes."""
+"""The number of bytes that follow the partition index in a request with one partition and no records.
+
+In flexible versions they are a length of one byte and three empty lists of tags. In older versions they are a length of
+four bytes.
+"""
 TAGS_BYTES: Final = 3
 NO_TAGS: Final = bytes(TAGS_BYTES)
 OFFSETS_BYTES: Final = 24
@@ -35,7 +41,7 @@ _LENGTH: Final = Struct(">i")
 
 
 class Destination:
-    """A partition as one client's requests name it, with a prepared answer that lacks only the numbers."""
+    """A partition to which a connection produces repeatedly, with the bytes to recognise and answer its requests."""
 
     __slots__ = (
         "_after",
@@ -54,17 +60,19 @@ class Destination:
     )
 
     def __init__(self, version: int, request: ProduceRequest, topic: Topic, replica: Replica, timeout_ms: int) -> None:
-        """`request` has one partition and no records."""
+        """`request` is the pattern of the repeated requests. It must have one partition and no records."""
         self.version = version
         self.is_flexible = VERSIONS.is_flexible(version)
         self.request = request
         self.name = b"".join(encode(request, version))[:-NO_RECORDS_BYTES]
-        """The bytes of such a request before its records."""
+        """The bytes with which the body of each such request begins, up to the length of its records."""
         self.acks = request.acks
         self.in_transaction = request.transactional_id is not None
         self.topic = topic
         self.replica = replica
         self.timeout_ms = timeout_ms
+        # To find the three numbers in the answer, encode it once with zeros and once with -1. After the correlation id,
+        # the first byte that differs is the start of the base offset.
         low, high = self._encoded(0), self._encoded(-1)
         start = next(at for at in range(CORRELATION_ID_END, len(low)) if low[at] != high[at])
         self._size = low[: CORRELATION_ID_END - _LENGTH.size]
@@ -76,7 +84,7 @@ class Destination:
         return frame.header.api_key == produce.API_KEY and frame.body[: len(self.name)].tobytes() == self.name
 
     def batch_of(self, frame: RequestFrame) -> memoryview | None:
-        """Return the batch of a request that begins with `name`; None if the request must take the usual way."""
+        """Return the batch of a request that begins with `name`, or None if the request can't use the fast path."""
         if frame.header.api_version != self.version:
             return None
         records = _only_batch(frame.body, len(self.name), is_flexible=self.is_flexible)
@@ -95,7 +103,7 @@ class Destination:
         return ProduceResponse([TopicProduceResponse(topic.name, topic.topic_id, [partition])])
 
     def encoded(self, correlation_id: int, base_offset: int, timestamp_ms: int, log_start_offset: int) -> bytes:
-        """Return the bytes of `response`, as `ServerConnection.respond` would encode it."""
+        """Return the encoded answer with these numbers. The bytes equal `ServerConnection.respond` of `response`."""
         return self._pack(
             self._size, correlation_id, self._before, base_offset, timestamp_ms, log_start_offset, self._after
         )
@@ -110,7 +118,10 @@ def _continues_transaction(replica: Replica, batch: memoryview) -> bool:
 
 
 def _only_batch(body: memoryview, start: int, *, is_flexible: bool) -> memoryview | None:
-    """The records whose length is at `start`; None unless they are one whole batch that the loop can check."""
+    """Return the records of a request's body, whose length field is at `start`.
+
+    Return None unless they are exactly one whole batch that is small enough to be checked on the event loop.
+    """
     if is_flexible:
         size_bytes, start = _compact_size(body, start)
         end = start + size_bytes
@@ -129,7 +140,10 @@ def _only_batch(body: memoryview, start: int, *, is_flexible: bool) -> memoryvie
 
 
 def _compact_size(body: memoryview, start: int) -> tuple[int, int]:
-    """The length of compact bytes and where they begin; (-1, ...) if there are none, or the length is no valid one."""
+    """Read the varint length of a compact bytes field at `start`. Return the length and the position of the bytes.
+
+    The length is -1 if the field is null or the varint is invalid.
+    """
     value = shift = 0
     for at in range(start, min(start + 5, len(body))):
         byte = body[at]

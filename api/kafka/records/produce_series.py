@@ -1,8 +1,8 @@
-"""Appends the Produce requests for one partition that have arrived together (a series) with a single write.
+"""Appends a series with one write. A series is a run of Produce requests for one partition that have arrived together.
 
-A series never waits for more requests. It is appended whole or not at all. If the log refuses one of its batches, has
-it already, or would begin a new segment, nothing is written. Each request is then handled alone, and gets its own
-outcome (S13, S15).
+A series never waits for more requests, and is appended whole or not at all. Nothing is written if the log refuses one
+of the batches, already has one of them, or would have to begin a new segment. Each request is then handled alone, and
+gets its own outcome (S13, S15).
 """
 
 from collections.abc import Iterable
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
     from wire.messages.headers import RequestHeader
 
 SERIES_BYTES_MAX: Final = 256 * 1024
-"""The batches are copied into one buffer; beyond this size one write for all gains nothing."""
+"""The largest series. Its batches are copied into one buffer, and beyond this size a single write gains nothing."""
 
 
 class ProduceSeries:
-    """The requests of one series, in their order."""
+    """Consecutive Produce requests for one partition, whose batches are appended with a single write."""
 
     __slots__ = ("_batches", "_destination", "headers")
 
@@ -33,7 +33,10 @@ class ProduceSeries:
         self.headers: list[RequestHeader] = []
 
     def collect(self, frames: Iterable[RequestFrame], sample: BatchSample, *, count_max: int, now_ms: int) -> None:
-        """Take the leading requests that are for the destination; `sample` counts their batches."""
+        """Add requests from the start of `frames` to the series, until a request does not fit or a limit is reached.
+
+        Each added batch is counted in `sample`, and its records are checked here if the sample selects it.
+        """
         destination = self._destination
         bytes_left = SERIES_BYTES_MAX
         for frame in frames:
@@ -49,7 +52,7 @@ class ProduceSeries:
             self.headers.append(frame.header)
 
     def _is_readable(self, batch: memoryview, now_ms: int) -> bool:
-        """Whether the loop can read all records quickly, and finds no fault."""
+        """Return whether the batch is small enough to check all its records on the loop, and passes that check."""
         if weight_of_batch(batch) > LOOP_WEIGHT_MAX:
             return False
         try:
@@ -59,9 +62,9 @@ class ProduceSeries:
             return False
 
     def append(self, now_ms: int) -> list[AppendResult]:
-        """Append all batches and return the result of each; none if nothing is written.
+        """Append all batches with one write, and return a result for each. Return an empty list if nothing was written.
 
-        Raises OutcomeUnknownError if the disk fails while writing.
+        Raise OutcomeUnknownError if the disk fails during the write.
         """
         if len(self._batches) < 2:
             return []
@@ -78,6 +81,7 @@ class ProduceSeries:
             return []
         if whole.is_duplicate:
             return []
+        # The replica has counted the whole series as one request.
         replica.counts.produces += len(checked.batches) - 1
         results: list[AppendResult] = []
         offset, timestamp_ms = whole.base_offset, whole.timestamp_ms

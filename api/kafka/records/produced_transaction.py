@@ -1,4 +1,7 @@
-"""The transaction of a Produce with a transactional id: one question to its coordinator for all new partitions."""
+"""Verifies that the batches of a transactional Produce belong to an open transaction.
+
+A single call to the transaction's coordinator covers all partitions in whose logs the transaction is not open yet.
+"""
 
 import asyncio
 from contextlib import suppress
@@ -20,7 +23,7 @@ ADDS_SINCE: Final = 12
 
 
 def transactional_producer(records: Buffer | None) -> Producer | None:
-    """The producer of the first batch; None unless that is a transactional one."""
+    """Return the producer id and epoch of the first batch, or None unless it is a readable transactional batch."""
     try:
         batch = read_header(records or b"")
     except RefusedError:
@@ -37,7 +40,11 @@ class ProducedTransaction:
         self._verifications: dict[Replica, Verification] = {}
 
     def verify(self, request: ProduceRequest) -> asyncio.Future[None] | None:
-        """Begin the verification; returns None if the transaction is open in all partitions already."""
+        """Ask the coordinator about the partitions that are new to the transaction, and return a future for that call.
+
+        Return None if there is nothing to ask, as when the transaction is already open in all partitions.
+        """
+        # These ids belong to the nodes. `_producer` stays None, so `admits` refuses every transactional batch.
         if self._transactional_id.startswith(HTTP_ID_PREFIX):
             return None
         replicas = []
@@ -60,7 +67,10 @@ class ProducedTransaction:
         )
 
     def admits(self, replica: Replica, records: Buffer) -> bool:
-        """Whether the batch is a transactional one; raises RefusedError if it is, and may not be appended now."""
+        """Return True for a transactional batch that may be appended, and False for a batch that is not transactional.
+
+        Raise RefusedError for a transactional batch that may not be appended.
+        """
         if (producer := transactional_producer(records)) is None:
             return False
         if producer != self._producer:
@@ -78,7 +88,11 @@ class ProducedTransaction:
         return True
 
     def _code_for_client(self, code: ErrorCode) -> ErrorCode:
-        """Return a code that the client knows. It retries NOT_ENOUGH_REPLICAS, but not a coordinator's codes."""
+        """Translate the error of a verification into a code that the client's version of Produce can handle.
+
+        A coordinator's retriable errors become NOT_ENOUGH_REPLICAS, because a producer would not retry the original
+        codes.
+        """
         if code is ErrorCode.CONCURRENT_TRANSACTIONS and self._version >= ADDS_SINCE:
             return code
         if code is ErrorCode.TRANSACTION_ABORTABLE and self._version < ABORTABLE_SINCE:

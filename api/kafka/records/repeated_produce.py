@@ -1,14 +1,15 @@
-"""A fast path for a Produce that equals an earlier one of its connection, except for the records.
+"""A fast path for a Produce that equals an earlier Produce of its connection, except for the records.
 
-A producer names the same partition again and again, in the same bytes. Such a request is not decoded, its topic and
-rights are not looked up, and its answer is made from prepared bytes in which only the numbers change. Requests that
+A producer names the same partition again and again, with the same bytes. Such a request is not decoded, and its topic
+and rights are not looked up. Its answer is made from prepared bytes in which only the numbers change. Requests that
 arrive together are appended together (`ProduceSeries`).
 
-Invariant: the client and the log get the same as from `produce.handle`, the usual way. Therefore:
-- the known partitions are forgotten when the image, the client's identity or the ACLs change (S7, S17);
-- the records go through the same `Replica.append_now`;
-- anything unusual takes the usual way: a request that must wait for earlier ones (S14), several batches, a check in a
-  thread, or the first batch of a transaction.
+Invariant: the client and the log get the same result as from `produce.handle`, which this module calls the usual way.
+Three rules ensure that:
+- The remembered partitions are forgotten when the image, the client's identity or the ACLs change (S7, S17).
+- The records go through the same `Replica.append_now`.
+- Anything unusual takes the usual way: a request that must wait for earlier requests (S14), a request with several
+  batches, a batch that needs a check in a thread, and the first batch of a transaction.
 """
 
 import asyncio
@@ -47,20 +48,23 @@ if TYPE_CHECKING:
     from metadata.image import Image
 
 OWN_DESTINATIONS: Final = 100
-"""A connection may remember so many partitions in any case, with about 1 KiB each. For each further one it takes one of
-the node's `spare_destinations`; when these are used up, the requests for other partitions take the usual way."""
+"""The number of partitions that each connection may always remember. Each takes about 1 KiB.
+
+Every further partition uses one of the node's `spare_destinations`. When those are used up, the requests for further
+partitions take the usual way.
+"""
 TRANSACTIONAL_ID_LENGTH_MAX: Final = 200
 
 
 class NotRepeated:
-    """A request that must take the usual way."""
+    """The type of `NOT_REPEATED`, which says that the fast path has not handled a request and `produce.handle` must."""
 
 
 NOT_REPEATED: Final = NotRepeated()
 
 
 class PendingProduce(PendingAnswer):
-    """A repeated Produce with acks=all, until its records are safe (S2)."""
+    """The pending answer to a repeated Produce with acks=all, which waits until the records are committed (S2)."""
 
     __slots__ = ("_appended", "_caller", "_destination", "_log_start_offset", "_on_answer", "_waiter", "answer")
 
@@ -97,7 +101,7 @@ class PendingProduce(PendingAnswer):
         if completion is WaitEnd.REACHED:
             numbers = appended.base_offset, appended.timestamp_ms, self._log_start_offset
             if self._caller.throttle.is_on:
-                return destination.response(*numbers)
+                return destination.response(*numbers)  # the prepared bytes can't carry the throttle time
             return destination.encoded(self.header.correlation_id, *numbers)
         if completion is WaitEnd.EXPIRED:
             completion = destination.replica.commit_timeout_error(appended, timeout_ms=destination.timeout_ms)
@@ -106,11 +110,11 @@ class PendingProduce(PendingAnswer):
 
 
 RepeatedAnswer = bytes | Message | PendingProduce | None
-"""The answer to a repeated Produce: encoded bytes, a refusal, one that is pending, or None with acks=0."""
+"""The answer to a repeated Produce: encoded bytes, a message with an error, a pending answer, or None with acks=0."""
 
 
 class RepeatedProduces:
-    """The partitions to which one connection produces, by the bytes with which its requests name them."""
+    """The fast path of one connection. It remembers partitions by the bytes with which their Produce requests begin."""
 
     __slots__ = (
         "_by_name", "_identity", "_image", "_order", "_rights_changes", "_single_count", "_starts", "caller",
@@ -124,17 +128,21 @@ class RepeatedProduces:
         self._order = order
         self._by_name: dict[bytes, Destination] = {}
         self._starts: tuple[int, ...] = ()
-        """The positions in a request at which its records may begin, which are the lengths of the keys of
-        `_by_name`."""
+        """The distinct lengths of the keys of `_by_name`. A request is looked up by its prefix of each length."""
         self._image: Image | None = None
         self._identity: Identity | None = None
         self._rights_changes = 0
         self._single_count = 0
-        """How many of the next requests belong to a series that failed. They are handled one by one, and the sample of
-        checked batches has counted them already."""
+        """How many of the next requests belong to a series that could not be appended with one write.
+
+        They are handled one by one. The sample of checked batches has already counted them, and must not do so again.
+        """
 
     def handle(self, served: ServedApi, frame: RequestFrame, began_s: float) -> RepeatedAnswer | NotRepeated:
-        """Append the records and return the answer, or NOT_REPEATED with nothing done."""
+        """Append the request's batch and return the answer.
+
+        Return NOT_REPEATED, with nothing written, if the request must take the usual way.
+        """
         is_sampled = self._single_count > 0
         if is_sampled:
             self._single_count -= 1
@@ -158,7 +166,10 @@ class RepeatedProduces:
     def handle_series(
         self, served: ServedApi, frames: deque[RequestFrame], began_s: float, *, count_max: int
     ) -> list[RepeatedAnswer]:
-        """Append the leading requests of `frames` together and return their answers; empty if nothing was written."""
+        """Append up to `count_max` requests from the start of `frames` with one write, and return their answers.
+
+        Return an empty list if nothing was written. The caller removes the answered requests from `frames`.
+        """
         destination = None if self._single_count else self._recognise(frames[0])
         if destination is None or not destination.is_named_by(frames[1]):
             return []
@@ -189,7 +200,7 @@ class RepeatedProduces:
         )
 
     def _recognise(self, frame: RequestFrame) -> Destination | None:
-        """The request's destination; None if it must take the usual way."""
+        """Return the remembered partition that the request names, or None if the request must take the usual way."""
         for start in self._starts:
             found = self._by_name.get(bytes(frame.body[:start]))
             if found is None:
@@ -206,14 +217,14 @@ class RepeatedProduces:
         return None
 
     def _check_if_due(self, replica: Replica, batch: memoryview) -> CheckedBatches | None:
-        """Check all records of the batch if it is the next one of the connection's sample."""
+        """Check all records of the batch and return the result if the connection's sample selects it, or else None."""
         if not self.caller.record_checks.is_due(batch):
             return None
         now_ms = self.caller.listener.context.node.machine.clock.wall_ms()
         return check_append(batch, replica.log.config, now_ms=now_ms, reads_all=True)
 
     def _is_current(self) -> bool:
-        """Whether image, identity and ACLs are those of the known partitions."""
+        """Return whether the image, the client's identity and the ACLs are as when the partitions were learned."""
         node = self.caller.listener.context.node
         return (
             node.image is self._image
@@ -222,7 +233,10 @@ class RepeatedProduces:
         )
 
     def learn(self, frame: RequestFrame, request: Message) -> None:
-        """Remember the partition of a request that was handled in the usual way, if it has only one."""
+        """Remember the partition of a request that took the usual way, so that the next such request can be fast.
+
+        Only a request with a single partition is remembered.
+        """
         assert isinstance(request, ProduceRequest), request
         topics = request.topic_data
         if len(topics) != 1 or len(topics[0].partition_data) != 1:
@@ -232,18 +246,20 @@ class RepeatedProduces:
         body, version = frame.body, frame.header.api_version
         is_known = any(bytes(body[:start]) in self._by_name for start in self._starts)
         context, needs_spare = self.caller.listener.context, len(self._by_name) >= OWN_DESTINATIONS
+        # Versions before ZSTD_SINCE are never learned, because only the usual way refuses their zstd batches.
         if is_known or (needs_spare and not context.spare_destinations) or version < produce.ZSTD_SINCE:
             return
         if (found := self._find(version, request)) is None:
             return
         name = found.name
+        # `name` is this node's own encoding of the request, and is useful only if the client's bytes are the same.
         if body[: len(name)] == name:
             self._by_name[name] = found
             context.spare_destinations -= needs_spare
             self._starts = tuple({*self._starts, len(name)})
 
     def close(self) -> None:
-        """Forget all partitions, so that other connections can remember theirs."""
+        """Forget all partitions, and return the spare destinations that they used to the node."""
         self.caller.listener.context.spare_destinations += max(len(self._by_name) - OWN_DESTINATIONS, 0)
         self._by_name.clear()
         self._starts = ()
@@ -255,7 +271,10 @@ class RepeatedProduces:
         self._rights_changes = node.authorizer.changes
 
     def _find(self, version: int, request: ProduceRequest) -> Destination | None:
-        """Return the destination of such requests; None if they are refused, or need a check of rights each time."""
+        """Return a new `Destination` for requests like this one, or None if they can't use the fast path.
+
+        They can't if they are refused, if their rights must be checked each time, or if the topic validates records.
+        """
         (data,) = request.topic_data
         index, acks = data.partition_data[0].index, request.acks
         context = self.caller.listener.context

@@ -1,1 +1,1 @@
-"""What the client of a request must be allowed to do: declared for each API in `registry`, enforced by `guard`."""
+"""Authorizes Kafka requests: `registry.py` declares the rights that each API needs, and `guard.py` checks them."""

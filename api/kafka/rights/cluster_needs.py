@@ -1,4 +1,7 @@
-"""The rights for the APIs of brokers and configs: on the topic or group that has the configs, else on the cluster."""
+"""The rights that the APIs for the cluster, its brokers and configs need.
+
+The configs of a topic or a group need rights on that topic or group. Everything else needs rights on the cluster.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import Any, Final
@@ -56,7 +59,7 @@ CONFIGURED: Final = {
 
 
 def describe_cluster(rights: Rights, _: int, request: DescribeClusterRequest) -> Remainder | None:
-    """Require no right, and add to the answer the operations that the client may do."""
+    """Require no right. If the client asks for it, put the operations that it may do on the cluster into the answer."""
     if not request.include_cluster_authorized_operations:
         return None
 
@@ -72,7 +75,11 @@ def describe_cluster(rights: Rights, _: int, request: DescribeClusterRequest) ->
 
 
 def _configs(operation: Operation, answers: str, answer: Callable[[int, str | None, int, str], Message]) -> Needs:
-    """Require the operation on each resource; `answer` builds a refusal from code, message, resource type and name."""
+    """Return the check for an API of configs, which requires the operation on each resource of the request.
+
+    `answer` builds the entry for a refused resource from the error code, the message, and the resource's type and name.
+    These entries are added to the response's field `answers`.
+    """
 
     def refusal(rights: Rights, resource: Any) -> RefusedError | None:
         resource_type = CONFIGURED.get(resource.resource_type)
@@ -95,7 +102,7 @@ def _configs(operation: Operation, answers: str, answer: Callable[[int, str | No
 
 
 def _dead_letters_refusal(rights: Rights, group_id: str, changes: Iterable[Any]) -> RefusedError | None:
-    """Refuse changes of a group's configs that name a topic for dead letters which the client may not write."""
+    """Return a refusal if the changes give the group a topic for dead letters that the client may not write to."""
     own = rights.image.group_configs.get(group_id, {})
     for change in changes:
         is_deleted = isinstance(change, IncrementalChange) and change.config_operation == DELETE

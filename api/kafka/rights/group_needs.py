@@ -1,4 +1,8 @@
-"""What the APIs for groups need: READ for members, DESCRIBE to see, DELETE to delete; for offsets also the topics."""
+"""The rights that the APIs for consumer groups need.
+
+A member needs READ on the group. Describing a group needs DESCRIBE, and deleting it needs DELETE. The APIs for offsets
+also need rights on the topics.
+"""
 
 from typing import Final
 
@@ -41,7 +45,7 @@ COORDINATED: Final = {GROUP: ResourceType.GROUP, TRANSACTION: ResourceType.TRANS
 
 
 def find_coordinator(rights: Rights, version: int, request: FindCoordinatorRequest) -> Verdict:
-    """DESCRIBE on each group or transactional id; for share groups CLUSTER_ACTION."""
+    """Require DESCRIBE on each group or transactional id. Other keys, as for share groups, need CLUSTER_ACTION."""
 
     def refusal(key: str) -> RefusedError | None:
         if request.key_type in COORDINATED:
@@ -63,7 +67,7 @@ def find_coordinator(rights: Rights, version: int, request: FindCoordinatorReque
 
 
 def describe_groups(rights: Rights, _: int, request: DescribeGroupsRequest) -> Remainder | None:
-    """DESCRIBE on each group; the answer has the operations that the client may do."""
+    """Require DESCRIBE on each group. On request, put the operations that the client may do into the answer."""
     allowed, refused = divide(
         request.groups, lambda group_id: rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, group_id)
     )
@@ -84,14 +88,17 @@ def _with_operations(rights: Rights, group: DescribedGroup) -> DescribedGroup:
 
 
 def consumer_group_heartbeat(rights: Rights, _: int, request: ConsumerGroupHeartbeatRequest) -> None:
-    """READ on the group, and DESCRIBE on all topics that it names; a pattern matches only those with DESCRIBE."""
+    """Require READ on the group, and DESCRIBE on every topic that the member subscribes to by name.
+
+    A pattern needs no check here, because it matches only the topics that the client may describe.
+    """
     rights.require(Operation.READ, ResourceType.GROUP, request.group_id)
     for name in request.subscribed_topic_names or ():
         rights.require(Operation.DESCRIBE, ResourceType.TOPIC, name)
 
 
 def consumer_group_describe(rights: Rights, _: int, request: described.ConsumerGroupDescribeRequest) -> Remainder:
-    """DESCRIBE on each group, and on all topics that are assigned in it."""
+    """Require DESCRIBE on each group, and on every topic that is assigned to a member of that group."""
     allowed, refused = divide(
         request.group_ids, lambda group_id: rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, group_id)
     )
@@ -114,7 +121,7 @@ def consumer_group_describe(rights: Rights, _: int, request: described.ConsumerG
 
 
 def list_groups(rights: Rights, _: int, request: ListGroupsRequest) -> Remainder | None:
-    """Leave out groups without DESCRIBE; DESCRIBE on the cluster shows all."""
+    """Remove the groups that the client may not describe from the answer, unless it has DESCRIBE on the cluster."""
     if rights.may_see(Operation.DESCRIBE, ResourceType.CLUSTER):
         return None
 
@@ -128,7 +135,7 @@ def list_groups(rights: Rights, _: int, request: ListGroupsRequest) -> Remainder
 
 
 def delete_groups(rights: Rights, _: int, request: DeleteGroupsRequest) -> Remainder | None:
-    """DELETE on each group."""
+    """Require DELETE on each group. The groups without that right are refused, and the others are deleted."""
     allowed, refused = divide(
         request.groups_names, lambda group_id: rights.refusal(Operation.DELETE, ResourceType.GROUP, group_id)
     )
@@ -142,7 +149,7 @@ def delete_groups(rights: Rights, _: int, request: DeleteGroupsRequest) -> Remai
 
 
 def offset_commit(rights: Rights, _: int, request: OffsetCommitRequest) -> Verdict:
-    """READ on the group and on the topics."""
+    """Require READ on the group and on each topic. A refused topic does not prevent the commits of the others."""
     group_refused = rights.refusal(Operation.READ, ResourceType.GROUP, request.group_id)
     if group_refused is not None:
         return OffsetCommitResponse(topics=[_not_committed(topic, group_refused) for topic in request.topics])
@@ -160,7 +167,7 @@ def _not_committed(topic: OffsetCommitRequestTopic, refused: RefusedError) -> Of
 
 
 def offset_delete(rights: Rights, version: int, request: OffsetDeleteRequest) -> Verdict:
-    """DELETE on the group, and READ on the topics."""
+    """Require DELETE on the group, and READ on each topic."""
     rights.require(Operation.DELETE, ResourceType.GROUP, request.group_id)
     return _offsets_of_topics(rights, version, request)
 

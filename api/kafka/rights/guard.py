@@ -1,6 +1,6 @@
-"""Enforces what each API needs, between the connection and the handler.
+"""Wraps each API's handler so that the client's rights are checked before the handler runs.
 
-While access control is off, this costs a request one comparison.
+While access control is off, the check costs a request only one comparison.
 """
 
 from importlib import import_module
@@ -24,7 +24,11 @@ def import_handler(path: str) -> Handler:
 
 
 def guarded(handler: Handler | str, needs: Needs, response: type[Message]) -> Handler:
-    """Return a handler that answers only what the client may do. `handler` may be a path for `import_handler`."""
+    """Return a handler that checks the client's rights with `needs`, and passes what is allowed on to `handler`.
+
+    `handler` may be a path for `import_handler`, which is imported at the first request. `response` is the type of the
+    API's answer, with which a whole request is refused.
+    """
     handle: Handler
 
     def handle_first(caller: Caller, header: RequestHeader, request: Any) -> Answer:
@@ -51,6 +55,6 @@ def guarded(handler: Handler | str, needs: Needs, response: type[Message]) -> Ha
 
 
 def refusal(response: type[Message], refused: RefusedError) -> Message:
-    """An answer that refuses a whole request."""
+    """Return an answer of type `response` that refuses a whole request, in whichever error fields the type has."""
     fields = {"error_code": refused.code, "error_message": refused.message}
     return response(**{name: value for name, value in fields.items() if name in response.__struct_fields__})

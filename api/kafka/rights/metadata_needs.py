@@ -1,6 +1,7 @@
-"""What Metadata needs: DESCRIBE on the topics, and CREATE to create missing ones.
+"""The rights that Metadata needs: DESCRIBE on each topic, and CREATE if a missing topic would be created.
 
-An answer about all topics leaves out the others, and one for a topic by id has no name without DESCRIBE.
+An answer about all topics leaves out the topics that the client may not describe. If such a topic is requested by its
+id, the refusal does not reveal its name.
 """
 
 from typing import Final
@@ -28,7 +29,7 @@ def metadata(rights: Rights, version: int, request: MetadataRequest) -> Remainde
         refusals = [_without_description(version, *one) for one in refused]
 
     async def complete(answer: MetadataResponse) -> MetadataResponse:
-        topics = answer.topics if allowed else []  # in version 0, no topics are all topics
+        topics = answer.topics if allowed else []  # in version 0, the handler takes an empty list for all topics
         if request.include_topic_authorized_operations:
             topics = await collect(_with_operations(rights, topic) for topic in topics)
         operations = answer.cluster_authorized_operations
@@ -69,7 +70,7 @@ def _with_operations(rights: Rights, topic: MetadataResponseTopic) -> MetadataRe
 
 
 def cluster_operations(rights: Rights) -> int:
-    """The operations on the cluster that the client may do; none without DESCRIBE."""
+    """Return the operations that the client may do on the cluster, as bits. Return none if it lacks DESCRIBE."""
     if not rights.may_see(Operation.DESCRIBE, ResourceType.CLUSTER):
         return NO_OPERATIONS
     return rights.operations(ResourceType.CLUSTER)

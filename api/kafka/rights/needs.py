@@ -1,8 +1,10 @@
-"""The form in which an API declares what it needs, and the declarations that many APIs share.
+"""The form in which an API declares the rights that it needs, and the declarations that many APIs share.
 
-`Needs` looks at a request before its handler. It returns None if the client may do all of it; a `Remainder` if it may
-do a part, or if the answer says what the client may do; or the answer itself. It raises RefusedError to refuse the
-request as a whole.
+A `Needs` function looks at a request before the handler does, and ends in one of four ways:
+- It returns None if the client may do all of the request.
+- It returns a `Remainder` if the client may do only a part, or if the answer depends on the client's rights.
+- It returns a finished answer, and the handler is not called.
+- It raises RefusedError to refuse the request as a whole.
 """
 
 from collections.abc import Callable, Iterable
@@ -19,16 +21,19 @@ Item = TypeVar("Item")
 
 
 class Remainder(NamedTuple):
-    """The part of a request that the handler gets, and the function that completes the handler's answer."""
+    """The allowed part of a request, which the handler gets, and the function that completes the handler's answer."""
 
     request: Any
     complete: Callable[[Any], Any]
-    """A coroutine function if it goes through a list that grows with the cluster."""
+    """Turns the handler's answer into the client's answer, for example by adding the refused entries.
+
+    It is a coroutine function if it goes through a list that grows with the cluster, so that it can pause.
+    """
 
 
 Verdict = Message | Remainder | None
 Needs = Callable[[Rights, int, Any], Verdict]
-"""Called with the client's rights, the version of the API, and the request."""
+"""The check of one API's rights. It is called with the client's rights, the version of the API, and the request."""
 
 
 def nothing(*_: object) -> None:
@@ -36,7 +41,7 @@ def nothing(*_: object) -> None:
 
 
 def cluster(operation: Operation) -> Needs:
-    """Require the operation on the cluster."""
+    """Return a check that requires the operation on the cluster."""
 
     def needs(rights: Rights, _: int, __: Any) -> None:
         rights.require(operation, ResourceType.CLUSTER)
@@ -45,7 +50,7 @@ def cluster(operation: Operation) -> Needs:
 
 
 def group(operation: Operation) -> Needs:
-    """Require the operation on the group of the request."""
+    """Return a check that requires the operation on the group that the request names."""
 
     def needs(rights: Rights, _: int, request: Any) -> None:
         rights.require(operation, ResourceType.GROUP, request.group_id)
@@ -56,7 +61,11 @@ def group(operation: Operation) -> Needs:
 def topics(
     operation: Operation, refuse: Callable[[Any, RefusedError], Message], *, name: str = "name", answers: str = "topics"
 ) -> Needs:
-    """Require the operation on each topic; `refuse` builds the refusal of one, for the answer's field `answers`."""
+    """Return a check that requires the operation on each topic of the request, and lets the allowed topics through.
+
+    `name` is the field that holds a topic's name. `refuse` builds the entry for a refused topic, which is added to the
+    answer's field `answers`.
+    """
 
     def needs(rights: Rights, _: int, request: Any) -> Verdict:
         allowed, refused = divide(
@@ -72,7 +81,7 @@ def topics(
 def divide(
     items: Iterable[Item], refusal: Callable[[Item], RefusedError | None]
 ) -> tuple[list[Item], list[tuple[Item, RefusedError]]]:
-    """The allowed items, and the others with their refusals."""
+    """Return the items for which `refusal` gives None, and a list of the other items with their refusals."""
     allowed, refused = list[Item](), list[tuple[Item, RefusedError]]()
     for item in items:
         if (error := refusal(item)) is None:
@@ -83,7 +92,10 @@ def divide(
 
 
 def without(request: Any, items: str, allowed: list[Any], answers: str, refusals: list[Any]) -> Remainder:
-    """Keep only `allowed` in the request's field `items`, and add `refusals` to the answer's field `answers`."""
+    """Return a `Remainder` with only `allowed` in the request's field `items`.
+
+    Its `complete` adds `refusals` to the answer's field `answers`.
+    """
 
     def complete(answer: Any) -> Any:
         return structs.replace(answer, **{answers: [*getattr(answer, answers), *refusals]})

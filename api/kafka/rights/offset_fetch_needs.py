@@ -1,4 +1,7 @@
-"""What OffsetFetch needs: DESCRIBE on the groups and on the topics; an answer for all topics leaves out the others."""
+"""The rights that OffsetFetch needs: DESCRIBE on each group and on each topic.
+
+If the request asks for all topics of a group, the answer leaves out the topics that the client may not describe.
+"""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -61,7 +64,10 @@ def _no_offsets(topic: OffsetFetchRequestTopics, refused: RefusedError) -> Offse
 
 
 def _one_group(rights: Rights, version: int, request: OffsetFetchRequest) -> Verdict:
-    """Up to version 7; in version 1 an error of the group is one of each partition."""
+    """Check a request of version 7 or older, which names a single group.
+
+    Version 1 has no error code for the whole request, so a refusal of the group is reported for each partition.
+    """
     refused = rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, request.group_id)
     if refused is not None:
         if version >= ERROR_SINCE:
@@ -84,7 +90,7 @@ def _no_offsets_of_one_group(topic: OffsetFetchRequestTopic, refused: RefusedErr
 
 
 def _leaving_out(rights: Rights) -> Callable[[Any], Any]:
-    """For an answer, or the answer of a group: leave out the topics that the client may not describe."""
+    """Return a function that removes the topics that the client may not describe from an answer, or a group in it."""
 
     def complete(answer: Any) -> Any:
         seen = [one for one in answer.topics if rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, one.name)]
@@ -94,7 +100,7 @@ def _leaving_out(rights: Rights) -> Callable[[Any], Any]:
 
 
 def _adding(refusals: list[Any]) -> Callable[[Any], Any]:
-    """Return a function that adds refused topics to an answer or one group's part, unless that has an error."""
+    """Return a function that adds the refused topics to an answer, or to a group in it, unless that has an error."""
 
     def complete(answer: Any) -> Any:
         return answer if answer.error_code else structs.replace(answer, topics=[*answer.topics, *refusals])

@@ -1,4 +1,4 @@
-"""Operations as bits in answers (KIP-430)."""
+"""Encodes a set of operations as the bit field in which answers report the authorized operations (KIP-430)."""
 
 from collections.abc import Iterable
 from typing import Final

@@ -1,4 +1,4 @@
-"""What the APIs for records need: WRITE to produce, READ to fetch, DESCRIBE to see offsets."""
+"""The rights that the APIs for records need: WRITE to produce, READ to fetch, and DESCRIBE to look up offsets."""
 
 from collections.abc import Callable
 from typing import Final, NoReturn
@@ -37,7 +37,7 @@ NONE: Final = -1
 
 
 def produce(rights: Rights, _: int, request: ProduceRequest) -> Verdict:
-    """WRITE on the topics, and on the transactional id if there is one."""
+    """Require WRITE on each topic, and on the transactional id if the request has one."""
     if request.transactional_id is not None:
         refused = rights.refusal(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.transactional_id)
         if refused is not None:
@@ -52,6 +52,7 @@ def produce(rights: Rights, _: int, request: ProduceRequest) -> Verdict:
 
 
 def _produce_asking(rights: Rights, request: ProduceRequest, written: set[TopicKey]) -> Remainder | None:
+    """Check the topics against the ACLs, and add the allowed topics to `written`, the cache that saves this check."""
     allowed, refusals = divide(
         request.topic_data, lambda topic: rights.topic_refusal(Operation.WRITE, topic.name, topic.topic_id)
     )
@@ -63,7 +64,7 @@ def _produce_asking(rights: Rights, request: ProduceRequest, written: set[TopicK
 
 
 def _closing(refused: RefusedError) -> Callable[[object], NoReturn]:
-    """Return a step that closes the connection, since a Produce with acks=0 has no answer for the refusal."""
+    """Return a `complete` function that closes the connection, because acks=0 has no answer to carry the refusal."""
 
     def complete(_: object) -> NoReturn:
         raise NoAnswerError(refused.message)
@@ -80,9 +81,10 @@ def _not_written(topic: TopicProduceData, refused: RefusedError) -> TopicProduce
 
 
 def fetch(rights: Rights, _: int, request: FetchRequest) -> FetchResponse | None:
-    """CLUSTER_ACTION for a follower. A consumer needs READ on each topic, which `ReadRights` checks at each read.
+    """Require CLUSTER_ACTION of a follower. A consumer's READ on each topic is checked later, by `ReadRights`.
 
-    Before metadata version 2 the cluster has no secret, so followers cannot prove themselves, and need nothing.
+    `ReadRights` checks at each read. Before metadata version 2 followers need no right, because the cluster has no
+    secret with which they could prove who they are.
     """
     if max(request.replica_id, request.replica_state.replica_id) < 0 or not rights.image.access.secret:
         return None
@@ -97,11 +99,14 @@ def fetch(rights: Rights, _: int, request: FetchRequest) -> FetchResponse | None
         )
         for topic in request.topics
     ]
-    return FetchResponse(error_code=refused.code, responses=topics)  # old versions have only codes of partitions
+    return FetchResponse(error_code=refused.code, responses=topics)  # old versions have no top-level error code
 
 
 def init_producer_id(rights: Rights, _: int, request: InitProducerIdRequest) -> InitProducerIdResponse | None:
-    """WRITE on the transactional id; without one IDEMPOTENT_WRITE on the cluster, or WRITE on any topic (KIP-679)."""
+    """Require WRITE on the transactional id.
+
+    A producer without a transactional id needs IDEMPOTENT_WRITE on the cluster, or WRITE on any topic (KIP-679).
+    """
     if request.transactional_id is not None:
         refused = rights.refusal(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.transactional_id)
     elif rights.may_on_any(Operation.WRITE, ResourceType.TOPIC):
@@ -112,7 +117,7 @@ def init_producer_id(rights: Rights, _: int, request: InitProducerIdRequest) -> 
 
 
 def offset_for_leader_epoch(rights: Rights, version: int, request: OffsetForLeaderEpochRequest) -> Verdict:
-    """DESCRIBE on the topics; CLUSTER_ACTION, which followers have, is enough."""
+    """Require DESCRIBE on each topic, unless the client has CLUSTER_ACTION on the cluster, as followers do."""
     if rights.may_see(Operation.CLUSTER_ACTION, ResourceType.CLUSTER):
         return None
     return _epochs_of_topics(rights, version, request)

@@ -1,7 +1,7 @@
-"""What the client of one request may do, by name.
+"""Answers whether the client of a request may do an operation on a named resource, and builds the refusals.
 
-Invariant: rights are checked before a resource is looked up, so the refusal is the same for a resource that does not
-exist.
+Invariant: rights are checked by name before a resource is looked up. So a refusal does not reveal whether the resource
+exists.
 """
 
 from typing import Final
@@ -25,7 +25,7 @@ CODES: Final = {
 
 
 NAME_SHOWN_MAX: Final = 249
-"""A refusal shows no more of a name than this, since an answer may repeat it for each partition."""
+"""The most characters of a name that a refusal shows, because an answer may repeat the message for each partition."""
 
 
 class Rights:
@@ -45,13 +45,16 @@ class Rights:
     def refusal(
         self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME
     ) -> RefusedError | None:
-        """The refusal with Kafka's code for the type of resource; None if the client may do this."""
+        """Return None if the client may do the operation, or else an error with Kafka's code for that resource type."""
         if self._authorizer.may(self.caller.identity, operation, resource_type, name):
             return None
         return self._refused(operation, resource_type, name)
 
     def topic_refusal(self, operation: Operation, name: str | None, topic_id: UUID = NO_UUID) -> RefusedError | None:
-        """As `refusal`, for a topic by name, or without one by id; UNKNOWN_TOPIC_ID if no topic has it."""
+        """As `refusal`, for a topic that is given by `name`, or by `topic_id` if the name is empty.
+
+        An id that no topic has gives an error with UNKNOWN_TOPIC_ID.
+        """
         if name or topic_id == NO_UUID:
             return self.refusal(operation, ResourceType.TOPIC, name or "")
         try:
@@ -60,7 +63,7 @@ class Rights:
             return unknown
         if self._authorizer.may(self.caller.identity, operation, ResourceType.TOPIC, topic.name):
             return None
-        return self._refused(operation, ResourceType.TOPIC, str(topic_id))  # the name may be a secret
+        return self._refused(operation, ResourceType.TOPIC, str(topic_id))  # the client must not learn the name
 
     def _refused(self, operation: Operation, resource_type: ResourceType, name: str) -> RefusedError:
         kind = resource_type.name.lower().replace("_", " ")
@@ -70,18 +73,21 @@ class Rights:
         )
 
     def require(self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME) -> None:
-        """Raise the refusal unless the client may do this."""
+        """Raise RefusedError unless the client may do the operation on the resource."""
         if (refused := self.refusal(operation, resource_type, name)) is not None:
             raise refused
 
     def may_see(self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME) -> bool:
-        """Whether the client may do this, where a refusal is normal: another right may do, or the answer is shorter."""
+        """Return whether the client may do the operation, without logging a refusal.
+
+        Use this where a missing right is normal, because another right may be enough or the answer only gets shorter.
+        """
         return self._authorizer.may(self.caller.identity, operation, resource_type, name, logs_refusal=False)
 
     def may_on_any(self, operation: Operation, resource_type: ResourceType) -> bool:
-        """As `may_see`, on at least one resource of the type (KIP-679)."""
+        """Return whether the client may do the operation on any resource of the type (KIP-679). Logs no refusal."""
         return self._authorizer.may_on_any(self.caller.identity, operation, resource_type, logs_refusal=False)
 
     def operations(self, resource_type: ResourceType, name: str = CLUSTER_NAME) -> int:
-        """The bits of all operations that the client may do on a resource."""
+        """Return all operations that the client may do on the resource, as the bit field that answers use."""
         return bits_of(one for one in OPERATIONS[resource_type] if self.may_see(one, resource_type, name))

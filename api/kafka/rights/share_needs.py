@@ -1,4 +1,7 @@
-"""What the APIs of share groups need. A fetch and an acknowledgement check their topics themselves, by partition."""
+"""The rights that the APIs of share groups need.
+
+ShareFetch and ShareAcknowledge are checked here only for the group. Their handlers check the topic of each partition.
+"""
 
 from msgspec import structs
 
@@ -16,19 +19,19 @@ from wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 
 
 def heartbeat(rights: Rights, _: int, request: ShareGroupHeartbeatRequest) -> None:
-    """READ on the group, and DESCRIBE on every topic of the subscription."""
+    """Require READ on the group, and DESCRIBE on every topic that the member subscribes to."""
     rights.require(Operation.READ, ResourceType.GROUP, request.group_id)
     for name in request.subscribed_topic_names or ():
         rights.require(Operation.DESCRIBE, ResourceType.TOPIC, name)
 
 
 def work(rights: Rights, _: int, request: ShareFetchRequest | ShareAcknowledgeRequest) -> None:
-    """READ on the group."""
+    """Require READ on the group, for a ShareFetch or a ShareAcknowledge."""
     rights.require(Operation.READ, ResourceType.GROUP, request.group_id or "")
 
 
 def describe(rights: Rights, _: int, request: ShareGroupDescribeRequest) -> Remainder:
-    """DESCRIBE on each group, and on all topics of its members."""
+    """Require DESCRIBE on each group, and on every topic that a member of that group subscribes to."""
     allowed, refused = divide(
         request.group_ids, lambda one: rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, one)
     )
@@ -50,7 +53,10 @@ def describe(rights: Rights, _: int, request: ShareGroupDescribeRequest) -> Rema
 
 
 def describe_offsets(rights: Rights, _: int, request: offsets.DescribeShareGroupOffsetsRequest) -> Remainder:
-    """DESCRIBE on each group, and on each topic; those that the request does not name are left out without it."""
+    """Require DESCRIBE on each group and on each topic.
+
+    A forbidden topic gets an error if the request names it, and is left out if the request asks for all topics.
+    """
     allowed, refused = divide(
         request.groups, lambda group: rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, group.group_id)
     )
@@ -76,7 +82,7 @@ def describe_offsets(rights: Rights, _: int, request: offsets.DescribeShareGroup
 
 
 def alter_offsets(rights: Rights, version: int, request: alter.AlterShareGroupOffsetsRequest) -> Verdict:
-    """READ on the group and on the topics."""
+    """Require READ on the group and on each topic."""
     rights.require(Operation.READ, ResourceType.GROUP, request.group_id)
     return topics(Operation.READ, _not_altered, name="topic_name", answers="responses")(rights, version, request)
 
@@ -89,7 +95,7 @@ def _not_altered(topic: alter.RequestTopic, refused: RefusedError) -> alter.Resp
 
 
 def delete_offsets(rights: Rights, version: int, request: delete.DeleteShareGroupOffsetsRequest) -> Verdict:
-    """DELETE on the group, and READ on the topics."""
+    """Require DELETE on the group, and READ on each topic."""
     rights.require(Operation.DELETE, ResourceType.GROUP, request.group_id)
     return topics(Operation.READ, _not_deleted, name="topic_name", answers="responses")(rights, version, request)
 

@@ -1,7 +1,7 @@
-"""What the APIs for topics need: DESCRIBE to see one, and CREATE, ALTER or DELETE to change it.
+"""The rights that the APIs for topics need: DESCRIBE to see a topic, and CREATE, ALTER or DELETE to change it.
 
-CREATE and DELETE on the cluster are enough for all topics. An answer about all topics leaves out those that the client
-may not describe.
+CREATE or DELETE on the cluster gives that right for all topics. An answer about all topics leaves out the topics that
+the client may not describe.
 """
 
 from typing import Final
@@ -29,7 +29,7 @@ DELETED_BY_ID_SINCE: Final = 6
 
 
 def create_topics(rights: Rights, _: int, request: CreateTopicsRequest) -> Remainder:
-    """CREATE; the answer has the settings of a topic only with DESCRIBE_CONFIGS."""
+    """Require CREATE for each topic. The answer shows a topic's settings only if the client has DESCRIBE_CONFIGS."""
     allowed, refused = divide(request.topics, lambda topic: creation_refusal(rights, topic.name))
     refusals = [
         CreatableTopicResult(topic.name, error_code=error.code, error_message=error.message) for topic, error in refused
@@ -44,7 +44,7 @@ def create_topics(rights: Rights, _: int, request: CreateTopicsRequest) -> Remai
 
 
 def creation_refusal(rights: Rights, name: str) -> RefusedError | None:
-    """None if the client may create this topic."""
+    """Return None if the client has CREATE on the cluster or on this topic, or else the refusal."""
     if rights.may_see(Operation.CREATE, ResourceType.CLUSTER):
         return None
     return rights.refusal(Operation.CREATE, ResourceType.TOPIC, name)
@@ -64,7 +64,10 @@ create_partitions: Final = topics(Operation.ALTER, _not_extended, answers="resul
 
 
 def delete_topics(rights: Rights, version: int, request: DeleteTopicsRequest) -> Remainder | None:
-    """DELETE; the answer for a topic by id has its name only with DESCRIBE."""
+    """Require DELETE on the cluster or on each topic.
+
+    If a topic that is given by id is refused, the answer shows its name only if the client may describe it.
+    """
     if rights.may_see(Operation.DELETE, ResourceType.CLUSTER):
         return None
     if version < DELETED_BY_ID_SINCE:
@@ -92,7 +95,7 @@ def _not_deleted(rights: Rights, topic: DeleteTopicState, refused: RefusedError)
 def describe_topic_partitions(
     rights: Rights, _: int, request: DescribeTopicPartitionsRequest
 ) -> Remainder | DescribeTopicPartitionsResponse:
-    """DESCRIBE; the answer has the operations that the client may do."""
+    """Require DESCRIBE on each topic, and put the operations that the client may do on it into the answer."""
     if request.topics:
         allowed, refused = divide(
             request.topics, lambda topic: rights.refusal(Operation.DESCRIBE, ResourceType.TOPIC, topic.name)
@@ -103,7 +106,7 @@ def describe_topic_partitions(
     refusals = [
         DescribeTopicPartitionsResponseTopic(error.code, topic.name) for topic, error in refused if topic.name >= start
     ]
-    if not allowed:  # to the handler, no topics are all topics
+    if not allowed:  # the handler would take an empty list for all topics
         return DescribeTopicPartitionsResponse(topics=refusals)
 
     async def complete(answer: DescribeTopicPartitionsResponse) -> DescribeTopicPartitionsResponse:
@@ -122,5 +125,5 @@ def _with_operations(
 
 
 def described_topics(rights: Rights) -> list[str]:
-    """The names of all topics that the client may describe."""
+    """Return the names of all topics that the client may describe."""
     return [name for name in rights.image.topic_ids if rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, name)]

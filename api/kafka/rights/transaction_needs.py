@@ -1,4 +1,8 @@
-"""What the APIs for transactions need: WRITE on the transactional id, rights for what is added, DESCRIBE to see."""
+"""The rights that the APIs for transactions need.
+
+A producer needs WRITE on its transactional id, and rights on the topics and groups that it adds to a transaction.
+Describing or listing a transaction needs DESCRIBE on its id.
+"""
 
 from msgspec import structs
 
@@ -35,7 +39,10 @@ from wire.messages.write_txn_markers import (
 
 
 def add_partitions_to_txn(rights: Rights, version: int, request: AddPartitionsToTxnRequest) -> Verdict:
-    """WRITE on the transactional id and on all topics, else none is added; CLUSTER_ACTION in the brokers' versions."""
+    """Require WRITE on the transactional id and on every topic. If one right is missing, no partition is added.
+
+    The versions that are meant for brokers require CLUSTER_ACTION on the cluster instead.
+    """
     if version >= BROKERS_SINCE:
         rights.require(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
         return None
@@ -49,18 +56,18 @@ def add_partitions_to_txn(rights: Rights, version: int, request: AddPartitionsTo
 
 
 def add_offsets_to_txn(rights: Rights, _: int, request: AddOffsetsToTxnRequest | TxnOffsetCommitRequest) -> None:
-    """WRITE on the transactional id, and READ on the group."""
+    """Require WRITE on the transactional id, and READ on the group."""
     rights.require(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.transactional_id)
     rights.require(Operation.READ, ResourceType.GROUP, request.group_id)
 
 
 def end_txn(rights: Rights, _: int, request: EndTxnRequest) -> None:
-    """WRITE on the transactional id."""
+    """Require WRITE on the transactional id."""
     rights.require(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.transactional_id)
 
 
 def txn_offset_commit(rights: Rights, version: int, request: TxnOffsetCommitRequest) -> Verdict:
-    """WRITE on the transactional id, and READ on the group and on the topics."""
+    """Require WRITE on the transactional id, and READ on the group and on each topic."""
     try:
         add_offsets_to_txn(rights, version, request)
     except RefusedError as refused:
@@ -82,7 +89,7 @@ def _not_committed(topic: TxnOffsetCommitRequestTopic, refused: RefusedError) ->
 
 
 def write_txn_markers(rights: Rights, _: int, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse | None:
-    """ALTER or CLUSTER_ACTION on the cluster."""
+    """Require either ALTER or CLUSTER_ACTION on the cluster."""
     if rights.may_see(Operation.CLUSTER_ACTION, ResourceType.CLUSTER):
         return None
     refused = rights.refusal(Operation.ALTER, ResourceType.CLUSTER)
@@ -102,7 +109,7 @@ def _not_marked(topic: WritableTxnMarkerTopic, refused: RefusedError) -> Writabl
 
 
 def describe_transactions(rights: Rights, _: int, request: DescribeTransactionsRequest) -> Remainder:
-    """DESCRIBE on each transactional id; the answer leaves out topics without DESCRIBE."""
+    """Require DESCRIBE on each transactional id. The answer leaves out the topics that the client may not describe."""
     allowed, refused = divide(
         request.transactional_ids, lambda name: rights.refusal(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, name)
     )
@@ -121,7 +128,7 @@ def _with_visible_topics(rights: Rights, transaction: DescribedTransaction) -> D
 
 
 def list_transactions(rights: Rights, _: int, request: ListTransactionsRequest) -> Remainder:
-    """Leave out transactional ids without DESCRIBE."""
+    """Remove the transactional ids that the client may not describe from the answer."""
 
     async def complete(answer: ListTransactionsResponse) -> ListTransactionsResponse:
         visible = await keep(

@@ -1,6 +1,7 @@
-"""What ShareFetch and ShareAcknowledge have in common: the session of a request, and its acknowledgements.
+"""What ShareFetch and ShareAcknowledge have in common: finding the share session, and applying acknowledgements.
 
-The acknowledgements of one partition count all or none. They take effect at once, and succeed when they are stored.
+The acknowledgements for one partition are applied all together or not at all. They take effect in memory at once, but
+the client gets a success only when they are stored.
 """
 
 from itertools import groupby
@@ -21,12 +22,15 @@ if TYPE_CHECKING:
     from broker.shares.queue import Queue
 
 GAP: Final = 0
-"""The client has found no record at this offset. A leader gives out only records, so a lock on it is a rejection."""
+"""The acknowledge type with which a client says that it has found no record at an offset.
+
+A leader gives out only real records. So if the member does hold a lock on that offset, the gap counts as a rejection.
+"""
 MEMBER_ID_LENGTH_MAX: Final = 256
 
 
 class Stored(NamedTuple):
-    """Acknowledgements that have taken effect, and the change of the queue that has them."""
+    """Acknowledgements that a queue has applied, with the number of that change. They are durable once `is_saved`."""
 
     queue: "Queue"
     sequence: int
@@ -40,7 +44,10 @@ Outcomes = dict[SharedPartition, Stored | RefusedError]
 
 
 def session_of(caller: Caller, request: ShareFetchRequest | ShareAcknowledgeRequest) -> ShareSession:
-    """Open the request's session, or count its epoch; raises RefusedError."""
+    """Return the request's share session. Open it at epoch 0, or else check and advance its epoch.
+
+    Raise RefusedError if the request is invalid or does not fit a session.
+    """
     context, group_id, member_id = caller.listener.context, request.group_id, request.member_id
     check_groups(context.node.image, "a share group")
     if not group_id or not member_id or len(member_id) > MEMBER_ID_LENGTH_MAX:
@@ -56,7 +63,10 @@ def session_of(caller: Caller, request: ShareFetchRequest | ShareAcknowledgeRequ
 
 
 def queue_of(caller: Caller, session: ShareSession, partition: SharedPartition) -> "Queue":
-    """The queue, if the client may read its topic and this broker leads; else raises RefusedError."""
+    """Return the group's queue for the partition.
+
+    Raise RefusedError if the client may not read the topic, or if this broker does not lead the partition.
+    """
     context = caller.listener.context
     context.read_rights.check(caller.identity, partition.topic_id)
     return context.node.shares.leader.queue(session.group_id, partition)
@@ -65,7 +75,7 @@ def queue_of(caller: Caller, session: ShareSession, partition: SharedPartition) 
 def acknowledge(
     caller: Caller, session: ShareSession, request: ShareFetchRequest | ShareAcknowledgeRequest
 ) -> Outcomes:
-    """Apply the request's acknowledgements; partitions without any have no outcome."""
+    """Apply the request's acknowledgements, and return an outcome for each partition that has acknowledgements."""
     outcomes: Outcomes = {}
     for topic in request.topics:
         for one in topic.partitions:
@@ -80,7 +90,10 @@ def acknowledge(
 
 
 def _spans(batches: list[AcknowledgementBatch], *, may_renew: bool) -> list[tuple[int, int, int]]:
-    """Return first offset, end and type; raises RefusedError(INVALID_REQUEST)."""
+    """Return the acknowledgements as ranges of (first offset, offset after the last, acknowledge type).
+
+    Raise RefusedError(INVALID_REQUEST) if the offsets do not rise or a type is invalid.
+    """
     spans, end = [], 0
     type_max = Verdict.RENEW if may_renew else Verdict.REJECT
     for batch in batches:
@@ -107,6 +120,7 @@ def _apply(queue: "Queue", member_id: str, spans: list[tuple[int, int, int]]) ->
     if not queue.is_open:
         raise RefusedError(ErrorCode.INVALID_RECORD_STATE, "the locks of members have ended with the former leader")
     now_ms, core = queue.end_due_locks(), queue.core
+    # Everything is checked before the first change, so that a refusal leaves the queue as it was.
     spans_by_kind: dict[int, list[tuple[int, int]]] = {}  # one call for each kind, however scattered its offsets are
     for first, end, kind in spans:
         if kind != GAP and not core.is_held_by(member_id, first, end):
@@ -123,19 +137,25 @@ def _apply(queue: "Queue", member_id: str, spans: list[tuple[int, int, int]]) ->
 
 
 def error_of(outcome: Stored | RefusedError | None) -> RefusedError | None:
-    """The error for the client, after the wait for the writer."""
+    """Return the error to report for a partition's acknowledgements, or None if there is none.
+
+    Call this after the wait for the state writer, because acknowledgements that are still unsaved count as failed.
+    """
     if isinstance(outcome, Stored):
         return None if outcome.is_saved else outcome.queue.unavailable_error()
     return outcome
 
 
 def unsaved_queue(outcomes: Outcomes) -> "Queue | None":
-    """A queue whose writer the answer must wait for; one writer serves all queues of a group."""
+    """Return a queue whose acknowledgements are not stored yet, or None if all are stored.
+
+    It is enough to wait for the writer of this one queue, because all queues of a group share a writer.
+    """
     return next((one.queue for one in outcomes.values() if isinstance(one, Stored) and not one.is_saved), None)
 
 
 def leader_for(caller: Caller, partition: SharedPartition, *errors: RefusedError | None) -> LeaderIdAndEpoch:
-    """The current leader, if an error says that the client has asked another."""
+    """Return the partition's current leader if an error says that this broker does not lead, or else NO_LEADER."""
     if any(error is not None and error.code in NOT_LEADING for error in errors):
         return current_leader(caller.listener.context.node, *partition)
     return NO_LEADER

@@ -1,6 +1,6 @@
-"""AlterShareGroupOffsets 0: let a share group without workers start again at other offsets, or make it so.
+"""AlterShareGroupOffsets (version 0) makes a share group that has no workers start again at other offsets.
 
-An offset beyond either end of a log becomes that end.
+A group that does not exist is created with these offsets. An offset beyond either end of a log becomes that end.
 """
 
 import asyncio

@@ -1,4 +1,7 @@
-"""DeleteShareGroupOffsets 0: let a share group without workers forget topics, so that it starts there as a new one."""
+"""DeleteShareGroupOffsets (version 0) makes a share group that has no workers forget its progress in topics.
+
+If the group reads such a topic again, it starts where a new group would start.
+"""
 
 import asyncio
 

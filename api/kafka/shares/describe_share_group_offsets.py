@@ -1,6 +1,7 @@
-"""DescribeShareGroupOffsets 0-1: the first unfinished offset of share groups in each partition.
+"""DescribeShareGroupOffsets (versions 0-1) returns the first unfinished offset of share groups in each partition.
 
-1: the lag (KIP-1226), which is -1 while a leader does not answer. As in Kafka, an unknown group has no offsets.
+As in Kafka, an unknown group is not an error but has no offsets. Version 1 adds the lag (KIP-1226), which is -1 while
+the partition's leader does not answer.
 """
 
 import asyncio

@@ -1,6 +1,7 @@
-"""ShareAcknowledge 1-2: accept, release or reject acquired records; answered when that is stored.
+"""ShareAcknowledge (versions 1-2) accepts, releases or rejects records that a worker has acquired.
 
-2: renewals of locks, and the duration of a lock in the answer (KIP-1222). Epoch -1 closes the session.
+The answer is sent once the change is stored. Session epoch -1 closes the share session. Version 2 can also renew locks,
+and its answer has the duration of a lock (KIP-1222).
 """
 
 import asyncio
@@ -39,7 +40,8 @@ def handle(caller: Caller, _: RequestHeader, request: ShareAcknowledgeRequest) -
     except RefusedError as refused:
         return ShareAcknowledgeResponse(error_code=refused.code, error_message=refused.message)
     outcomes = acknowledge(caller, session, request)
-    lock_ms = lock_ms_of(caller, session.group_id)  # what renewals have got; it may change before the answer leaves
+    # The answer must name the duration that renewals have just got, and the setting may change before it is sent.
+    lock_ms = lock_ms_of(caller, session.group_id)
     if request.share_session_epoch == CLOSE_EPOCH:
         caller.listener.context.share_sessions.close(session)
     if (queue := unsaved_queue(outcomes)) is None:

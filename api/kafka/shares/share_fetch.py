@@ -1,8 +1,10 @@
-"""ShareFetch 1-2: acknowledge earlier records, and acquire new ones from the partitions of a share session.
+"""ShareFetch (versions 1-2) acknowledges earlier records, and acquires new ones from a share session's partitions.
 
-2: renewals, with which nothing is acquired (KIP-1222), and the mode `record_limit` (KIP-1206). In both modes a fetch
-gets no more than `MaxRecords`. It is answered at its first record, whatever `MinBytes` says, since a lock would run
-while it waits. The answer leaves when the state with its acknowledgements and its records is stored.
+A fetch stops waiting as soon as it has one record, whatever `MinBytes` says, because the record's lock would be running
+during a longer wait. The answer is sent once the acknowledgements and the state of the acquired records are stored.
+
+Version 2 can renew locks, and a request that does so acquires nothing (KIP-1222). It also adds the acquire mode
+`record_limit` (KIP-1206), but in both modes a fetch gets no more than `MaxRecords`.
 """
 
 import asyncio
@@ -47,7 +49,7 @@ _CODES: Final = {
     ErrorCode.GROUP_ID_NOT_FOUND: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.LEADER_NOT_AVAILABLE: ErrorCode.NOT_LEADER_OR_FOLLOWER,
 }
-"""Java's consumer fails at any code of a partition that it does not expect."""
+"""Replacements for the error codes of partitions, because Java's consumer fails at a code that it does not expect."""
 
 
 def handle(caller: Caller, header: RequestHeader, request: ShareFetchRequest) -> NowOrLater[ShareFetchResponse]:
@@ -59,7 +61,8 @@ def handle(caller: Caller, header: RequestHeader, request: ShareFetchRequest) ->
         if refused.code is not ErrorCode.SHARE_SESSION_LIMIT_REACHED:
             return answer
         wait_ms = min(request.max_wait_ms, caller.listener.context.settings.fetch_wait_ms_max)
-        return asyncio.ensure_future(asyncio.sleep(wait_ms / 1000, answer))  # the client asks again at once
+        # The refusal is delayed, because the client would ask again at once.
+        return asyncio.ensure_future(asyncio.sleep(wait_ms / 1000, answer))
     return _ShareFetch(caller, header, request, session).begin()
 
 
@@ -76,7 +79,7 @@ def _update_partitions(caller: Caller, session: ShareSession, request: ShareFetc
 
 
 class _ShareFetch:
-    """One request: it acquires or waits for records, then waits for the writer of the group, then answers."""
+    """One ShareFetch request, which acquires or waits for records, and answers when its changes are stored."""
 
     __slots__ = (
         "_acquired",
@@ -102,7 +105,7 @@ class _ShareFetch:
         self._session = session
         self._outcomes = acknowledge(caller, session, request)
         self._lock_ms = lock_ms_of(caller, session.group_id)
-        """What this request has given to its locks. The setting may change before the answer leaves."""
+        """The lock duration that this request has used. The answer names it, even if the setting changes meanwhile."""
         self._queues: list[Queue] = []
         self._errors: dict[SharedPartition, RefusedError] = {}
         self._acquired: dict[SharedPartition, tuple[Queue, Acquired, int]] = {}
@@ -144,7 +147,10 @@ class _ShareFetch:
     # ---- acquiring
 
     def _acquire(self) -> bool:
-        """Take what is there; False if the client must not get records now."""
+        """Acquire the records that the queues have available, as far as the request's limits allow.
+
+        Return False if the client must not get records at the moment, because of its quota, its rights or the memory.
+        """
         budget = None
         for queue in in_turn(self._queues):
             if budget is None and (budget := self._budget()) is None:
@@ -160,7 +166,7 @@ class _ShareFetch:
         return True
 
     def _may_read(self, queue: Queue) -> bool:
-        """Whether the client still has its right, which may have ended while it waited."""
+        """Return whether the client may still read the queue's topic. It may have lost that right while it waited."""
         try:
             self._caller.listener.context.read_rights.check(self._caller.identity, queue.partition.topic_id)
         except RefusedError as refused:
@@ -169,7 +175,10 @@ class _ShareFetch:
         return True
 
     def _budget(self) -> Budget | None:
-        """None if the client is above its quota, or the answers of other clients take all memory."""
+        """Return how many records and bytes this fetch may acquire.
+
+        Return None if the client is above its quota, or if the unread answers of other clients take all the memory.
+        """
         request, context = self._request, self._caller.listener.context
         if context.bytes_in_flight.answers.must_wait:
             return None
@@ -183,6 +192,7 @@ class _ShareFetch:
         return Budget(request.max_records, max_bytes)
 
     def on_work(self) -> int:
+        """Try again to acquire records, because a queue has some or was closed. Implements `queue.Waiter`."""
         if self._future.cancelled():
             self.give_back()
             return 0
@@ -258,7 +268,10 @@ class _ShareFetch:
         )
 
     def _deliver(self, partition: SharedPartition) -> "Acquired | None":
-        """The partition's records, if their state is stored."""
+        """Return the records that were acquired from the partition, and mark them as delivered.
+
+        Return None if there are none. If their state could not be stored, give them back to the queue and return None.
+        """
         if (taken := self._acquired.get(partition)) is None:
             return None
         queue, acquired, sequence = taken

@@ -1,4 +1,7 @@
-"""ShareGroupDescribe 1: share groups with their members. Authorized operations are all here; see `rights`."""
+"""ShareGroupDescribe (version 1) describes share groups with their members.
+
+This handler reports all operations as authorized, and `rights/` reduces them to what the client may do.
+"""
 
 from api.kafka.context import Caller
 from api.kafka.rights.operations import ALL_GROUP_OPERATIONS

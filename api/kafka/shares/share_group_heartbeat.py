@@ -1,4 +1,7 @@
-"""ShareGroupHeartbeat 1: join a share group, stay in it or leave it. Answered when what it reveals is committed."""
+"""ShareGroupHeartbeat (version 1) lets a member join, stay in or leave a share group.
+
+The answer is sent only when the state of the group that it shows is committed in the coordinator's log.
+"""
 
 from api.kafka.context import Caller
 from broker.groups.share.coordinator import Heartbeat

@@ -1,6 +1,7 @@
-"""AddOffsetsToTxn 0-4: add the partition that stores a group's offsets to a transaction.
+"""AddOffsetsToTxn (versions 0-4) adds the partition that stores a group's offsets to a transaction.
 
-2: PRODUCER_FENCED. 3: flexible. It creates the offsets topic: a producer asks for the group's coordinator only later.
+It creates the offsets topic if necessary, because a producer looks for the group's coordinator only afterwards. Version
+2 adds PRODUCER_FENCED, and version 3 is flexible.
 """
 
 import asyncio

@@ -1,6 +1,8 @@
-"""AddPartitionsToTxn 0-5: add partitions to a transaction, all or none; the first begins it.
+"""AddPartitionsToTxn (versions 0-5) adds all of the named partitions to a transaction, or none of them.
 
-2: PRODUCER_FENCED. 3: flexible. 4: for brokers: many transactions, internal topics too, or only verify (KIP-890).
+The first such request begins the transaction. Version 2 adds PRODUCER_FENCED, and version 3 is flexible. Versions 4 and
+later are for brokers: they can name many transactions and internal topics, and can verify that partitions belong to a
+transaction without adding them (KIP-890).
 """
 
 import asyncio
@@ -43,7 +45,7 @@ def handle(
 def refuse_topics(
     image: Image, request: AddPartitionsToTxnRequest, codes: Mapping[str, ErrorCode]
 ) -> AddPartitionsToTxnResponse:
-    """The answer to a client if some topics are refused with these codes."""
+    """Return the answer to a client's request in which the topics in `codes` are refused, so that nothing is added."""
     return AddPartitionsToTxnResponse(
         results_by_topic_v3_and_below=_not_added(image, request.v3_and_below_topics, codes)
     )

@@ -1,4 +1,4 @@
-"""The transactional ids and partitions that clients may use, and the codes that old ones know."""
+"""Checks which transactional ids and partitions clients may use, and translates error codes for old clients."""
 
 from api.kafka.context import Caller
 from broker.transactions.host import TRANSACTIONS_TOPIC
@@ -10,9 +10,9 @@ from wire.errors import ErrorCode, RefusedError
 
 
 def check_usable(caller: Caller, transactional_id: str) -> None:
-    """Raise a refusal that is fatal to clients if the cluster must be upgraded first, or if the id is a node's.
+    """Raise RefusedError if the cluster must be upgraded for transactions, or if the id is reserved for the nodes.
 
-    These answers have no message, so the node logs the reason.
+    Both errors are fatal to clients. The node logs the reason, because the answers of these APIs have no message.
     """
     context = caller.listener.context
     try:
@@ -37,7 +37,11 @@ def has_partition(image: Image, topic_name: str, partition: int) -> bool:
 
 
 def partition_error(image: Image, topic_name: str, partition: int) -> ErrorCode:
-    """NONE if the partition can have markers; only coordinators write to their own log."""
+    """Return NONE if the partition may be part of a transaction and get markers, or else the error code.
+
+    The topic of transactions is refused because only its coordinators write to it, and a mirror because it is
+    read-only.
+    """
     if topic_name == TRANSACTIONS_TOPIC:
         return ErrorCode.INVALID_TOPIC_EXCEPTION
     if not has_partition(image, topic_name, partition):
@@ -47,7 +51,10 @@ def partition_error(image: Image, topic_name: str, partition: int) -> ErrorCode:
 
 
 def known_code(refused: RefusedError, version: int, *, fenced_since: int) -> ErrorCode:
-    """The code for a version of an API; before PRODUCER_FENCED, INVALID_PRODUCER_EPOCH had its meaning (KIP-588)."""
+    """Return the refusal's error code in the form that this version of an API knows.
+
+    Versions before `fenced_since` get INVALID_PRODUCER_EPOCH in place of PRODUCER_FENCED (KIP-588).
+    """
     if refused.code is ErrorCode.PRODUCER_FENCED and version < fenced_since:
         return ErrorCode.INVALID_PRODUCER_EPOCH
     return refused.code

@@ -1,4 +1,7 @@
-"""DescribeTransactions 0: the state, producer and partitions of transactional ids that this broker coordinates."""
+"""DescribeTransactions (version 0) returns the state, producer and partitions of transactional ids.
+
+This broker answers only for the ids that it coordinates.
+"""
 
 from api.kafka.context import Caller
 from broker.node import Node

@@ -1,6 +1,8 @@
-"""EndTxn 0-5: commit or abort a transaction; answered when the decision is durable (T2), and the markers follow.
+"""EndTxn (versions 0-5) commits or aborts a transaction.
 
-2: PRODUCER_FENCED. 3: flexible. 5: the producer gets a new epoch, or a new id after its last epoch (KIP-890).
+The answer is sent once the decision is durable (T2), and the markers are written afterwards. Version 2 adds
+PRODUCER_FENCED, and version 3 is flexible. In version 5 the producer gets a new epoch, or a new id if its epochs are
+used up (KIP-890).
 """
 
 import asyncio

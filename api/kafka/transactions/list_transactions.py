@@ -1,7 +1,8 @@
-"""ListTransactions 0-2: the transactional ids that this broker coordinates, by state and producer id.
+"""ListTransactions (versions 0-2) lists the transactional ids that this broker coordinates.
 
-1: only those that began longer ago than a duration (KIP-994). 2: only those that match a pattern (KIP-1152). The answer
-is COORDINATOR_LOAD_IN_PROGRESS while a partition is being loaded, since an incomplete list would mislead.
+The client can filter by state and by producer id. Version 1 can select the transactions that have run for longer than a
+duration (KIP-994), and version 2 the ids that match a pattern (KIP-1152). While a partition is being loaded, the answer
+is COORDINATOR_LOAD_IN_PROGRESS, because an incomplete list would mislead.
 """
 
 import asyncio
@@ -42,7 +43,10 @@ async def _list(context: KafkaContext, request: ListTransactionsRequest) -> List
 
 
 async def _select(node: Node, request: ListTransactionsRequest) -> list[ListedTransaction]:
-    """As in Kafka, an id without a transaction passes every duration."""
+    """Return the transactional ids that pass the request's filters for state, producer id and duration.
+
+    As in Kafka, an id that has no transaction passes every filter for a duration.
+    """
     states, producer_ids = set(request.state_filters), set(request.producer_id_filters)
     now_ms = node.machine.clock.wall_ms()
 

@@ -1,8 +1,10 @@
-"""TxnOffsetCommit 0-6: store offsets of a group that take effect when the transaction commits (T5).
+"""TxnOffsetCommit (versions 0-6) stores offsets of a group that take effect when the transaction commits (T5).
 
-2: leader epochs. 3: flexible; the member and its generation (KIP-447). 4: TRANSACTION_ABORTABLE. 5: needs no
-AddOffsetsToTxn (KIP-890). 6: topic ids; STALE_MEMBER_EPOCH instead of ILLEGAL_GENERATION (KIP-1319).
-Each partition has its own code; unknown ones do not prevent the others.
+Each partition has its own error code, so an unknown partition does not prevent the other commits.
+
+Later versions add leader epochs (2), the flexible encoding and the member with its generation (3, KIP-447), and
+TRANSACTION_ABORTABLE (4). From version 5 on, no AddOffsetsToTxn is needed first (KIP-890). Version 6 uses topic ids,
+and gets STALE_MEMBER_EPOCH instead of ILLEGAL_GENERATION (KIP-1319).
 """
 
 import asyncio
@@ -25,7 +27,7 @@ from wire.messages.txn_offset_commit import (
 )
 
 LOADING_SINCE: Final = 2
-"""Older clients fail on COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296)."""
+"""The first version that may get COORDINATOR_LOAD_IN_PROGRESS. Older clients fail on that code (KAFKA-7296)."""
 ABORTABLE_SINCE: Final = 4
 ADDS_SINCE: Final = 5
 IDS_SINCE: Final = 6
@@ -67,7 +69,7 @@ async def _answer(caller: Caller, version: int, request: TxnOffsetCommitRequest)
 
 
 def _name_of(image: Image, topic: TxnOffsetCommitRequestTopic, version: int) -> str | None:
-    """None for an unknown topic id."""
+    """Return the name of a topic of the request, or None if the request gives an id that no topic has."""
     if version < IDS_SINCE:
         return topic.name
     known = image.topics.get(topic.topic_id)
@@ -87,7 +89,10 @@ async def _commit(
     topic_ids = {one.topic: node.image.topic_ids[one.topic] for one in offsets}
 
     def check_topics() -> None:
-        """Refuse if a topic was deleted during the verification: a new one of its name would get the offset (S17)."""
+        """Raise RefusedError if a topic was deleted while the transaction was being verified.
+
+        Otherwise a new topic with the same name would get the old topic's offset (S17).
+        """
         if any(node.image.topic_ids.get(name) != topic_id for name, topic_id in topic_ids.items()):
             raise RefusedError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "a topic was deleted meanwhile")
 

@@ -1,7 +1,8 @@
-"""WriteTxnMarkers 1-2: end a producer's transaction in partitions that this broker leads, without its coordinator.
+"""WriteTxnMarkers (versions 1-2) ends a producer's transaction in partitions that this broker leads.
 
-2: markers of transaction version 2 must have a higher epoch than the records (KIP-1228). `kafka-transactions abort`
-sends this for a hanging transaction; coordinators use `broker.transactions.calls`.
+It bypasses the transaction's coordinator. `kafka-transactions abort` sends it for a hanging transaction, while Kraft's
+own coordinators use `broker.transactions.calls` instead. In version 2, a marker of transaction version 2 must have a
+higher epoch than the transaction's records (KIP-1228).
 """
 
 import asyncio
@@ -39,7 +40,7 @@ def handle(
 
 
 async def _answer(caller: Caller, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse:
-    """One result for each producer id, since clients look them up by it."""
+    """Write the markers, and return one result for each producer id, because clients look the results up by that id."""
     REQUESTER.set(caller.identity)
     node = caller.listener.context.node
     by_producer: dict[int, list[WritableTxnMarkerTopicResult]] = {}
@@ -84,7 +85,7 @@ async def _write(node: Node, asked: WritableTxnMarker, partitions: tuple[MarkedP
 
 
 def _audit(marker: WritableTxnMarker, codes: dict[tuple[str, int], ErrorCode]) -> None:
-    """Log who ended a transaction without its coordinator, once for each outcome."""
+    """Write to the audit log who has ended a transaction without its coordinator, with one line for each outcome."""
     for outcome in sorted(set(codes.values()) - {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}):
         partitions = [f"{name}-{index}" for (name, index), code in codes.items() if code is outcome]
         change = {

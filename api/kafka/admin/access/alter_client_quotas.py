@@ -1,4 +1,7 @@
-"""AlterClientQuotas 0-1: set and remove limits; each entity succeeds or fails alone (KIP-546). 1: flexible."""
+"""AlterClientQuotas (versions 0-1) sets and removes the quotas of users, client ids and addresses (KIP-546).
+
+Each entity of the request succeeds or fails by itself. Version 1 is flexible.
+"""
 
 import asyncio
 
@@ -28,6 +31,7 @@ def handle(
 async def _alter(caller: Caller, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse:
     changes: dict[QuotaEntity, QuotaChanges] = {}
     entities: list[QuotaEntity | None] = []
+    # An invalid entry has no entity, so its failure is stored under its index in the request.
     failures: dict[int | QuotaEntity, Failure] = {}
     pace = Pace()
     for index, entry in enumerate(request.entries):

@@ -1,6 +1,7 @@
-"""AlterUserScramCredentials 0: set and delete credentials; each user's changes are applied or refused as a whole.
+"""AlterUserScramCredentials (version 0) sets and deletes the SCRAM credentials of users (KIP-554).
 
-`kafka-configs --alter --add-config 'SCRAM-SHA-512=[password=...]'` salts the password itself (KIP-554).
+The changes of one user are applied or refused as a whole. The request has no plain password, because the client, such
+as `kafka-configs --alter --add-config 'SCRAM-SHA-512=[password=...]'`, salts the password itself.
 """
 
 import asyncio
@@ -56,7 +57,7 @@ async def _alter(caller: Caller, request: AlterUserScramCredentialsRequest) -> A
 
 
 def _admin_request(name: str, changes: list[Change]) -> AlterUserRequest:
-    """The request for one user; raises RefusedError."""
+    """Return the request to the controller for one user's changes. Raise RefusedError if a change is invalid."""
     check_user_name(name, for_http=False)
     credentials: dict[ScramMechanism, ScramCredential | None] = {}
     for change in changes:
@@ -78,6 +79,6 @@ def _credential(change: ScramCredentialUpsertion, mechanism: ScramMechanism) -> 
         problem = f"a salt of {len(change.salt)} bytes: from 1 to {SALT_BYTES_MAX} are possible"
     elif not change.salted_password:
         problem = "an empty salted password"
-    else:  # Kafka takes any length, also one that no password can have
+    else:  # as in Kafka, any length is accepted, even a length that no salted password can have
         return credential_of_salted(change.salted_password, mechanism, salt=change.salt, iterations=change.iterations)
     raise RefusedError(ErrorCode.UNACCEPTABLE_CREDENTIAL, problem)

@@ -1,6 +1,7 @@
-"""CreateAcls 1-3: add ACLs. Each is valid or refused alone; one that exists stays as it is.
+"""CreateAcls (versions 1-3) adds ACLs.
 
-2: flexible. 3: patterns by user resource.
+An invalid ACL is refused without affecting the others, and an ACL that already exists stays as it is. Version 2 is
+flexible, and version 3 adds the resource type USER.
 """
 
 import asyncio

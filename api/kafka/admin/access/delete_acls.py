@@ -1,6 +1,6 @@
-"""DeleteAcls 1-3: remove the ACLs that match filters, and answer which those were.
+"""DeleteAcls (versions 1-3) removes the ACLs that match the request's filters, and returns the removed ACLs.
 
-2: flexible. 3: patterns by user resource.
+Version 2 is flexible, and version 3 adds the resource type USER.
 """
 
 import asyncio

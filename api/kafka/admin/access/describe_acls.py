@@ -1,7 +1,7 @@
-"""DescribeAcls 1-3: the ACLs that match a filter, of this broker's metadata. SECURITY_DISABLED while access control is
-off, as from Kafka without an authorizer; consoles then hide their pages for ACLs.
+"""DescribeAcls (versions 1-3) returns the ACLs in this broker's metadata that match a filter.
 
-2: flexible. 3: patterns by user resource.
+While access control is off the answer is SECURITY_DISABLED, as from Kafka without an authorizer. Consoles then hide
+their pages for ACLs. Version 2 is flexible, and version 3 adds the resource type USER.
 """
 
 from itertools import groupby
@@ -32,7 +32,7 @@ SECURITY_DISABLED: Final = RefusedError(
 def check_enabled(caller: Caller) -> None:
     """Raise RefusedError(SECURITY_DISABLED) while access control is off."""
     if caller.listener.context.node.authorizer.control is AccessControl.OFF:
-        raise SECURITY_DISABLED.with_traceback(None)  # or it would keep the frames of all its uses
+        raise SECURITY_DISABLED.with_traceback(None)  # the shared error would otherwise collect every traceback
 
 
 def handle(caller: Caller, _: RequestHeader, request: DescribeAclsRequest) -> NowOrLater[DescribeAclsResponse]:

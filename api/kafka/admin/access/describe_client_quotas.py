@@ -1,7 +1,8 @@
-"""DescribeClientQuotas 0-1: quotas by user, client id and address (KIP-546). 1: flexible.
+"""DescribeClientQuotas (versions 0-1) returns the quotas of users, client ids and addresses (KIP-546).
 
-Each component of the filter must match: an exact name, the default, or any of them. With `strict`, entities that have
-further components do not match.
+An entity is returned if it matches every component of the filter. A component asks for an exact name, for the default,
+or for any name including the default. With `strict`, an entity that has further components does not match. Version 1 is
+flexible.
 """
 
 from collections.abc import Callable
@@ -87,7 +88,10 @@ def _check(component: QuotaFilterComponent) -> bool:
 
 
 def _name(component: QuotaFilterComponent) -> str | None:
-    """The name in `QuotaEntity`; None for any."""
+    """Return the name that an entity must have to match the component, or None if every name matches.
+
+    A `QuotaEntity` stores the default under the name `ANY`.
+    """
     return ANY if component.match_type == DEFAULT else component.match
 
 

@@ -1,4 +1,4 @@
-"""DescribeUserScramCredentials 0: which mechanisms users have, and with how many iterations (KIP-554)."""
+"""DescribeUserScramCredentials (version 0) returns the SCRAM mechanisms and iteration counts of users (KIP-554)."""
 
 from collections import Counter
 from typing import Final
@@ -19,7 +19,7 @@ from wire.messages.describe_user_scram_credentials import (
 from wire.messages.headers import RequestHeader
 
 MECHANISMS: Final = {SCRAM_SHA_256: ScramMechanism.SHA_256, SCRAM_SHA_512: ScramMechanism.SHA_512}
-"""By Kafka's number."""
+"""The SCRAM mechanisms, by the numbers that Kafka's protocol uses for them."""
 
 
 def handle(

@@ -1,6 +1,7 @@
-"""AlterConfigs 0-2: replace all configs of a resource; those that are not named return to their defaults.
+"""AlterConfigs (versions 0-2) replaces all configs of a resource. The configs that it omits return to their defaults.
 
-1: throttle time. 2: flexible. Only old clients use it; newer ones change single configs (IncrementalAlterConfigs).
+Only old clients use it, because newer clients change single configs with IncrementalAlterConfigs. Version 1 adds the
+throttle time, and version 2 is flexible.
 """
 
 import asyncio

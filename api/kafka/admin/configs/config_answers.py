@@ -1,4 +1,4 @@
-"""Configs in the form of DescribeConfigs and CreateTopics, with Kafka's numbers for sources and types."""
+"""Converts configs for the answers of DescribeConfigs and CreateTopics, with Kafka's numbers for sources and types."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -35,7 +35,10 @@ def source_number(source: ConfigSource) -> int:
 def topic_config(
     entry: ConfigEntry, warning: str | None, *, with_synonyms: bool, with_documentation: bool
 ) -> DescribeConfigsResourceResult:
-    """Describe a config of a topic or group; none is read-only or secret. `warning` precedes the documentation."""
+    """Return the answer's entry for a config of a topic or a group. No such config is read-only or sensitive.
+
+    If there is a `warning`, it is put in front of the config's documentation.
+    """
     documentation = entry.config.documentation
     if warning is not None:
         documentation = f"Warning: {warning}. {documentation}"
@@ -52,7 +55,10 @@ def topic_config(
 def broker_config(
     entry: BrokerConfigEntry, *, with_synonyms: bool, with_documentation: bool
 ) -> DescribeConfigsResourceResult:
-    """Describe a config of a broker. `NodeConfig` does not have the values of passwords and keys."""
+    """Return the answer's entry for a config of a broker.
+
+    No secret can leak here, because `NodeConfig` does not hold the values of passwords and keys.
+    """
     return DescribeConfigsResourceResult(
         entry.name,
         entry.value,
@@ -66,7 +72,7 @@ def broker_config(
 
 
 def logger_config(level: str, *, with_synonyms: bool) -> DescribeConfigsResourceResult:
-    """Describe the node's only logger; its level is the node's `log.level`."""
+    """Return the answer's entry for `root`, the node's only logger. `level` is the node's `log.level`."""
     source, value = _SOURCES[ConfigSource.LOGGER], level.upper()
     return DescribeConfigsResourceResult(
         "root",

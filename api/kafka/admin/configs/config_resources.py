@@ -1,4 +1,4 @@
-"""Find the topics, brokers and groups whose configs a request names, and change these configs."""
+"""What the APIs for configs share: parsing the names of brokers, and changing the configs of each named resource."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol, TypeVar
@@ -15,7 +15,7 @@ Resource = tuple[int, str]
 
 
 class Alteration(Protocol):
-    """The fields that both APIs for changing configs have."""
+    """A resource in a request of AlterConfigs or IncrementalAlterConfigs, with the fields that both have."""
 
     @property
     def resource_type(self) -> int: ...
@@ -27,7 +27,10 @@ AnyAlteration = TypeVar("AnyAlteration", bound=Alteration)
 
 
 def broker_id_of(name: str) -> int:
-    """Parse a broker's name; the empty one means all (`CLUSTER_WIDE`). Raises RefusedError(INVALID_REQUEST)."""
+    """Return the broker id that a resource's name spells, or `CLUSTER_WIDE` (all brokers) for the empty name.
+
+    Raise RefusedError(INVALID_REQUEST) if the name is not a broker id.
+    """
     if not name:
         return CLUSTER_WIDE
     if not (name.isascii() and name.isdigit() and int(name[:11]) <= NUMBER_MAX):
@@ -36,7 +39,7 @@ def broker_id_of(name: str) -> int:
 
 
 def own_broker_id(call: AdminCall, name: str) -> int:
-    """Parse a broker's name, where only this broker can answer; raises RefusedError(INVALID_REQUEST) for others."""
+    """As `broker_id_of`, but also refuse the id of another broker, because a broker knows only its own configs."""
     broker_id = broker_id_of(name)
     if broker_id not in (CLUSTER_WIDE, call.node.broker_id):
         raise RefusedError(
@@ -55,7 +58,11 @@ async def alter_each(
     replaces: bool,
     validate_only: bool,
 ) -> list[tuple[int, str | None, int, str]]:
-    """Change the configs of each resource, all or none; returns error code, message, resource type and name of each."""
+    """Change the configs of each resource. The changes of one resource are applied all together or not at all.
+
+    Return (error code, message, resource type, name) for each distinct resource. With `replaces`, the configs that the
+    changes omit return to their defaults.
+    """
     named = {(one.resource_type, one.resource_name): one for one in alterations}
     twice = duplicates((one.resource_type, one.resource_name) for one in alterations)
 

@@ -1,10 +1,11 @@
-"""DescribeConfigs 1-4: the configs of topics, brokers and groups, with their sources and synonyms (KIP-226).
+"""DescribeConfigs (versions 1-4) returns the configs of topics, brokers and groups.
 
-1: sources and synonyms. 2: unchanged. 3: types and documentation (KIP-569). 4: flexible.
+Any broker can describe topics and groups. For a share group it asks the coordinator for the presets, which are the
+settings that the group got at its first use. A broker describes only its own configs, or, for the empty name, the
+configs that are set for all brokers. The only logger is `root`, and client metrics have no configs.
 
-Any broker describes topics and groups; for the presets of a share group it asks the coordinator. Clients ask each
-broker for its own configs; the empty name selects those set for all brokers. The only logger is `root`. Client metrics
-have no configs.
+Version 1 adds the source and the synonyms of each config (KIP-226). Version 3 adds types and documentation (KIP-569),
+and version 4 is flexible.
 """
 
 import asyncio

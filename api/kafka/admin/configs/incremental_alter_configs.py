@@ -1,6 +1,7 @@
-"""IncrementalAlterConfigs 0-1: change single configs of topics, brokers or groups, all or none of each (KIP-339).
+"""IncrementalAlterConfigs (versions 0-1) changes single configs of topics, brokers or groups (KIP-339).
 
-1: flexible. APPEND and SUBTRACT apply to lists.
+The changes of one resource are applied all together or not at all. APPEND and SUBTRACT apply to configs that are lists.
+Version 1 is flexible.
 """
 
 import asyncio

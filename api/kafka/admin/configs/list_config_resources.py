@@ -1,6 +1,7 @@
-"""ListConfigResources 0-1: the resources that have configs (KIP-1142).
+"""ListConfigResources (versions 0-1) lists the resources that have configs (KIP-1142).
 
-0: only client metrics, which do not exist here. 1: by type, by default all; of groups those with settings.
+Version 0 lists only client metrics, so its answer is always empty. Version 1 lists the resources of the requested
+types, or of all types if none is named. A group is listed only if it has settings.
 """
 
 from collections.abc import Iterable
