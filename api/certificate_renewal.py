@@ -1,7 +1,7 @@
-"""Logs when a running node takes renewed certificates, keys or authorities, and when it cannot.
+"""Log when a running node has loaded renewed certificates, keys or authorities, and when it can't use them.
 
-Each context reads its changed files by itself before a new connection (`kraft/tls/renewed_context.py`). They are
-checked here too, so that the log has the outcome without waiting for a client.
+Each TLS context reads its changed files by itself before a new connection (`kraft/tls/renewed_context.py`). This module
+checks the files too, so that the log shows the outcome without waiting for a client.
 """
 
 import asyncio
@@ -15,7 +15,11 @@ CHECK_S: Final = 30.0
 
 
 class CertificateRenewal:
-    """Logs one line for the contexts that share their first file, which is their certificate if they show one."""
+    """Checks a node's TLS contexts for changed files, and logs each renewal and each new failure.
+
+    Contexts that share their first file get one log line together. That file is the certificate, if the context has
+    one.
+    """
 
     def __init__(self, tls: NodeTls) -> None:
         self._contexts = tls.contexts
@@ -23,13 +27,16 @@ class CertificateRenewal:
         self._failures: set[str] = set()
 
     async def run(self) -> None:
-        """Check the files now and then, until cancelled."""
+        """Check the files every `CHECK_S` seconds until the task is cancelled. Return at once if there is no TLS."""
         while self._contexts:
             await asyncio.sleep(CHECK_S)
             self._check(is_forced=False)
 
     def reload(self) -> None:
-        """Read all certificates now, on the node's loop. Never raises: files that can't be used are logged."""
+        """Read all TLS files again now, even if they look unchanged. The node's loop calls this at SIGHUP.
+
+        A file that can't be used is logged, and nothing is raised.
+        """
         self._failures.clear()
         self._check(is_forced=True)
 

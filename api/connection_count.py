@@ -1,7 +1,7 @@
-"""Counts open connections, in total and by address, and refuses those above a limit.
+"""Count a node's open connections, in total and by client address, and refuse new connections above a limit.
 
-The limits may change at any time; open connections stay. Invariant: each counted connection is removed once, at its
-end.
+The limits may change at any time, and a lower limit closes no open connection. Invariant: each counted connection is
+removed exactly once, when it ends.
 """
 
 from collections.abc import Mapping
@@ -11,7 +11,7 @@ class ConnectionCount:
     def __init__(
         self, *, connections_max: int, per_address_max: int, overrides: Mapping[str, int] | None = None
     ) -> None:
-        """`overrides`: other limits for single addresses."""
+        """Set the limits. `overrides` maps single addresses to a limit that replaces `per_address_max` for them."""
         self._overrides = overrides or {}
         self.connections_max = connections_max
         self.per_address_max = per_address_max

@@ -1,6 +1,7 @@
-"""The last line of a node that can't start or go on because of a disk or a port: it names the directory or the address.
+"""The last message of a node that can't start or go on because of a disk or a port.
 
-A failed write or sync does not say which file it was for, so this asks the node's directories for their free space.
+The message names the directory or the address. The error of a failed write or sync does not say which file it was for,
+so this module finds the full disk by reading the free space of the node's directories.
 """
 
 import contextlib
@@ -16,7 +17,10 @@ from broker.configuration.node_config import NodeConfig
 from logstore.storage import OUT_OF_SPACE
 
 FULL_BYTES: Final = 1 << 20
-"""A write may fail with a few blocks left, and a node that ends may have freed some."""
+"""The free space below which a disk counts as full.
+
+It is above 0 because a write may fail with a few blocks left, and because a node that stops may have freed some space.
+"""
 
 
 class StartError(Exception):
@@ -24,7 +28,7 @@ class StartError(Exception):
 
 
 def full_disk_message(error: BaseException, config: NodeConfig) -> str | None:
-    """What to say if a lack of space caused `error`; else None."""
+    """Return a message that names the full disk if a lack of space caused `error`, and otherwise None."""
     cause: BaseException | None = error
     while cause is not None and not (isinstance(cause, OSError) and cause.errno in OUT_OF_SPACE):
         cause = cause.__cause__
@@ -38,18 +42,19 @@ def full_disk_message(error: BaseException, config: NodeConfig) -> str | None:
 
 
 def cannot_join_quorum(error: OSError, config: NodeConfig) -> str:
-    """The message for an error of the metadata's files or of the peer listener."""
+    """Return the message for an OSError at the quorum's start, from the metadata's files or from the peer listener."""
     if (message := full_disk_message(error, config)) is not None:
         return message
     if error.errno == errno.EIO:
         return f"{error.filename or config.metadata_directory}: {error.strerror}; repair or replace the disk"
+    # An error without a file name is taken to come from the listener's socket.
     if error.filename is None:
         return cannot_listen("peer", format_endpoint(*config.peer_listener), error)
     return f"{error.filename}: {error.strerror}; give the node a data directory that user {os.getuid()} may write to"
 
 
 def cannot_listen(what: str, where: str, error: OSError) -> str:
-    """The message for a listener that can't be opened."""
+    """Return the message for a listener that can't be opened. `what` is its kind, and `where` its address."""
     return (
         f"can't open the {what} listener {where}: {error.strerror or error}; stop what uses the port or choose another"
     )

@@ -1,9 +1,12 @@
-"""Keeps the pauses of Python's garbage collector short in a node with many objects.
+"""Keep the pauses of Python's garbage collector short in a node with many objects.
 
-A full collection visits every object, stops all threads meanwhile, and may begin in any request. So the survivors of a
-slow one are frozen: later collections skip them. A frozen object is still freed with its last reference, but a cycle
-of frozen objects is not. These cycles are collected by Python's own rule, when the heap has grown by a quarter, but
-only if it stays that large, as it does not after a request. A small node never freezes anything.
+A full collection visits every object, stops all threads meanwhile, and may begin during any request. So after a slow
+full collection the surviving objects are frozen (`gc.freeze`), and later collections skip them. A small node never
+freezes anything.
+
+A frozen object is still freed with its last reference, but a cycle of frozen objects is not. To collect such cycles,
+this module follows Python's own rule, and collects everything when the heap has grown by a quarter. The heap must be
+that large at two checks in a row, so that the passing peak of one request does not count.
 """
 
 import asyncio
@@ -15,10 +18,17 @@ from typing import Final
 OLDEST: Final = 2
 """The generation of a full collection."""
 SLOW_S: Final = 0.01
+"""The CPU time above which a full collection counts as slow, so that its survivors are frozen."""
 YOUNG_OBJECTS: Final = 4_000
-"""So many more objects start a collection. With Python's 700, those of 64 HTTP requests in flight start several."""
+"""The growth in the number of objects that starts a collection of the youngest generation.
+
+With Python's default of 700, the objects of 64 HTTP requests in flight would start several collections.
+"""
 YOUNGER_COLLECTIONS: Final = 1
-"""More than these precede a collection of the next generation, so that a full one meets few new objects."""
+"""The threshold of the two older generations: each is collected after more than so many younger collections.
+
+It is low so that a full collection meets few objects that are not frozen yet.
+"""
 CHECK_S: Final = 60.0
 GROWTH: Final = 1.25
 
@@ -28,11 +38,11 @@ class GarbageCollection:
         self._began_s = 0.0
         self._has_frozen = False
         self._blocks_max = 0.0
-        """The size of the heap above which it may hold too much frozen garbage."""
+        """The number of allocated blocks above which the heap may hold too much frozen garbage."""
         self._was_above = False
 
     async def run(self) -> None:
-        """Watch the collections of this process until the task is cancelled."""
+        """Tune the collector, and freeze objects after slow collections, until the task is cancelled."""
         thresholds = gc.get_threshold()
         gc.set_threshold(YOUNG_OBJECTS, YOUNGER_COLLECTIONS, YOUNGER_COLLECTIONS)
         gc.callbacks.append(self._on_collection)
@@ -54,7 +64,7 @@ class GarbageCollection:
             self._has_frozen = True
 
     def check_heap(self) -> None:
-        """Collect the frozen objects too, if the heap is too large now and was at the last check."""
+        """Run `collect_all` if the heap is too large now, and was too large at the previous check too."""
         is_above = self._has_frozen and sys.getallocatedblocks() > self._blocks_max
         if is_above and self._was_above:
             collect_all()
@@ -63,8 +73,10 @@ class GarbageCollection:
 
 
 def collect_all() -> None:
-    """Collect the frozen objects too, and freeze the survivors."""
+    """Run a full collection that includes the frozen objects, and freeze the survivors."""
     gc.unfreeze()
     gc.collect()
     gc.freeze()
-    gc.collect()  # finds nothing; Python delays the next one in proportion to the survivors of the last
+    # This collection finds nothing. It is needed because Python delays the next full collection in proportion to the
+    # survivors of the last one, and this one has none.
+    gc.collect()

@@ -1,8 +1,11 @@
-"""Imports the HTTP API, which takes as long as all other modules of a node.
+"""Import the HTTP API with less time and memory. It takes as long as all other modules of a node together.
 
-aiohttp creates two TLS contexts when it is imported, and reads for each the certificates of all authorities that the
-system knows. No node uses them: its clients of other nodes and of a schema registry have contexts of their own.
-It also imports modules for functions that a node hardly ever calls. These are imported at the first call instead.
+When aiohttp is imported, it creates two TLS contexts and loads all the system's authorities into each. This module
+skips that loading, because a node never uses these contexts. Its clients for other nodes and for a schema registry have
+their own contexts.
+
+aiohttp also imports modules for functions that a node hardly ever calls. This module puts stand-ins in their place,
+which import the real module at the first call.
 """
 
 import ssl
@@ -19,7 +22,10 @@ RARE_FUNCTIONS: Final = {
     "idna": ("encode", "decode"),  # for names of hosts that are not ASCII
     "urllib.request": ("getproxies", "proxy_bypass"),  # for proxies that the environment names
 }
-"""Their modules take more than 1 MiB."""
+"""The modules whose import is put off, each with the functions of it that aiohttp and its libraries refer to.
+
+Together these modules take more than 1 MiB.
+"""
 
 
 def import_http_api() -> None:
@@ -31,7 +37,7 @@ def import_http_api() -> None:
 
 @contextmanager
 def _no_authorities() -> Iterator[None]:
-    """Within the block, TLS contexts do not trust the system's authorities."""
+    """Make the TLS contexts that are created within the block skip loading the system's authorities."""
 
     def trust_none(self: ssl.SSLContext) -> None:
         pass
@@ -44,14 +50,19 @@ def _no_authorities() -> Iterator[None]:
 
 
 class LateModule(ModuleType):
-    """Stands for a module, and imports it when one of `functions` is called or anything else of it is needed."""
+    """A stand-in for a module that is not imported yet.
+
+    Reading one of `functions` gives a wrapper that imports the real module when it is called. Reading any other
+    attribute imports the module at once.
+    """
 
     def __init__(self, name: str, functions: tuple[str, ...]) -> None:
         super().__init__(name)
         self._functions = functions
 
     def __getattr__(self, name: str) -> Any:
-        if name.startswith("__"):  # the import system asks for these
+        # The import system reads names such as `__path__`, and that must not import the real module.
+        if name.startswith("__"):
             raise AttributeError(name)
         if name in self._functions:
             return partial(self._call, name)
@@ -65,7 +76,7 @@ class LateModule(ModuleType):
         return import_module(self.__name__)
 
     def withdraw(self) -> None:
-        """Let later imports find the real module."""
+        """Remove this stand-in from `sys.modules`, so that later imports find the real module."""
         if sys.modules.get(self.__name__) is self:
             del sys.modules[self.__name__]
 

@@ -1,4 +1,4 @@
-"""The identity of a node's data directory: formats an empty one, and refuses one that has lost its metadata."""
+"""Format a node's empty data directory, read the identity of a formatted one, and notice lost metadata."""
 
 import asyncio
 import os
@@ -30,14 +30,18 @@ from broker.formation.voter_formation import VoterFormation, cluster_of_records,
 from kraft.background.tasks import Tasks, raise_bug
 
 ALONE_S: Final = 1.0
-"""If the quorum has no leader for this long, the node counts as started, and waits for the other voters."""
+"""How long a node waits for a quorum leader before it reports to systemd that it has started all the same.
+
+An operator starts the voters one by one, so the start of the first voter must not wait for the others.
+"""
 
 
 def format_node(config: NodeConfig, systemd: Systemd, http_tls: ssl.SSLContext | None = None) -> None:
-    """Format an empty directory (`--format`).
+    """Give an empty data directory this node's identity (`--format`).
 
-    The only voter of a cluster forms it, unless that cluster runs already. Several voters form it together, and one
-    with an empty directory joins the others again if a majority of them has data (`formation_rules.py`).
+    The only voter of a cluster forms a new cluster, unless a cluster with its id runs already. Several voters form a
+    cluster together, and a voter with an empty directory joins the others again if a majority of them has data
+    (`formation_rules.py`). Any other node only gets its `meta.properties`, and joins a cluster later.
     """
     try:
         if config.is_voter:
@@ -57,7 +61,8 @@ def format_node(config: NodeConfig, systemd: Systemd, http_tls: ssl.SSLContext |
             make_folder(config.node_directory)
             identity = MetaProperties(config.cluster_id, config.node_id, uuid.uuid4())
             write_meta_properties(config.node_directory, identity)
-        if read_formation(config.node_directory) is None:  # the node joins a cluster
+        # The node joins an existing cluster, so it must not create the first users that were planned above.
+        if read_formation(config.node_directory) is None:
             drop_users(config.node_directory)
     except OSError as error:
         raise StartError(cannot_join_quorum(error, config)) from error
@@ -66,7 +71,11 @@ def format_node(config: NodeConfig, systemd: Systemd, http_tls: ssl.SSLContext |
 async def _form_with_others(
     config: NodeConfig, cluster_id: str, systemd: Systemd, http_tls: ssl.SSLContext | None
 ) -> None:
-    """Wait for the other voters. Meanwhile the service counts as started, since an operator starts them one by one."""
+    """Form the cluster together with the other voters, or join them, and wait as long as that takes.
+
+    Meanwhile the node answers on its HTTP ports. It also reports to systemd that it has started, because an operator
+    starts the voters one by one.
+    """
     loop = asyncio.get_running_loop()
     waiting = loop.call_later(ALONE_S, systemd.started, "waits for the other voters")
     watchdog = Tasks(raise_bug).start(systemd.keep_alive(), "watchdog")
@@ -98,7 +107,10 @@ def _form_alone(config: NodeConfig) -> None:
 
 
 def _refuse_old_records(config: NodeConfig) -> None:
-    """Raise ConfigError if a new cluster would find records, which it would delete as those of unknown topics."""
+    """Raise ConfigError if the log directories hold the records of an earlier cluster.
+
+    A new cluster does not know their topics, and would remove the records from the log directories.
+    """
     if (former := cluster_of_records(config)) is not None:
         raise ConfigError(
             f"log.dirs belongs to cluster {former}, whose metadata is not in {config.metadata_directory}. Restore that "
@@ -107,6 +119,12 @@ def _refuse_old_records(config: NodeConfig) -> None:
 
 
 def identity_of(config: NodeConfig, *, may_be_empty: bool) -> tuple[MetaProperties, Formation | None]:
+    """Return the node's identity, and its formation if it has one, from the data directory.
+
+    Raise ConfigError if the directory is not formatted, belongs to another node or cluster, or is a voter's and has
+    lost its metadata. With `may_be_empty` (`--format`), a voter may have lost its metadata if other nodes can supply
+    it.
+    """
     directory = config.node_directory
     identity = read_meta_properties(directory)
     if identity is None:
@@ -140,6 +158,9 @@ def _has_journal(config: NodeConfig) -> bool:
 
 
 def name_metadata_directory(config: NodeConfig, identity: MetaProperties, journal_id: uuid.UUID | None) -> None:
-    """Give the metadata directory its `meta.properties`, unless it is a directory that has its own."""
+    """Write a `meta.properties` into the metadata directory, for Kafka's tools.
+
+    Do nothing if that directory is also the node's directory or a log directory, which have their own file.
+    """
     if journal_id is not None and config.metadata_directory not in (config.node_directory, *config.log_directories):
         name_journal(config.metadata_directory, MetaProperties(identity.cluster_id, identity.node_id, journal_id))

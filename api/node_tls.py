@@ -1,9 +1,10 @@
 """Read and check the certificates of a node before anything starts, and build its TLS contexts.
 
-The contexts of the peer link are built in kraft/peers/mutual_tls.py, but its files are checked here too, by a handshake
-of the node with itself under the rules that the other nodes apply. Refuses, with one line that names the setting: an
-unreadable or invalid file, a key with a passphrase or of another certificate, and a peer certificate without this
-node's name.
+The contexts of the peer link are built in kraft/peers/mutual_tls.py, but their files are checked here too. For that
+check the node does a handshake with itself, under the rules that the other nodes will apply.
+
+The module refuses an unreadable or invalid file, a key whose passphrase is missing, a key of another certificate, and a
+peer certificate without this node's name. Each refusal is one line that names the setting.
 """
 
 import ssl
@@ -25,15 +26,17 @@ from kraft.tls.renewed_context import RenewedContext
 from metadata.image import OPERATIONS_METADATA_VERSION, Image
 
 FLIGHTS_MAX: Final = 4
-"""A TLS 1.3 handshake takes three flights of messages, and a fourth for the session tickets."""
+"""The rounds of messages that a handshake may need. TLS 1.3 takes three, and a fourth for the session tickets."""
 
 
 class NodeTls(NamedTuple):
-    """The TLS contexts of a node.
+    """The TLS contexts of a node. A context is None if the node does not use TLS for that purpose.
 
-    `listener` is for HTTPS listeners, `proxy` for HTTP requests to other nodes (None: plain HTTP). `kafka` has those of
-    the Kafka listeners by name, `fetcher` is for this broker's connections to the replication listener of others.
-    `peer` only watches the files of the peer link, for the log.
+    - `listener` is for the HTTPS listeners.
+    - `proxy` is for HTTP requests to other nodes.
+    - `kafka` has the contexts of the Kafka listeners, by listener name.
+    - `fetcher` is for this broker's connections to the replication listeners of other brokers.
+    - `peer` makes no connections. It only watches the files of the peer link, so that their renewal is logged.
     """
 
     listener: RenewedContext | None = None
@@ -42,7 +45,7 @@ class NodeTls(NamedTuple):
     fetcher: RenewedContext | None = None
     peer: RenewedContext | None = None
     unmet: tuple[str, ...] = ()
-    """Why `ssl.cipher.suites` does not hold with these certificates."""
+    """A message for each certificate whose key fits none of `ssl.cipher.suites`, so that the setting is ignored."""
 
     @property
     def contexts(self) -> list[RenewedContext]:
@@ -51,7 +54,10 @@ class NodeTls(NamedTuple):
 
 
 def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
-    """Read and check every file; raises ConfigError. Adds a warning if other nodes may reject a certificate."""
+    """Read and check all TLS files of the node, and return its contexts. Raise ConfigError for an unusable file.
+
+    If other nodes may reject a certificate, append a warning to `warnings`.
+    """
     listener = peer = None
     unmet: list[str] = []
     if config.http_tls is not None and any(at.tls for at in config.http_listeners):
@@ -82,7 +88,10 @@ def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
 
 
 def admit_older_brokers(config: NodeConfig, tls: NodeTls, image: Callable[[], Image]) -> None:
-    """Let the replication listener offer TLS 1.3 until the cluster is upgraded, since older brokers use only that."""
+    """Let a replication listener that is limited to TLS 1.2 offer TLS 1.3 too, until the cluster is upgraded.
+
+    Brokers of older releases replicate only over TLS 1.3, and could otherwise not fetch from this broker.
+    """
     name = config.replication_listener
     if name is None or name not in tls.kafka or tls.kafka[name].current.maximum_version != ssl.TLSVersion.TLSv1_2:
         return
@@ -102,7 +111,10 @@ def admit_older_brokers(config: NodeConfig, tls: NodeTls, image: Callable[[], Im
 
 
 def _with_usable_suites(tls: ListenerTls, unmet: list[str]) -> ListenerTls:
-    """Ignore `ssl.cipher.suites` if all of its suites need another kind of key, so that no client could connect."""
+    """Return `tls`, but without its `ssl.cipher.suites` if no client could connect with them.
+
+    That happens if TLS 1.3 is off and all the suites need another kind of key. The reason is then appended to `unmet`.
+    """
     if tls.choice.has_1_3 or not tls.choice.ciphers:
         return tls
     client = client_context()
@@ -124,7 +136,10 @@ def _files(*pems: Pem | None) -> list[str]:
 
 
 def _listener_context(tls: ListenerTls) -> ssl.SSLContext:
-    """Clients' certificates are checked against the listener's authorities alone, never against those of the system."""
+    """Build the TLS context of a listener.
+
+    Clients' certificates are checked only against the listener's authorities, never against the system's authorities.
+    """
     context = server_context()
     if not tls.choice.has_1_2:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
@@ -141,9 +156,10 @@ def _listener_context(tls: ListenerTls) -> ssl.SSLContext:
 
 
 def _broker_context(tls: ListenerTls) -> ssl.SSLContext:
-    """The context for connections to other brokers, whose callers check the name in the certificate.
+    """Build the TLS context for connections to other brokers.
 
-    Without authorities, those of the own chain and of the system count.
+    The context does not check the name in the other broker's certificate, so its callers must do that. If `tls` names
+    no authorities, the context trusts this node's own certificate chain and the system's authorities.
     """
     context = client_context()
     if not tls.choice.has_1_2:
@@ -157,10 +173,11 @@ def _broker_context(tls: ListenerTls) -> ssl.SSLContext:
 
 
 def _fetcher_context(config: NodeConfig, warnings: list[str]) -> RenewedContext | None:
-    """The context for this broker's connections to the replication listener of others; None without TLS there.
+    """Return the context for connections to other brokers' replication listeners, or None if those have no TLS.
 
-    A broker is identified by the name node-<id> in its certificate (S9), with which it can move to another address. A
-    certificate that names no node must be for the broker's host.
+    Also check that other brokers would accept this broker's certificate. A broker is identified by the name node-<id>
+    in its certificate (S9), so it can move to another address. A certificate that names no node must be for the
+    broker's host.
     """
     name = config.replication_listener
     tls = None if name is None else config.kafka_tls.get(name)
@@ -171,7 +188,8 @@ def _fetcher_context(config: NodeConfig, warnings: list[str]) -> RenewedContext 
     unlimited = replace(tls, choice=TlsChoice())
     other_broker = _broker_context(unlimited)
     if tls.authorities is None and count_certificates(tls.certificate) == 1:
-        other_broker.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN  # other brokers do not have this certificate
+        # Other brokers do not have this certificate, so the check must not pass only because it trusts itself.
+        other_broker.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN
     _check_among_brokers(
         _listener_context(unlimited), other_broker, str(tls.certificate), config.node_id, warnings, host=host
     )
@@ -179,10 +197,11 @@ def _fetcher_context(config: NodeConfig, warnings: list[str]) -> RenewedContext 
 
 
 def _proxy_context(config: NodeConfig) -> RenewedContext | None:
-    """The context for requests to other nodes; it trusts only http.ssl.authorities if that is set.
+    """Return the context for HTTPS requests to other nodes, or None if the nodes use plain HTTP.
 
-    Otherwise it trusts the system's authorities, those of the peer link, and this node's own chain. Nodes whose
-    certificates come from one authority then trust each other without a further setting.
+    If `http.ssl.authorities` is set, the context trusts only those. Otherwise it trusts the system's authorities, the
+    peer link's authorities and this node's own chain. Nodes whose certificates come from one authority then trust each
+    other without a further setting.
     """
     if not config.advertised_http.tls:
         return None
@@ -216,10 +235,11 @@ def _pems(keys: str, files: TlsFiles | PeerTlsFiles) -> tuple[Pem, Pem]:
 
 
 def _check_peer_link(files: PeerTlsFiles, node_id: int, warnings: list[str]) -> None:
-    """Connect to oneself as the other nodes will.
+    """Check the peer link's certificate by a handshake of this node with itself, as other nodes will do it.
 
-    A certificate without this node's name is refused. One that these authorities did not sign, or that has expired,
-    gives only a warning: it may still work while authorities are being replaced, and a single node needs none.
+    Raise ConfigError if the certificate lacks this node's name. A certificate that has expired, or that the configured
+    authorities did not sign, causes only a warning. It may still work while authorities are being replaced, and a
+    single node needs no certificate.
     """
     tls = PeerTls(str(files.certificate), str(files.key), str(files.authorities))
     subject = f"peer.ssl.certificate={files.certificate}"
@@ -235,10 +255,12 @@ def _check_among_brokers(
     *,
     host: str | None = None,
 ) -> None:
-    """Check a handshake between the contexts; `subject` is the certificate's setting.
+    """Check by a handshake between the two contexts that other brokers would accept this node's certificate.
 
-    A certificate without this node's name is refused. Where brokers log in, one for the advertised `host` will do, and
-    others cause a warning: clients may know them.
+    `subject` names the certificate's setting in messages. An untrusted certificate causes a warning, and a certificate
+    without this node's name raises ConfigError. `host` is the advertised host, and is given if brokers log in on this
+    listener. A certificate for that host is then enough, and another name causes only a warning, because clients may
+    know the node by that name.
     """
     try:
         shown = _handshake(server_side, client_side)
@@ -259,7 +281,7 @@ def _check_among_brokers(
 
 
 def _handshake(server_side: ssl.SSLContext, client_side: ssl.SSLContext) -> dict[str, Any]:
-    """Do a handshake in memory; returns the server's certificate as the client sees it, or raises SSLError."""
+    """Do a TLS handshake in memory, and return the server's certificate as the client sees it. Raises SSLError."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = client_side.wrap_bio(to_client, to_server)
     server = server_side.wrap_bio(to_server, to_client, server_side=True)

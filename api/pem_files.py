@@ -18,8 +18,9 @@ TOO_WEAK: Final = ("EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK")
 
 
 def load_chain(context: ssl.SSLContext, certificate: Pem, key: Pem, password: str = "") -> None:
-    """Load this side's certificate chain and its key."""
-    count_certificates(certificate)  # OpenSSL would not say which of the two files is invalid
+    """Load a certificate chain and its private key into the context. Raise ConfigError if either is unusable."""
+    # Check the certificate by itself first, because OpenSSL would not say which of the two files is invalid.
+    count_certificates(certificate)
     with _file(certificate) as chain_file, _file(key) as key_file:
         try:
             # Without a callback OpenSSL would prompt for the passphrase on the terminal.
@@ -37,7 +38,7 @@ def load_chain(context: ssl.SSLContext, certificate: Pem, key: Pem, password: st
 
 
 def load_authorities(context: ssl.SSLContext, certificates: Pem) -> None:
-    """Trust these certificates."""
+    """Make the context trust these certificates. Raise ConfigError if none of them can be read."""
     with _file(certificates) as file:
         try:
             context.load_verify_locations(file)
@@ -46,14 +47,14 @@ def load_authorities(context: ssl.SSLContext, certificates: Pem) -> None:
 
 
 def count_certificates(certificates: Pem) -> int:
-    """How many there are; at least one."""
+    """Return the number of certificates in the PEM. Raise ConfigError if it has none."""
     context = client_context()
     load_authorities(context, certificates)
     return context.cert_store_stats()["x509"]
 
 
 def openssl_reason(error: OSError) -> str:
-    """OpenSSL's reason in parentheses, such as EE_KEY_TOO_SMALL, if there is one."""
+    """Return OpenSSL's reason for an error as a suffix for a message, such as " (EE_KEY_TOO_SMALL)", or ""."""
     reason = getattr(error, "reason", None)
     return f" ({reason})" if reason else ""
 
@@ -76,7 +77,10 @@ def _file(pem: Pem) -> Iterator[Path]:
 
 
 def _lines(text: str) -> str:
-    r"""PEM with the line ends that OpenSSL needs; a value in a configuration file is one line, or has `\n` in it."""
+    """Return PEM text with the line breaks that OpenSSL needs.
+
+    A value from a configuration file is a single line, or has a backslash and an "n" in the place of each line break.
+    """
     found = []
     for kind, content in _BLOCK.findall(text.replace("\\n", "\n")):
         encoded = "".join(content.split())

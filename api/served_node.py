@@ -22,17 +22,23 @@ READY_POLL_S: Final = 0.01
 FIRST_USERS_S: Final = 10.0
 DRAIN_S: Final = 5.0
 STOP_S: Final = 8.0
-"""The time for the handover and the drain together: Docker kills a container that has not stopped after 10 s."""
+"""The time for handing over leaderships and finishing requests, together, when a node stops.
+
+It is below 10 s because Docker kills a container that has not stopped by then.
+"""
 
 
 class ServedNode:
-    """Call `start`, and in the end `stop`, also if the start has failed."""
+    """A node together with its Kafka and HTTP listeners.
+
+    Call `start` first and `stop` at the end, even if `start` has failed.
+    """
 
     def __init__(self, kafka: KafkaContext) -> None:
         self.node = kafka.node
         self.kafka = kafka
         self.serving: asyncio.Task[None] | None = None
-        """Ends when Kafka clients get answers; None before `start` has returned."""
+        """A task that ends when the node begins to answer Kafka clients. It is None until `start` has returned."""
         self._listeners: list[KafkaListener | HttpListener] = []
 
     async def start(
@@ -44,13 +50,15 @@ class ServedNode:
         replication_tls: ssl.SSLContext | None = None,
         first_users: asyncio.Task[None] | None = None,
     ) -> None:
-        """Return when the logs are open. The broker registers later, since that needs a majority of the voters.
+        """Start the quorum, the listeners and the broker, and return when the logs are open.
 
-        `kafka_listeners`: each with the address that it advertises, or None if it is not advertised. An advertised port
-        of 0 stands for the port that the listener got.
-        `new_http_listeners` is called late: the import of aiohttp takes long, and the quorum elects a leader meanwhile.
-        `first_users` creates the users of a new cluster.
-        Raises StartError if a port can't be used.
+        The broker registers later, because that needs a majority of the voters. Raise StartError if a port can't be
+        used.
+        - `kafka_listeners` maps each listener to the address that it advertises, or to None if it is not advertised. An
+          advertised port of 0 stands for the port that the listener got.
+        - `new_http_listeners` creates the HTTP listeners. It is called late, because importing aiohttp takes long and
+          the quorum can elect a leader meanwhile.
+        - `first_users` is the task that creates the users of a new cluster.
         """
         try:
             await self.node.start_quorum()
@@ -77,9 +85,10 @@ class ServedNode:
         self._listeners.append(listener)
 
     async def _serve_kafka_clients(self, first_users: asyncio.Task[None] | None) -> None:
-        """Answer Kafka clients once this broker is in service, because its metadata could mislead them before.
+        """Begin to answer Kafka clients once this broker is in service, because its metadata could mislead them before.
 
-        A new cluster gets its users first, since a refused login is fatal to clients.
+        In a new cluster, also wait up to `FIRST_USERS_S` for the first users, because clients give up after a refused
+        login.
         """
         while not self.node.can_answer_clients:  # noqa: ASYNC110 - no event announces it
             await asyncio.sleep(READY_POLL_S)

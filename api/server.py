@@ -1,8 +1,8 @@
-"""The process of one node: reads the configuration, starts the node and its listeners, and runs until a signal.
+"""The process of one node: it reads the configuration, starts the node and its listeners, and runs until a signal.
 
-`served_node.py` has the order of start and stop; this module adds what only a process has: signals, systemd, the log
-file and exit codes. An invalid configuration or data directory exits with 2, a port in use or a failing disk with 1,
-each with one line on stderr.
+`served_node.py` has the order of start and stop. This module adds what only a process has: signals, systemd, the log
+file and exit codes. The exit code is 2 for an invalid configuration or data directory, and 1 for a port in use or a
+failing disk. In both cases one line on stderr says why.
 """
 
 import argparse
@@ -64,25 +64,37 @@ EXIT_USAGE: Final = 2
 STANDARD_ERROR: Final = 2
 NOT_READY_LOG_S: Final = 10.0
 KAFKA_IDLE_S: Final = 600.0
-"""As in Kafka, whose clients close idle connections after 9 minutes."""
+"""The default time after which an idle Kafka connection is closed.
+
+It is Kafka's default. Kafka's clients close their idle connections earlier, after 9 minutes.
+"""
 HTTP_IDLE_S: Final = 75.0
-"""Above the 15 to 60 s for which HTTP clients and proxies keep an idle connection in their pools."""
+"""The default time after which an idle HTTP connection is closed.
+
+It is above the 15 to 60 s for which HTTP clients and proxies keep an idle connection in their pools.
+"""
 
 
 class _Announcement(NamedTuple):
-    """What a node says when it is ready: a field of its log event, and a line on standard output."""
+    """What a node reports when it is ready.
+
+    `compiled_state` goes into the log event "ready". `ready_line` is printed on standard output, unless it is None.
+    """
 
     compiled_state: str
     ready_line: str | None
 
 
 def main(arguments: Sequence[str], parent: "ParentProcess | None" = None, *, compiled_state: str) -> int:
-    """Run one node in the foreground; returns its exit code.
+    """Run one node in the foreground, and return the exit code of the process.
 
-    `parent` is the process of `kraft up --ephemeral`. `compiled_state` says for the log whether compiled modules run.
+    `parent` is the link to `kraft up --ephemeral`, if that command started the node. `compiled_state` says whether
+    compiled modules are in use, and is only logged.
     """
-    if parent is None:  # else SIGHUP means that the parent is gone
-        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the node has certificates to read again
+    # SIGHUP asks the node to read its certificates again. Ignore it until that handler is installed, because it would
+    # end the process. With a parent, SIGHUP means that the parent is gone, and should end the process.
+    if parent is None:
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
     # A crash of the interpreter or of a library would otherwise end the node without a word in its log.
     faulthandler.enable(STANDARD_ERROR)
     options = _parse(arguments)
@@ -156,7 +168,7 @@ def _overrides(options: argparse.Namespace) -> list[str]:
 
 
 def _refuse(error: Exception, exit_code: int) -> int:
-    with contextlib.suppress(OSError):  # it may lead to a file on the disk that is full
+    with contextlib.suppress(OSError):  # stderr may be a file on the very disk that is full
         sys.stderr.write(f"kraft node: {error}\n")
     return exit_code
 
@@ -218,10 +230,13 @@ class _Process:
         admit_older_brokers(config, tls, lambda: self._node.image)
         self._served = ServedNode(KafkaContext(self._node, _kafka_settings(config), connections=self._connections))
         self._tasks = self._node.tasks.child()
-        """These end as soon as the node is asked to stop."""
+        """The background tasks of the process, which are cancelled as soon as the node is asked to stop."""
 
     async def start(self, *, is_new: bool) -> None:
-        """`is_new`: this process has formatted the node."""
+        """Install the signal handlers, and start the node, its listeners and the background tasks.
+
+        `is_new` says that this process has just formatted the node's directory.
+        """
         self._node.tasks.start(GarbageCollection().run(), "garbage collection")
         self._loop.set_exception_handler(self._on_unhandled_exception)
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -239,7 +254,7 @@ class _Process:
         )
         if self._parent is not None:
             self._parent.take_orders(self._node)
-        with contextlib.suppress(OSError):  # only Kafka's tools read it
+        with contextlib.suppress(OSError):  # only Kafka's tools read that file, so the node can run without it
             name_metadata_directory(config, self._identity, self._node.quorum.status().directory_id)
         self._tasks.start(self._announce_when_ready(), "announcement")
         self._tasks.start(self._rotate_log(), "log rotation")
@@ -248,7 +263,10 @@ class _Process:
         self._tasks.start(self._systemd.keep_alive(), "watchdog")
 
     def _on_config_change(self, config: NodeConfig) -> None:
-        """Apply settings that an operator changed at run time; the limit of file descriptors still caps connections."""
+        """Apply the connection limits that an operator has changed while the node runs.
+
+        The limits are lowered if they do not fit the process's limit of file descriptors.
+        """
         fitting = descriptors.fit_to_limit(config, descriptors.raise_limit(), [])
         self._connections.connections_max = fitting.max_connections
         self._connections.per_address_max = fitting.max_connections_per_ip
@@ -282,7 +300,11 @@ class _Process:
         ]
 
     async def run(self) -> None:
-        """Run until a signal or a failure. Raises OtherHistoryError or OlderCopyError if the node must start again."""
+        """Wait for a signal or a failure of the node. After a signal, hand over the leaderships and finish requests.
+
+        Raise OtherHistoryError if the node must start again, and OlderCopyError if its directories are an outdated
+        copy. Any other failure ends the process at once.
+        """
         await first_results((self._stop_requested.wait(), self._node.failed.wait()))
         self._tasks.cancel()
         if isinstance(error := self._node.failure, OtherHistoryError | OlderCopyError):
@@ -296,7 +318,11 @@ class _Process:
         await self._served.leave()
 
     def exit_if_failed(self) -> None:
-        """End the process at once after a bug: open requests have an unknown outcome, which no wait would change."""
+        """End the process at once if the node has failed, for example through a bug or a disk error.
+
+        Open requests get no time to finish, because their outcome is unknown and no wait would change that.
+        OtherHistoryError and OlderCopyError are left to `run`.
+        """
         error = self._node.failure
         if error is None or isinstance(error, OtherHistoryError | OlderCopyError):
             return
@@ -325,7 +351,11 @@ class _Process:
         return None if self._node.broker_epoch is None else self._node.image.access.users
 
     async def _announce_when_ready(self) -> None:
-        """Tell systemd and the log why the node is not ready, and then that it is."""
+        """Wait until the node is ready, and then report that to systemd, the log and standard output.
+
+        Meanwhile, report why the node is not ready. If the quorum has no leader for `ALONE_S`, report to systemd that
+        the node has started, because the other voters may be started only after this one.
+        """
         log_at_s = self._loop.time() + NOT_READY_LOG_S
         alone_at_s = self._loop.time() + ALONE_S
         while reasons := self._node.readiness():
@@ -349,7 +379,8 @@ class _Process:
             code=self._announcement.compiled_state,
         )
         if self._announcement.ready_line is not None:
-            # Past Python's buffer, where a line that has failed would fail again at the exit, and change its code.
+            # Bypass Python's buffer. A line that could not be written would stay there, fail again when the process
+            # exits, and change the exit code.
             with contextlib.suppress(OSError):  # a reader that has left, or a full disk, must not stop the node
                 os.write(sys.stdout.fileno(), f"{self._announcement.ready_line}\n".encode())
 

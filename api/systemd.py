@@ -1,7 +1,7 @@
-"""Reports the state of this process to systemd: started, stopping, alive (`Type=notify`, `WatchdogSec=`).
+"""Report the state of this process to systemd: started, stopping, alive (`Type=notify`, `WatchdogSec=`).
 
-The protocol of sd_notify(3): a datagram with lines of KEY=VALUE to the socket that NOTIFY_SOCKET names. Without that
-variable nothing is sent. A failure to send never harms the node: systemd then acts on its own timeouts.
+The protocol is that of sd_notify(3): a datagram with lines of KEY=VALUE goes to the socket that NOTIFY_SOCKET names.
+Without that variable nothing is sent. A failure to send is ignored, and systemd then acts on its own timeouts.
 """
 
 import asyncio
@@ -16,7 +16,11 @@ WATCHDOG_PID: Final = "WATCHDOG_PID"
 
 
 class Systemd:
-    """`watchdog_s`: systemd ends the process after this long without a message; None: it does not watch."""
+    """Sends the state of this process to systemd's socket at `address`, or does nothing if `address` is None.
+
+    `watchdog_s` is the time without a keep-alive message after which systemd ends the process, or None without a
+    watchdog.
+    """
 
     def __init__(self, address: str | None, *, watchdog_s: float | None = None) -> None:
         self._address = address
@@ -25,13 +29,13 @@ class Systemd:
 
     @classmethod
     def of(cls, environ: Mapping[str, str], pid: int) -> "Systemd":
-        """The manager that started the process `pid` with this environment."""
+        """Create the notifier for the process `pid` from the environment variables that systemd has set, if any."""
         interval = environ.get(WATCHDOG, "")
         is_watched = interval.isdecimal() and int(interval) > 0 and environ.get(WATCHDOG_PID, str(pid)) == str(pid)
         return cls(environ.get(SOCKET) or None, watchdog_s=int(interval) / 1e6 if is_watched else None)
 
     def started(self, status: str) -> None:
-        """Let `systemctl start` return; `status` is what `systemctl status` shows."""
+        """Report that the service has started, so that `systemctl start` returns. `systemctl status` shows `status`."""
         self._send_once(f"READY=1\nSTATUS={status}")
 
     def starting(self, status: str) -> None:
@@ -41,7 +45,10 @@ class Systemd:
         self._send_once("STOPPING=1\nSTATUS=stopping")
 
     async def keep_alive(self) -> None:
-        """Show systemd that the event loop runs, twice as often as needed, until cancelled."""
+        """Send keep-alive messages to systemd's watchdog, twice as often as it requires, until cancelled.
+
+        The messages show that the event loop runs. Without a watchdog, return at once.
+        """
         while self._address is not None and self._watchdog_s is not None:
             self._send("WATCHDOG=1")
             await asyncio.sleep(self._watchdog_s / 2)
@@ -54,6 +61,7 @@ class Systemd:
     def _send(self, message: str) -> None:
         if self._address is None:
             return
+        # A leading "@" stands for a socket in Linux's abstract namespace.
         address = "\0" + self._address[1:] if self._address.startswith("@") else self._address
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
             sender.settimeout(0)

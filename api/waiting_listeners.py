@@ -1,6 +1,6 @@
-"""Answers on the HTTP ports while a voter waits for the other voters, before there is a node that could serve them.
+"""Answer on the HTTP ports while a voter waits for the other voters, before there is a node that could serve them.
 
-That wait has no limit, and a supervisor that found the port closed would restart the process again and again. So
+That wait has no time limit, and a supervisor that found the port closed would restart the process again and again. So
 `/healthz` gets 200. Every other request gets 503 with the reasons for the wait, and its connection is closed.
 """
 
@@ -20,14 +20,20 @@ CONNECTION_S: Final = 5.0
 CONNECTIONS_MAX: Final = 100
 HEAD_BYTES_MAX: Final = 256 * 1024
 RETRIABLE: Final = 50003
-"""The HTTP API's error code for "try again"; that API is imported later, while the quorum elects its leader."""
+"""The HTTP API's error code for "try again".
+
+It is repeated here because that API is slow to import, and is imported only later, while the quorum elects its leader.
+"""
 
 Reasons = Callable[[], list[str]]
 
 
 @contextlib.asynccontextmanager
 async def answering(listeners: Iterable[Listener], tls: ssl.SSLContext | None, reasons: Reasons) -> AsyncIterator[None]:
-    """Answer at these addresses within the block; raises StartError if a port can't be used."""
+    """Answer HTTP requests at these listeners while the block runs. Raise StartError if a port can't be used.
+
+    `reasons` returns what the node is waiting for, which goes into the 503 answers.
+    """
     loop, servers, transports = asyncio.get_running_loop(), list[asyncio.Server](), set[asyncio.Transport]()
     try:
         for at in listeners:
@@ -53,13 +59,17 @@ async def answering(listeners: Iterable[Listener], tls: ssl.SSLContext | None, r
 
 
 class _Connection(asyncio.Protocol):
-    """Answers one request. The client closes the connection, because an unread body would make this side reset it."""
+    """A connection that answers one HTTP request.
+
+    If the request may have a body, the client is left to close the connection. Closing it here with an unread body
+    would reset the connection.
+    """
 
     def __init__(self, transports: set[asyncio.Transport], reasons: Reasons) -> None:
         self._transports = transports
         self._reasons = reasons
         self._head: bytes | None = b""
-        """None once the request is answered."""
+        """The bytes of the request that have arrived so far, or None once the request is answered."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)

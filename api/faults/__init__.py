@@ -1,1 +1,1 @@
-"""Faults that a test asks for, in the nodes of `kraft up --ephemeral` only."""
+"""Faults that a test can inject into a node. Only the nodes of `kraft up --ephemeral` have them."""

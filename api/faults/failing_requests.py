@@ -1,7 +1,8 @@
-"""Requests that fail because a test asks for it: the client gets the error, and nothing else happens.
+"""Make requests fail because a test asks for it. The client gets the error, and the request has no other effect.
 
-A fault is a pipe with a byte for each request that must fail. All nodes of the cluster read from it, so that together
-they refuse the right number of requests, whichever of them a client asks. Followers' fetches never fail.
+A fault comes with a pipe that holds one byte for each request that must fail. All nodes of the cluster read from the
+same pipe, so together they refuse the right number of requests, whichever node a client asks. Followers' fetches never
+fail.
 """
 
 import os
@@ -32,37 +33,43 @@ from wire.messages.headers import RequestHeader
 from wire.schema import NO_UUID
 
 HTTP_APIS: Final = {QuotaKey.PRODUCER_BYTE_RATE: ApiKey.PRODUCE, QuotaKey.CONSUMER_BYTE_RATE: ApiKey.FETCH}
-"""The Kafka API whose faults also apply to an HTTP route, by the quota that the route uses."""
+"""Maps the quota that an HTTP route uses to the Kafka API whose faults also apply to that route."""
 ERROR_OF_WHOLE: Final = frozenset(
     {ApiKey.API_VERSIONS, ApiKey.DESCRIBE_CLUSTER, ApiKey.LIST_GROUPS, ApiKey.LIST_TRANSACTIONS}
 )
-"""APIs whose requests name no topic or group that an error could be about, so that the whole request fails."""
+"""The APIs that fail as a whole, because their requests name no topic or group that could carry the error."""
 
 
 class Fault(NamedTuple):
     error: RefusedError
     pipe: int
-    """The end to read from; a byte allows to refuse one request."""
+    """The reading end of the fault's pipe. Each byte that this node reads from it makes one request fail."""
 
 
 class FailingRequests:
-    """The faults of one node by API, in the order in which they take effect."""
+    """The pending faults of one node, and the wrappers that make Kafka and HTTP requests fail with them.
+
+    The faults of one API take effect in the order in which they were added.
+    """
 
     def __init__(self) -> None:
         self._faults: dict[int, deque[Fault]] = {}
 
     def add(self, api: str, error: str, pipe: int) -> None:
-        """Fail requests of an API (`produce`, `OffsetCommit`) with one of Kafka's errors; raises ValueError."""
+        """Make requests of an API fail with one of Kafka's errors, as long as `pipe` has bytes.
+
+        `api` is a name such as `produce` or `OffsetCommit`. Raise ValueError for an unknown API or error.
+        """
         key, code = _api_key(api), _error_code(error)
         fault = Fault(RefusedError(code, f"{code.name}: a test asked for this error"), pipe)
         self._faults.setdefault(key, deque()).append(fault)
 
     def served(self, apis: Mapping[int, ServedApi]) -> Mapping[int, ServedApi]:
-        """The Kafka APIs, which fail when it is their turn."""
+        """Return the Kafka APIs with their handlers wrapped, so that a request fails while its API has a fault."""
         return {key: api._replace(handle=self._failing(ApiKey(key), api.handle)) for key, api in apis.items()}
 
     def middleware(self) -> Callable[..., Awaitable[web.StreamResponse]]:
-        """The middleware that fails clients' HTTP requests to write and read records."""
+        """Return the aiohttp middleware that applies produce and fetch faults to clients' HTTP requests."""
 
         @web.middleware
         async def fail(
@@ -77,10 +84,10 @@ class FailingRequests:
         return fail
 
     def _take(self, key: int) -> RefusedError | None:
-        """The error for this request, if one is left in the pipe."""
+        """Use up one failure of the API `key` and return its error, or return None if no failure is left."""
         faults = self._faults.get(key)
         while faults:
-            if os.read(faults[0].pipe, 1):  # never waits: the other end is closed
+            if os.read(faults[0].pipe, 1):  # never blocks, because the writing end is closed
                 return faults[0].error
             os.close(faults.popleft().pipe)
         self._faults.pop(key, None)
@@ -93,7 +100,8 @@ class FailingRequests:
             if key is ApiKey.FETCH:
                 return self._fetched(handle(caller, header, request), request)
             if key is ApiKey.METADATA and not request.topics:
-                return handle(caller, header, request)  # asks for brokers: the answer has no place for an error
+                # The request names no topic, so its answer has no place for an error.
+                return handle(caller, header, request)
             if (error := self._take(key)) is None:
                 return handle(caller, header, request)
             return _refused(key, handle, (caller, header, request), error)
@@ -101,7 +109,11 @@ class FailingRequests:
         return answer
 
     def _fetched(self, answer: Answer, request: FetchRequest) -> Answer:
-        """The answer to a consumer; an error takes the place of the first records, which stay for the next fetch."""
+        """Return the answer to a fetch, with its records replaced by an error if a fetch fault is pending.
+
+        The fetch has run as usual, and the records stay in the log for the consumer's next fetch. An answer without
+        partitions and an answer to a follower are unchanged, and use up no failure.
+        """
 
         def complete(response: FetchResponse) -> FetchResponse:
             if not any(topic.partitions for topic in response.responses):
@@ -125,7 +137,10 @@ class FailingRequests:
 
 
 class _NoRights(Rights):
-    """Refuses everything with one error, so that each API answers it in its own way."""
+    """Rights that refuse every operation with the injected error.
+
+    The code for denied access then builds the answer, so that each API reports the error in its own format.
+    """
 
     __slots__ = ("_error",)
 
@@ -176,5 +191,5 @@ def _error_code(name: str) -> ErrorCode:
 
 
 def _plain(name: str) -> str:
-    """`OffsetCommit`, `offset_commit` and `OFFSET_COMMIT` name the same."""
+    """Normalise a name, so that `OffsetCommit`, `offset_commit` and `OFFSET_COMMIT` are equal."""
     return name.replace("_", "").replace("-", "").lower()

@@ -1,7 +1,7 @@
-"""The process that holds this node: it sends orders over a socket, and the node ends with that process.
+"""A test node's link to its parent process, which sends orders over a socket. The node ends when the parent does.
 
-An order is a JSON object `{"do": ..., ...}`, and each gets an answer, `{}` or `{"error": text}`, before the next one
-comes. No listener leads here, so clients cannot cause a fault.
+An order is a JSON object `{"do": ..., ...}`. Each order gets an answer, `{}` or `{"error": text}`, before the next
+order comes. No listener of the node leads to this code, so clients cannot cause a fault.
 """
 
 import asyncio
@@ -26,9 +26,9 @@ _log: Final = logger()
 
 
 class MovedClock(SystemClock):
-    """This machine's clocks, with a wall time that a test can move instead of waiting for retention.
+    """This machine's clocks, with a wall clock that a test can move instead of waiting for retention.
 
-    Deadlines keep the real time.
+    The monotonic clock is not moved, so deadlines keep the real time.
     """
 
     def __init__(self) -> None:
@@ -39,7 +39,7 @@ class MovedClock(SystemClock):
 
 
 class ParentProcess:
-    """This node's end of the socket, and the faults that it has caused."""
+    """Carries out the parent process's orders in this node, and holds the faults and the clock that they change."""
 
     def __init__(self, channel: socket.socket) -> None:
         self.failing = FailingRequests()
@@ -55,7 +55,7 @@ class ParentProcess:
         }
 
     def take_orders(self, node: Node) -> None:
-        """Carry out orders from now on."""
+        """Begin to read orders from the socket, and to carry them out on `node`."""
         self._node = node
         node.clock_check.is_shared = True
         self._channel.settimeout(0)
@@ -101,12 +101,16 @@ class ParentProcess:
         self.failing.add(api, error, pipe)
 
     async def _set_clock(self, *, ahead_ms: int) -> None:
-        """Give a node that starts the time of the others, before it compares stored due times with its clock."""
+        """Set the wall clock of a starting node as far ahead as the other nodes' clocks are.
+
+        This must happen before the node compares stored due times with its clock.
+        """
         self._clock.ahead_ms = ahead_ms
 
     async def _move_time(self, *, ahead_ms: int) -> None:
         skipped_ms, self._clock.ahead_ms = ahead_ms - self._clock.ahead_ms, ahead_ms
-        # The monotonic clock stays, or all sessions would end. So the queues, which count by it, are told.
+        # The monotonic clock is not moved, because all sessions would end. Queues measure their times by that clock, so
+        # they must skip the time themselves.
         if (queues := self._node.shares.running_leader) is not None and skipped_ms > 0:
             queues.skip_time(skipped_ms)
         self._node.apply_retention()
