@@ -1,1 +1,1 @@
-"""The HTTP API: Confluent's REST v3 resources, the v2 routes over the same handlers, and pull-fetch."""
+"""The HTTP API: the resources of Confluent's REST API v3, the v2 routes on the same handlers, and reads by offset."""

@@ -1,8 +1,11 @@
-"""The aiohttp application of a node, and what it does around every handler.
+"""The aiohttp application of a node, and the steps that it runs around every handler.
 
-It answers errors as JSON with a code and a message (404 and 405 too), logs bugs and answers them with 500, compresses
-answers if the client accepts that, and releases the request's bytes in flight once the answer is sent.
-Invariants: a failure is never answered with 200, except to an `EventSource`; bad input never with 500.
+The application answers errors as JSON with a code and a message, also 404 and 405. It logs bugs and answers them with
+500. It compresses answers if the client accepts that, and releases the request's bytes in flight once the answer is
+sent.
+
+Invariants: bad input is never answered with 500. A failure is never answered with 200, except to a browser's
+`EventSource`, which would not reconnect after any other status (`streams/reconnection.py`).
 """
 
 from __future__ import annotations
@@ -66,11 +69,11 @@ if TYPE_CHECKING:
 _log: Final = logger(api="http")
 
 FATAL_PACKAGES: Final = ("broker", "logstore")
-"""A broken invariant in their code stops the node."""
+"""The packages in which a failed assertion stops the node, because the node's state may then be wrong."""
 
 
 def create_app(node: Node, settings: HttpSettings) -> web.Application:
-    """Create the application of one node; one or several `HttpListener` serve it."""
+    """Create the application of one node. One or several `HttpListener` objects serve it."""
     app = web.Application(client_max_size=settings.body_bytes_max)
     context = app[CONTEXT] = Context(node, settings)
     instances = app[INSTANCES] = Instances(context)
@@ -104,7 +107,10 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
 
 
 def _serve_record_calls(context: Context) -> None:
-    """Take the writes and reads that other nodes forward; they count against this node's limit of bytes in flight."""
+    """Serve the writes and reads that other nodes forward over the record link.
+
+    Their bytes count against this node's limit of bytes in flight, as those of HTTP requests do.
+    """
     incoming = context.node.calls.records.incoming
     incoming.serve(AppendRecords, partial(append_records, context.node, context.in_flight))
     incoming.serve(FetchRecords, partial(answer_fetch, context))
@@ -112,6 +118,7 @@ def _serve_record_calls(context: Context) -> None:
 
 
 async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Run the handler of a request and finish its answer. Every request of the application passes through here."""
     context = context_of(request)
     request_bytes = count_request_bytes(context.in_flight)
     try:
@@ -128,7 +135,11 @@ async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
 
 
 async def _compress_and_send(request: web.Request, response: web.Response, request_bytes: RequestBytes) -> None:
-    """Compress an answer that is worth it, and send a large one while its bytes count as in flight."""
+    """Compress the answer if that is worthwhile, and send it from here if it is still large.
+
+    A large answer is sent here so that its bytes count as in flight until they have left. A small answer is sent later,
+    after `_answer` has returned it.
+    """
     await compress(request, response)
     if isinstance(body := response.body, bytes) and len(body) > LARGE_BYTES:
         request_bytes.set_answer(len(body))
@@ -140,8 +151,8 @@ async def _compress_and_send(request: web.Request, response: web.Response, reque
 async def _handle(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Return the handler's answer, or the error answer for its exception.
 
-    A broken invariant of the broker or of its logs (an AssertionError raised in their code) also stops the node, whose
-    state may be wrong. A bug in the HTTP API itself costs one request.
+    An AssertionError in the code of the broker or its logs is a broken invariant. It also stops the node, whose
+    state may be wrong. A bug in the HTTP API itself fails only this request.
     """
     try:
         return await admit(request, handler)
@@ -154,6 +165,7 @@ async def _handle(request: web.Request, handler: Handler) -> web.StreamResponse:
         error = doubt_login(node, route, error, has_password=has_password)
     if request.writer.output_size > 0:
         raise ConnectionResetError("an answer has begun: another one cannot follow it")
+    # The forwarding node learns from this field that nothing was done, so that it may retry at another node.
     if isinstance(error, StaleRouteError) and is_forwarded(request):
         error.details["stale_route"] = True
     quiet_challenge(request, error)
@@ -162,6 +174,7 @@ async def _handle(request: web.Request, handler: Handler) -> web.StreamResponse:
 
 
 def _as_api_error(request: web.Request, failure: Exception) -> ApiError:
+    """Translate any exception of a handler into an error answer. An unexpected exception is logged and becomes 500."""
     if isinstance(failure, ApiError):
         return failure
     if isinstance(failure, RefusedError):
@@ -177,7 +190,7 @@ def _as_api_error(request: web.Request, failure: Exception) -> ApiError:
 
 
 def _raising_package(failure: Exception) -> str:
-    """Return the top-level package whose code raised it."""
+    """Return the name of the top-level package whose code raised the exception."""
     trace = failure.__traceback__
     while trace is not None and trace.tb_next is not None:
         trace = trace.tb_next

@@ -1,8 +1,10 @@
-"""A port that serves the application, with deadlines and limits against clients that only occupy it.
+"""A port that serves the application, with deadlines and limits against clients that only occupy connections.
 
-Adds what aiohttp lacks: a deadline for request heads, and a check every second whether clients read their answers.
-Connections beyond the limits get 429 and are closed. Invariants: a connection is closed if any of its request heads is
-incomplete after `header_deadline_s`; it is counted once, from accept to close.
+This module adds what aiohttp lacks: a deadline for request heads (the request line and the headers), and a check every
+second whether clients read their answers. Connections beyond the limits get 429 and are closed.
+
+Invariants: a connection is closed if any of its request heads is still incomplete after `header_deadline_s`. Each
+connection is counted exactly once, from its accept to its close.
 """
 
 from __future__ import annotations
@@ -32,18 +34,24 @@ if TYPE_CHECKING:
     from api.http.routing.context import Context
 
 CHECK_S: Final = 1.0
+"""How often a listener checks that its clients read their answers."""
 HEADER_BYTES_MAX: Final = 65 * 1024
-"""Of one header. A token may have 64 KiB, since providers list all groups of its user in it."""
+"""The size limit of one header. A token may have 64 KiB, because providers list all groups of the user in it."""
 HEAD_BYTES_MAX: Final = 256 * 1024
-"""Of a request head that is still incomplete."""
+"""How many bytes of an incomplete request head a client may send before its connection is aborted."""
 SURPLUS_WAIT_S: Final = 0.5
+"""How long a connection beyond the limits may take to send its request before it is refused anyway."""
 SURPLUS_WAITING_MAX: Final = 128
+"""How many connections beyond the limits may wait at once. Further connections are refused without a wait."""
 
 _log: Final = logger(api="http")
 
 
 class _SurplusConnection:
-    """A connection beyond the limits. It waits a moment for its request, which decides how it is refused."""
+    """A connection beyond the limits, which will be refused.
+
+    It first waits a moment for the client's request, because the request decides whether the client gets a 429.
+    """
 
     def __init__(self, transport: asyncio.Transport, waiting: set[asyncio.Transport]) -> None:
         self._transport = transport
@@ -54,7 +62,10 @@ class _SurplusConnection:
             self.refuse(b"")
 
     def refuse(self, request: bytes) -> None:
-        """Close the connection. An `EventSource` gets no answer: it tries again then, but never after a 429."""
+        """Answer with 429 and close the connection. `request` has the bytes that the client has sent, if any.
+
+        A browser's `EventSource` gets no answer, because it reconnects after a closed connection but never after a 429.
+        """
         self._timer.cancel()
         self._waiting.discard(self._transport)
         if not self._transport.is_closing():
@@ -86,7 +97,9 @@ class GuardedConnection(PinnedConnection):
         self._head_timer: asyncio.TimerHandle | None = None
         self._head_bytes = 0
         self._address: str | None = None
+        """The client's address while the connection is counted. None for a surplus connection, and after the close."""
         self._payload: Any = None
+        """The body of the latest request, which shows whether arriving bytes belong to that body or to a new head."""
         self._surplus: _SurplusConnection | None = None
         self.batch_sample = BatchSample()
 
@@ -117,16 +130,17 @@ class GuardedConnection(PinnedConnection):
             self._unsent = None
 
     def count_unsent(self) -> None:
-        """Count from now on what the client has not read of a large answer."""
+        """Count the unsent rest of a large answer as bytes in flight, without waiting for the next periodic check."""
         if self._unsent is not None:
             self._unsent.count()
 
     def check_progress(self, now_s: float) -> None:
-        """Check, once a second, whether the client reads its answers."""
+        """Abort the connection if the client has stopped reading its answers. The listener calls this every second."""
         if self._unsent is not None:
             self._unsent.check_progress(now_s)
 
     def data_received(self, data: bytes) -> None:
+        """Pass the bytes to aiohttp's parser, and start or stop the deadline for the current request head."""
         if self._surplus is not None:
             self._surplus.refuse(data)
         if self._address is None:
@@ -142,6 +156,7 @@ class GuardedConnection(PinnedConnection):
             self._head_goes_on(len(data))
 
     def _head_goes_on(self, size: int) -> None:
+        """Count `size` more bytes of an incomplete request head, and abort the connection if the head is too large."""
         self._head_bytes += size
         if self._head_timer is None:
             self._await_head()
@@ -149,6 +164,7 @@ class GuardedConnection(PinnedConnection):
             self.transport.abort()
 
     def _await_head(self) -> None:
+        """Start the timer within which the next request head must be complete."""
         deadline_s = self._context.settings.header_deadline_s
         self._head_timer = asyncio.get_running_loop().call_later(deadline_s, self._head_is_late)
 
@@ -168,9 +184,10 @@ class GuardedConnection(PinnedConnection):
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        """Send the answer; in JSON also where aiohttp refuses a request by itself (an unknown `Expect`)."""
+        """Send the answer. An error that aiohttp raises by itself, such as for an unknown `Expect`, is sent as JSON."""
         if type(resp) is web.Response:
-            is_for_page = "Origin" in request.headers or self._context.settings.allowed_origins  # `cross_origin.py`
+            # `send_at_once` skips aiohttp's signals, and `cross_origin.py` adds the CORS headers in such a signal.
+            is_for_page = "Origin" in request.headers or self._context.settings.allowed_origins
             if not is_for_page and self.send_at_once(request, resp):
                 return resp, False
         elif isinstance(resp, web.HTTPException):
@@ -201,8 +218,10 @@ class GuardedConnection(PinnedConnection):
 
 
 class GuardedServer(web.Server):
+    """The factory that creates a `GuardedConnection` for each socket that a listener accepts."""
+
     def __init__(self, app: web.Application, count: ConnectionCount) -> None:
-        # As aiohttp's own runner does, which does not allow another class of connections.
+        # aiohttp's `AppRunner` builds its server in this way too, but it allows no other class of connections.
         dispatcher: Any = app[DISPATCHER]
         super().__init__(dispatcher.handle, request_factory=dispatcher.make_request)
         self._count = count
@@ -224,7 +243,10 @@ class GuardedServer(web.Server):
 
 
 class HttpListener:
-    """One address that serves an application; several can share one. The last one to stop cleans it up."""
+    """A host and port on which the node serves its HTTP application.
+
+    Several listeners can share one application. The last listener to stop cleans the application up.
+    """
 
     def __init__(
         self,
@@ -247,7 +269,7 @@ class HttpListener:
 
     @property
     def port(self) -> int:
-        """The port in use; the system chooses it if 0 was configured."""
+        """The port on which the listener accepts connections. The system chooses it if port 0 was configured."""
         assert self._server is not None, "not started"
         port: int = self._server.sockets[0].getsockname()[1]
         return port
@@ -284,8 +306,8 @@ class HttpListener:
     async def drain(self, timeout_s: float) -> None:
         """Accept no more connections, answer long polls, and give requests in progress `timeout_s` to finish.
 
-        Open connections are closed a moment after the port: a node with old metadata, which still forwards to this one,
-        then gets an answer. If the connection closed during its request, the outcome would be unknown (S15).
+        Open connections are closed a moment after the port, so that a node that still forwards here by old metadata
+        gets an answer. If the connection closed during its request, the outcome would be unknown (S15).
         """
         if self._server is None or self._connections is None:
             return
@@ -311,6 +333,7 @@ class HttpListener:
 
 
 def _encode_response(error: ApiError) -> bytes:
+    """Return a 429 error as the raw bytes of an HTTP answer, for a connection that aiohttp does not serve."""
     response = error_reply(error)
     body = response.body
     assert isinstance(body, bytes)

@@ -1,7 +1,9 @@
-"""All routes of the HTTP API. Every other listing of the API is derived from `routes`.
+"""All routes of the HTTP API. Every other listing of the API is derived from the function `routes`.
 
-A node imports the code of its routes in `STAGES`: it begins with the first, and goes on to the next when a request
-matches none of the routes that it has. So a cluster whose clients speak Kafka's protocol holds little of this API.
+A node imports the code of its routes in `STAGES`. It begins with the first stage, and loads the next stage when a
+request matches none of the routes that it has. So a node whose clients use Kafka's protocol never loads most of this
+API.
+
 Invariant: no route of one stage matches a request that is meant for a route of a later stage.
 """
 
@@ -23,7 +25,7 @@ def _state_and_record_routes() -> list[Route]:
 
 
 def routes() -> list[Route]:
-    """Return the routes in the order of matching: those that clients call most often come first."""
+    """Return all routes in the order in which they are matched. The routes that clients call most often come first."""
     from api.http.route_tables import (  # noqa: PLC0415 - see the module's docstring
         access,
         console,
@@ -46,3 +48,4 @@ def routes() -> list[Route]:
 
 
 STAGES: Final = (_state_routes, _state_and_record_routes, routes)
+"""The functions that load the routes step by step. Each returns the routes of the previous function and more."""

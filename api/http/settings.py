@@ -17,65 +17,95 @@ MIB = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class HttpSettings:
-    """Limits and deadlines; each field gives the reason for its default."""
+    """The limits, deadlines and access settings of a node's HTTP API, with the reasons for their defaults."""
 
     header_deadline_s: float = default_of("http.header.timeout.ms") / 1000
-    """Honest clients send a request head within milliseconds; a slower one is a slow-loris attack."""
+    """How long a client may take to send a request head.
+
+    Honest clients need only milliseconds, so a slower client is treated as a slow-loris attack.
+    """
     body_deadline_s: float = default_of("http.body.timeout.ms") / 1000
-    """For a whole body: 16 MiB in half a minute is a bad mobile connection."""
+    """How long a client may take to send a whole body. 16 MiB in half a minute is a bad mobile connection."""
     stream_idle_s: float = 300.0
-    """A chunked produce stream may pause between records; after this long without a byte it is closed."""
+    """How long a chunked produce stream may send no byte before it is closed. Streams may pause between records."""
     response_deadline_s: float = 60.0
-    """A client that reads nothing for this long keeps memory from others."""
+    """How long a client may read nothing of its answer before it is disconnected, because the answer holds memory."""
     linger_s: float = 2.0
-    """How long to discard the rest of a body after an early answer: the client can then read it instead of a reset."""
+    """How long the node discards the rest of a body after it has answered early.
+
+    If the node closed the connection at once, the client would see a reset instead of the answer.
+    """
     drain_kept_s: float = 0.3
-    """How long a stopping node still answers on open connections: by then every node knows the new leaders."""
+    """How long a stopping node still answers on open connections, so that other nodes can learn the new leaders."""
     keepalive_s: float = 75.0
-    """Longer than common clients and proxies keep an idle connection (15 to 60 s)."""
+    """How long an idle connection stays open. It is longer than in common clients and proxies (15 to 60 s)."""
     body_bytes_max: int = default_of("http.body.max.bytes")
-    """Of a body, or of one document in a stream, also after inflation: enough for 10,000 JSON records of 1 KiB."""
+    """The size limit of a body, or of one document in a stream. It also applies after decompression.
+
+    The default is enough for 10,000 JSON records of 1 KiB.
+    """
     in_flight_bytes_max: int = default_of("queued.max.request.bytes")
-    """Of all bodies held at one time, sixteen of the largest; beyond it the answer is 429."""
+    """The limit on all bodies and answers that the node holds at one time. Requests beyond it get 429.
+
+    The default is enough for sixteen of the largest bodies.
+    """
     connections_per_address_max: int = default_of("max.connections.per.ip")
-    """More than any pooled client opens; enough for a benchmark with 1,000 connections from one host."""
+    """How many connections one client address may have.
+
+    The default is more than any pooled client opens, and enough for a benchmark with 1,000 connections from one host.
+    """
     connections_max: int = default_of("max.connections")
-    """An idle connection costs about 10 KiB."""
+    """How many connections all clients together may have. An idle connection costs about 10 KiB."""
     fetch_bytes_max: int = default_of("fetch.max.bytes")
-    """Caps max_bytes: encoding more at once would block the event loop."""
+    """The upper limit for a read's `max_bytes`, because encoding more at once would block the event loop."""
     fetch_timeout_s: float = 1.5
-    """A fetch is answered this long after its own timeout at the latest, whatever happens to the leader (L1)."""
+    """How long after its own timeout a fetch is answered at the latest, whatever happens to the leader (L1)."""
     admin_timeout_s: float = 30.0
-    """Kafka's request.timeout.ms; an election of the quorum takes one or two seconds of it."""
+    """How long an admin request waits for the controller.
+
+    The default is that of Kafka's `request.timeout.ms`. An election in the quorum takes one or two seconds of it.
+    """
     leader_wait_s: float = 2.0
     """How long a request waits for the election of a leader, within its own timeout."""
     former_leader_wait_s: float = 2.0
-    """How long to wait for the answer of a former leader: after that it is paused, cut off or down."""
+    """How long a forwarded write still waits for a broker that has lost its leadership.
+
+    A broker that has not answered by then is taken to be paused, cut off or down.
+    """
     unknown_topic_wait_s: float = 0.25
-    """How long to wait for an unknown topic: other nodes learn of a new one some milliseconds later."""
+    """How long a request waits for an unknown topic, because nodes learn of a new topic some milliseconds apart."""
     first_receipt_wait_s: float = 0.025
-    """After the first document of a chunked body: how long to wait for its end before the answer becomes a stream."""
+    """How long the node waits for a chunked body to end after its first document, before it answers as a stream."""
     batch_entries_max: int = 10_000
+    """How many entries one `records:batch` request may have."""
     batch_records_max: int = 50_000
-    """Records per request: about a quarter of a second of work on the event loop."""
+    """How many records one request may have. This many take about a quarter of a second on the event loop."""
     own_hosts: frozenset[str] = frozenset()
     """The host names of this node's listeners, in lower case, as clients may name them in `Host`."""
     allowed_hosts: frozenset[str] = frozenset()
-    """More names for this node (`http.allowed.hosts`), in lower case; pages there may change something."""
+    """Further host names of this node (`http.allowed.hosts`), in lower case. Web pages on these hosts may write."""
     allowed_origins: frozenset[str] = frozenset()
     """The origins whose web pages may use the API like any other client (`http.allowed.origins`), in lower case."""
     receipts_have_date_times: bool = False
-    """Whether receipts have RFC 3339 instead of milliseconds (`http.receipt.timestamp.format`)."""
+    """Whether write receipts show timestamps as RFC 3339 text, not as ms (`http.receipt.timestamp.format`)."""
     schema_registry_url: str = field(default="", repr=False)
-    """Where the schemas of records are, perhaps with a user and a password; empty: nowhere."""
+    """The URL of an external schema registry, which may include a user and a password. Empty if there is none."""
     needs_login: bool = False
-    """Whether other machines reach the node. Their clients must then log in, even while access control is off."""
+    """Whether clients on other machines must log in, even while access control is off.
+
+    The server sets it if other machines can reach a listener, unless the operator has allowed insecure listeners.
+    """
     principal_of_certificate: Callable[[bytes], str] | None = None
-    """The principal for a client's certificate in DER; None: clients show none (`http.ssl.client.auth`)."""
+    """The function that maps a client's certificate (in DER) to its principal.
+
+    None if the listeners do not ask clients for certificates (`http.ssl.client.auth`).
+    """
     scheme: str = "http"
     """The scheme of all nodes' advertised listeners, for X-Leader-Url and forwarding."""
     proxy_ssl: SSLContext | None = None
-    """Trusted authorities for forwarding over https."""
+    """The TLS context with the authorities that this node trusts when it forwards requests over https."""
     backlog: int = 1024
-    """The length of the queue of connections to accept. With a shorter one, 1,000 clients that connect at once wait 1.5
-    s."""
+    """The length of the kernel's queue of connections that wait to be accepted.
+
+    With a shorter queue, 1,000 clients that connect at once wait 1.5 s.
+    """

@@ -1,4 +1,7 @@
-"""The v2 routes (Confluent REST Proxy, Pandaproxy, Strimzi Bridge, Karapace) over the handlers of v3."""
+"""The v2 routes for topics, partitions and records, which are built on the code of the v3 routes.
+
+Confluent's REST Proxy, Pandaproxy, the Strimzi Bridge and Karapace have these routes.
+"""
 
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -78,21 +81,21 @@ class ReplicaV2(Answer):
 class PartitionV2(Answer):
     partition: int
     leader: int
-    """The leader's broker id; -1 while there is none."""
+    """The broker id of the partition's leader, or -1 while the partition has no leader."""
     replicas: list[ReplicaV2]
 
 
 class TopicV2(Answer):
     name: str
     configs: Mapping[str, str]
-    """The settings that the topic has of its own; none if the client may not see them."""
+    """The settings that were set on the topic itself, without defaults. Empty if the client may not see them."""
     partitions: list[PartitionV2]
 
 
 class PartitionOffsetsV2(Answer):
     beginning_offset: int
     end_offset: int
-    """The next offset that will be readable."""
+    """The offset after the last record that can be read."""
 
 
 async def list_topics(request: web.Request) -> web.Response:
@@ -139,7 +142,7 @@ async def get_offsets(request: web.Request) -> web.Response:
 
 @produce_route
 async def post_records(request: web.Request) -> web.StreamResponse:
-    """Write to the topic, or to the partition in the path."""
+    """Write the records of a v2 body to the topic, or to the partition that the path names."""
     context = context_of(request)
     topic = await find_topic(context, request)
     partition = find_partition(request, topic) if "partition" in request.match_info else None
@@ -156,6 +159,7 @@ async def post_records(request: web.Request) -> web.StreamResponse:
     else:
         records, named = await _records(produce, form, body)
     if partition is not None:
+        # Refuse a record that names another partition than the path does.
         for wanted in named:
             named_partition(partition, wanted)
         named = [partition] * len(records)
@@ -166,7 +170,10 @@ async def post_records(request: web.Request) -> web.StreamResponse:
 async def _encoded_records(
     produce: Produce, form: str, body: bytes
 ) -> tuple[list[RecordFields], Sequence[int | None], SchemaIds]:
-    """As `_records`, for JSON that schemas encode."""
+    """Decode a v2 body, and encode its JSON keys and values with their schemas.
+
+    Return the records, the partition that each record names (or None), and the ids of the key and value schemas.
+    """
     given = await json_guard.decode_records(schema_decoder, body, stored=STORED)
     check_count(produce, len(given.records), "records")
     fields = await fields_in_steps(given.records, json_content, now_ms())
@@ -183,7 +190,7 @@ async def _encoded_records(
 
 
 async def _records(produce: Produce, form: str, body: bytes) -> tuple[list[RecordFields], Sequence[int | None]]:
-    """Decode a v2 body; returns the records, and the explicit partition of each."""
+    """Decode a v2 body that uses no schemas. Return the records, and the partition that each record names (or None)."""
     now = now_ms()
     if form in (JSON, JSON_V2, PLAIN_V2, PLAIN_V1):
         in_json = (await json_guard.decode_records(json_decoder, body, stored=STORED)).records
@@ -201,7 +208,7 @@ async def _records(produce: Produce, form: str, body: bytes) -> tuple[list[Recor
 
 
 async def get_records(request: web.Request) -> web.StreamResponse:
-    """Return records from `offset` on as a list, as Pandaproxy does."""
+    """Answer with a list of the partition's records from `offset` on, as Pandaproxy does."""
     context = context_of(request)
     topic = await find_topic(context, request)
     partition = find_partition(request, topic)

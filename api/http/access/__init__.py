@@ -1,1 +1,1 @@
-"""Who sends a request, and whether it is let in: foreign web pages, logins, rights."""
+"""Decides who has sent a request and whether it is allowed: foreign web pages, logins, rights and quotas."""

@@ -1,10 +1,12 @@
-"""Lets the console's pages that another node of this cluster has served use this node's API.
+"""Lets a console page that another node of this cluster has served use this node's API.
 
-When a node goes down, the console in the browser turns to another one. Its origin is then the advertised address of the
-first node. Without TLS an attacker could serve pages at that origin too, by controlling the name or by taking the port
-while the node is down. So such a page gets no more trust than any other client: it logs in with what its user has
-typed, and its writes carry a header that no HTML form can send. A browser sends that header only after a CORS preflight
-(`cross_origin.py`), and then adds no stored password or certificate.
+When a node goes down, the console in the browser turns to another node. The page's origin is still the advertised
+address of the first node. Without TLS an attacker could serve pages at that origin too, by controlling the host name or
+by taking the port while the node is down.
+
+So such a page gets no more trust than any other client. It logs in with what its user has typed, and its writes carry a
+header that no HTML form can send. A browser sends that header only after a CORS preflight (`cross_origin.py`), and then
+adds no stored password or certificate.
 """
 
 from __future__ import annotations
@@ -17,19 +19,23 @@ if TYPE_CHECKING:
     from metadata.image import Image
 
 SCRIPT_HEADER: Final = "X-Requested-With"
+"""The header that the console's scripts add to their requests. An HTML form can't send it."""
 LOOPBACK_NAMES: Final = {"localhost": "127.0.0.1"}
-"""Browsers resolve this name themselves, so that it is always this machine."""
+"""Host names that count as their address, because browsers always resolve them to the local machine."""
 DEFAULT_PORTS: Final = {"http": "80", "https": "443"}
-"""Browsers leave them out."""
+"""The port of each scheme that browsers leave out of an `Origin` header."""
 
 
 def is_write_of_cluster_page(request: web.Request, scheme: str, image: Image) -> bool:
-    """Whether the request comes from a script of such a page, without the browser's own logins."""
+    """Return whether a script sent the request from a page that a node of this cluster has served.
+
+    The browser adds no stored password or certificate to such a request, as the module's docstring explains.
+    """
     return SCRIPT_HEADER in request.headers and is_page_of_cluster(request.headers.get("Origin", ""), scheme, image)
 
 
 def is_page_of_cluster(origin: str, scheme: str, image: Image) -> bool:
-    """Whether `origin` is the advertised HTTP listener of a registered broker; `scheme` is that of all of them."""
+    """Return whether `origin` is the advertised HTTP listener of a registered broker. All brokers use `scheme`."""
     given, _, authority = origin.lower().partition("://")
     if given != scheme or not authority:
         return False

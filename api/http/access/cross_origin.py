@@ -1,7 +1,8 @@
-"""CORS: browsers let pages of `http.allowed.origins` and of the cluster's own nodes read this node's answers.
+"""Adds the CORS headers that let allowed web pages read this node's answers.
 
-Such a page must set its own `Authorization` header. Credentials are not allowed, so a browser hides the answer from the
-page if the request used a password or certificate that the browser has stored.
+The allowed pages are those of `http.allowed.origins` and those that the cluster's own nodes have served. Such a page
+must set its own `Authorization` header. The node does not allow CORS credentials, so a browser hides the answer from
+the page if the request used a password or certificate that the browser has stored.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ PREFLIGHT: Final = {
 
 
 def preflight_reply(request: web.Request, settings: HttpSettings, image: Image) -> web.Response | None:
-    """Answer a browser that asks whether a page may send a request; None for other requests and pages."""
+    """Return the answer to a CORS preflight. Return None if the request is no preflight or its page is not allowed."""
     is_preflight = request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers
     if not (is_preflight and _is_allowed(request, settings, image)):
         return None
@@ -34,7 +35,7 @@ def preflight_reply(request: web.Request, settings: HttpSettings, image: Image) 
 
 
 def allow_origins(app: web.Application, settings: HttpSettings, image: Callable[[], Image]) -> None:
-    """Name the page's origin in each answer, errors included, if it is an allowed one."""
+    """Make the application add the CORS headers to every answer for an allowed page, including error answers."""
 
     async def add_headers(request: web.Request, response: web.StreamResponse) -> None:
         if "Origin" not in request.headers and not settings.allowed_origins:

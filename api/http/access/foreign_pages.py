@@ -1,8 +1,12 @@
-"""Refuses requests that foreign web pages make a browser send: all writes, and after DNS rebinding reads too.
+"""Refuses the requests that a foreign web page makes a browser send: all writes, and after DNS rebinding reads too.
 
-A browser names the page that a write comes from (`Origin`, `Sec-Fetch-Site`), and no page can change that. A page
-whose own name leads to this node's address (DNS rebinding) counts as this node's own to the browser; only `Host` gives
-it away. Other clients send neither header, or a name of this node. `http.allowed.hosts` allows more names for both.
+A browser names the page that a write comes from in `Origin` and `Sec-Fetch-Site`, and no page can change these headers.
+Clients other than browsers send neither header.
+
+In DNS rebinding, an attacker points the page's own host name at this node's address. The browser then takes the page
+for one of this node's, and only the unknown name in `Host` exposes the page. `http.allowed.hosts` allows more names,
+both in `Origin` and in `Host`.
+
 Pages of `http.allowed.origins` and of the cluster's nodes may use the API, and browsers let them read the answers
 (`cross_origin.py`).
 """
@@ -22,11 +26,14 @@ if TYPE_CHECKING:
     from metadata.image import Image
 
 PRIVATE_DOMAINS: Final = ("localhost", "local", "internal", "home.arpa", "lan", "svc")
-"""Domains that the public DNS never has, so that no foreign page has a name in them (RFC 6761, 6762, 8375)."""
+"""Domains that are never in the public DNS, so that no foreign page can have a name in them (RFC 6761, 6762, 8375)."""
 
 
 def check_host(request: web.Request, settings: HttpSettings, image: Image) -> None:
-    """Raise 403 for an unknown name. Over TLS the browser has compared it with the certificate."""
+    """Raise 403 if the `Host` header has a public name that this node does not know, which may mean DNS rebinding.
+
+    A request over TLS always passes, because the browser has compared the name with the node's certificate.
+    """
     host = request.headers.get("Host", "")
     if _is_private(host) or request.secure or _is_own_name(_name_in(host), settings, image):
         return
@@ -39,7 +46,10 @@ def check_host(request: web.Request, settings: HttpSettings, image: Image) -> No
 
 
 def check_origin(request: web.Request, settings: HttpSettings, image: Image) -> None:
-    """Raise 403 for a page of another origin than the request's; `null` is that of a page that hides its own."""
+    """Raise 403 if the request comes from a web page of another origin, unless that page is allowed.
+
+    A page that hides its origin sends `Origin: null`, and counts as foreign.
+    """
     origin, site = request.headers.get("Origin"), request.headers.get("Sec-Fetch-Site", "none")
     if site == "same-origin" or (origin is None and site == "none"):
         return
@@ -70,10 +80,10 @@ def _is_own_name(name: str, settings: HttpSettings, image: Image) -> bool:
 
 @lru_cache(maxsize=1024)
 def _is_private(host: str) -> bool:
-    """Whether a `Host` header is none, an address, or a name that no foreign page can have."""
+    """Return whether a `Host` header is empty, an IP address, or a name that no foreign page can have."""
     name = _name_in(host)
     has_no_dot = "." not in name  # as in IPv6 addresses, and in names that a local network completes
-    is_address = name.rpartition(".")[2][:1].isdigit()  # as in `127.1`; no public domain ends so
+    is_address = name.rpartition(".")[2][:1].isdigit()  # as in `127.1`; no top-level domain starts with a digit
     return has_no_dot or is_address or name.endswith(tuple(f".{domain}" for domain in PRIVATE_DOMAINS))
 
 

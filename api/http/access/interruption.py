@@ -1,4 +1,4 @@
-"""Ends the requests of clients whose login or rights end while they wait: long polls and streams outlive both."""
+"""Ends a waiting request when its client's login or rights end, because a long poll or a stream can outlast both."""
 
 from __future__ import annotations
 
@@ -15,11 +15,14 @@ if TYPE_CHECKING:
     from broker.access.authorizer import Authorizer
 
 TIMER_S: Final = 0.01
-"""Added to a timer, since the event loop may call it early by up to the resolution of its clock."""
+"""A margin for the timer of a login's end, because the event loop may fire a timer early by its clock's resolution."""
 
 
 class _Interruptible:
-    """A block of code that is cancelled when its client's rights end. Works as `asyncio.timeout` does."""
+    """A context manager that cancels its block when the client's login or rights end, and raises the refusal instead.
+
+    It works like `asyncio.timeout`: it cancels the current task, and replaces the CancelledError at the block's exit.
+    """
 
     __slots__ = ("_cancelling", "_refusal", "_rights", "_task", "_timer", "_waits")
 
@@ -45,11 +48,13 @@ class _Interruptible:
         if self._timer is not None:
             self._timer.cancel()
         if self._refusal is not None:
+            # If other code has cancelled the task too, the CancelledError must pass through unchanged.
             is_only_cancelled_here = self._task.uncancel() <= self._cancelling
             if is_only_cancelled_here and kind is asyncio.CancelledError:
                 raise self._refusal from None
 
     def ask_again(self) -> None:
+        """Check the client's login and rights again, and cancel the block if the client has lost them."""
         if self._refusal is None:
             try:
                 self._rights.recheck()
@@ -59,16 +64,17 @@ class _Interruptible:
 
 
 class Interruptions:
-    """All interruptible blocks of a node's HTTP API."""
+    """Keeps track of a node's waiting requests, and checks their rights again whenever users or ACLs change."""
 
     def __init__(self, authorizer: Authorizer) -> None:
         self._waits: set[_Interruptible] = set()
         authorizer.observe(self._on_access_change)
 
     def interruptible(self, rights: Rights) -> AbstractContextManager[None]:
-        """A block that raises the refusal as soon as the client may no longer do what it waits for.
+        """Return a context manager that ends its block with 401 or 403 when the client loses its login or rights.
 
-        Only for code that can stop anywhere: not for writes, whose outcome would be unknown.
+        Use it only for code that can be cancelled at any await. Do not use it for a write, whose outcome would be
+        unknown.
         """
         return _Interruptible(rights, self._waits)
 

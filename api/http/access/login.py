@@ -1,7 +1,8 @@
-"""Who sends a request: a user by password (`Basic`), the user of a token (`Bearer`) or of the connection's certificate.
+"""Finds out who has sent a request: from a password (`Basic`), a token (`Bearer`) or the connection's certificate.
 
-Others are anonymous. Wrong credentials are refused on every route, also while nothing is forbidden: a client that
-believes to be logged in must learn that it is not. A cluster without users ignores them: they may be those of a proxy.
+A client with none of these is anonymous. Wrong credentials are refused on every route, even while access control is
+off, because a client that believes it is logged in must learn that it is not. A cluster with neither users nor tokens
+ignores the `Authorization` header, because the header may be meant for a proxy.
 """
 
 from __future__ import annotations
@@ -37,11 +38,16 @@ WRONG: Final = "wrong user name or password"
 
 
 class Login(Struct, frozen=True):
+    """The identity of a request's client, and how long that identity stays valid."""
+
     identity: Identity
     challenge: str = ""
-    """For `WWW-Authenticate`: how to log in; empty if no client can."""
+    """The value for `WWW-Authenticate`, which names the ways to log in. Empty if the cluster offers none."""
     has_ended: Callable[[], bool] | None = None
-    """Returns whether the user or the token is no longer valid; None if the login lasts as long as the connection."""
+    """A function that returns True once the user has changed or the token has expired.
+
+    None if the login lasts as long as the connection.
+    """
     ends_at_s: float | None = None
     """When the token expires, by the loop's clock."""
 
@@ -52,15 +58,15 @@ class Login(Struct, frozen=True):
 
 
 def challenge_of(node: Node) -> str:
-    """The ways for an anonymous client to log in."""
+    """Return the `WWW-Authenticate` value that names the ways to log in at this node, or "" if there are none."""
     basic = [BASIC] if node.image.access.users else []
     return ", ".join(basic if node.tokens is None else [*basic, BEARER])
 
 
 def quiet_challenge(request: web.Request, error: ApiError) -> None:
-    """Rename `Basic` for the console's scripts, which show a form of their own.
+    """Rename `Basic` to `xBasic` in the error's `WWW-Authenticate` header if a script of the console sent the request.
 
-    At a challenge that it knows, a browser itself asks for a password.
+    A browser opens its own password dialog when it sees `Basic`, but the console has a login form of its own.
     """
     challenge = error.headers.get("WWW-Authenticate")
     if challenge is not None and SCRIPT_HEADER in request.headers:
@@ -86,7 +92,8 @@ async def log_in(
 
 def check_login(login: Login, request: web.Request, control: AccessControl) -> None:
     """Raise 401 for an anonymous client on another machine, unless ACLs are enforced and decide instead."""
-    is_unknown = login.identity.principal == ANONYMOUS and not is_loopback(request.remote or "")  # not what it says
+    # Use the socket's address, because a client can put any address into a header, and so into `identity.host`.
+    is_unknown = login.identity.principal == ANONYMOUS and not is_loopback(request.remote or "")
     if is_unknown and control is not AccessControl.ON:
         raise not_authenticated("clients on other machines must log in", login.challenge or BASIC)
 
@@ -99,6 +106,7 @@ async def _by_password(node: Node, credentials: str, host: str) -> Login:
         colon = ""
     if not colon:
         raise not_authenticated("the credentials are not user:password as Base64 of UTF-8", challenge)
+    # Remember the user's stored credentials, because the login ends when they are changed or deleted.
     checked = node.image.access.users.get(user)
     if not await node.passwords.check(user, password, address=host):
         node.audit.login_failed(FailedLogin(host, "HTTP", "Basic", None if checked is None else user, WRONG))
@@ -124,6 +132,7 @@ async def _by_token(node: Node, token: str, host: str) -> Login:
 
 
 def _by_certificate(node: Node, request: web.Request, principal_of: Callable[[bytes], str] | None, host: str) -> Login:
+    """Return the login for the connection's client certificate, or an anonymous login if there is no certificate."""
     challenge = challenge_of(node)
     if principal_of is None:
         return _anonymous(host, challenge)
@@ -150,6 +159,9 @@ def _mapped(principal_of: Callable[[bytes], str], certificate: bytes) -> str:
 
 
 def _client_host(request: web.Request) -> str:
-    """The client's address; an old node names it when it forwards a request."""
+    """Return the client's address.
+
+    If a node has forwarded the request without a signature, a header has the address.
+    """
     named = request.headers.get(CLIENT_HOST, "").removeprefix("/") if FORWARDED in request.headers else ""
     return named if named and named.isascii() and len(named) <= ADDRESS_LENGTH_MAX else request.remote or "unknown"

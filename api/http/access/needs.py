@@ -1,4 +1,4 @@
-"""What a client must be allowed to do, as `api/http/route_tables` declares it for each route."""
+"""The rights that routes require of their clients. Each route in `api/http/route_tables` declares its `needs`."""
 
 from enum import Enum, auto
 from typing import Final, NamedTuple, TypeAlias
@@ -7,42 +7,44 @@ from metadata.access.acls import Operation, ResourceType
 
 
 class Place(Enum):
-    """Where a request has the names of the resources."""
+    """Where a request names the resources on which a right is needed. This also decides which code checks the right."""
 
     PATH = auto()
-    """In the path; or the cluster, which has no name. Checked before the handler runs."""
+    """The path names the resource, or the resource is the cluster. The right is checked before the handler runs."""
     BODY = auto()
-    """In the body or the query: the handler calls `Rights.check` before it looks them up."""
+    """The body or the query names the resources. The handler calls `Rights.check` before it looks them up."""
     OFFSETS = auto()
-    """In the `offsets` that a body may have: the handler calls `Rights.check_offsets`."""
+    """The optional `offsets` field of the body names the resources. The handler calls `Rights.check_offsets`."""
     CREATED = auto()
-    """The request may create one on its way: the handler calls `Rights.check_creation` then."""
+    """The request may create the resource as a side effect. If it does, the handler calls `Rights.check_creation`."""
     DEAD_LETTERS = auto()
-    """A setting in the body may name the topic of a group's dead letters: the handler calls `Rights.require` then."""
+    """A setting in the body may name a group's topic of dead letters. If so, the handler calls `Rights.require`."""
     ANSWER = auto()
-    """The request names none: the handler leaves out what `Rights.may_see` hides."""
+    """The request names no resource. The handler leaves out of its answer what `Rights.may_see` does not allow."""
     SUBJECT = auto()
-    """The topic that the subject in the path follows. Checked before the handler runs."""
+    """The resource is the topic of the schema subject in the path. The right is checked before the handler runs."""
     SCHEMA = auto()
-    """The topic of any subject that has the schema or refers to it: the handler calls `Rights.require`."""
+    """The resource is the topic of any subject that has or refers to the schema. The handler calls `Rights.require`."""
     ANY = auto()
-    """One resource of the type is enough, whatever its name (KIP-679)."""
+    """The client needs the right on at least one resource of the type, whatever its name (KIP-679)."""
 
 
 class Need(NamedTuple):
+    """One right that a route requires: an operation on a type of resource."""
+
     operation: Operation
     resource_type: ResourceType
     place: Place = Place.PATH
     or_on_cluster: Operation | None = None
-    """This operation on the cluster is enough too."""
+    """An alternative right: a client that may do this operation on the cluster also meets the need."""
     or_login: bool = False
-    """A client that has logged in needs no more."""
+    """If True, every client that has logged in meets the need."""
     is_reported: bool = True
-    """False: while access control only reports, a client that lacks it is not listed."""
+    """Whether a client that lacks this right is listed while access control is in the mode `report`."""
 
 
 Needs: TypeAlias = tuple[Need, ...]
-"""The rights of a route; a client must have all of them."""
+"""The rights that a route requires. A client must have all of them."""
 NOTHING: Final[Needs] = ()
 
 
@@ -101,4 +103,4 @@ def unreported(needs: Needs) -> Needs:
 DESCRIBE_CONFIGS: Final = (cluster(Operation.DESCRIBE_CONFIGS),)
 ALTER_CONFIGS: Final = (cluster(Operation.ALTER_CONFIGS),)
 LOGIN: Final = (Need(Operation.DESCRIBE, ResourceType.CLUSTER, or_login=True),)
-"""A login is enough, as on Kafka's listeners, where every client that has logged in learns about the cluster."""
+"""The need that any logged-in client meets. Kafka's listeners also describe the cluster to every such client."""

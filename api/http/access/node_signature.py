@@ -1,12 +1,12 @@
-"""Signs requests between nodes, so that the receiver can believe for which client the sender asks.
+"""Signs the HTTP requests between nodes, so that the receiver can trust the sender's claim of who the client is.
 
 The signature is an HMAC with the cluster's secret over the client, the request line and the headers of `node_headers`.
 It also covers the broker epochs of both nodes and a sequence number, and is accepted only once. So a replayed request
-is refused, also after a restart, without any use of clocks. The body is not signed: HTTPS protects it.
+is refused, also after a restart, without any use of clocks. The body is not signed, because HTTPS protects it.
 
-Below metadata version 2 the cluster has no secret, and nodes believe these headers from every client. Later they
-believe unsigned headers only while access control is off. A sender whose signature is refused tries again, since the
-cause is that one of the two nodes has older metadata.
+Below metadata version 2 the cluster has no secret, and nodes accept these headers from every client. From version 2 on,
+they accept unsigned headers only while access control is off. A sender whose signature is refused tries again, because
+the cause is that one of the two nodes has older metadata.
 """
 
 from __future__ import annotations
@@ -33,15 +33,18 @@ if TYPE_CHECKING:
 
 VERSION: Final = "1"
 ACCESS_WAIT_S: Final = 1.0
-"""How long to wait for changes of users and ACLs that the sender knows already."""
+"""How long the receiver waits for changes of users and ACLs that the sender has applied already."""
 WINDOW_SIZE: Final = 4096
-"""A request may be overtaken by almost so many others of its sender, which has at most 256 under way to a node."""
+"""How far out of order a sender's sequence numbers may arrive.
+
+A sender has at most 256 requests under way to a node.
+"""
 
 
 class SequenceWindow:
     """Recognizes numbers that were seen before, in fixed memory, so that a request between nodes is accepted once.
 
-    Each number has the place `number % WINDOW_SIZE` in a ring, which remembers the highest number so far.
+    Each number belongs to the slot `number % WINDOW_SIZE` of a ring, and each slot stores its highest number so far.
     """
 
     __slots__ = ("_highest",)
@@ -50,7 +53,7 @@ class SequenceWindow:
         self._highest = array("Q", bytes(8 * WINDOW_SIZE))
 
     def accept(self, number: int) -> bool:
-        """Whether the number, from 1 on, is new and not too old; it is not new the next time."""
+        """Record a sequence number (1 or higher). Return False if it was seen before, or is too old to be sure."""
         place = number % WINDOW_SIZE
         if number <= self._highest[place]:
             return False
@@ -59,7 +62,10 @@ class SequenceWindow:
 
 
 class _Claim(NamedTuple):
-    """The header's fields; what follows is the signature."""
+    """What a sending node states about a request.
+
+    In the `Kraft-Identity` header, the signature follows these fields.
+    """
 
     version: str
     sender_id: int
@@ -67,9 +73,9 @@ class _Claim(NamedTuple):
     receiver_epoch: int
     sequence: int
     access_index: int
-    """The sender's users and ACLs are those of this index of the metadata log, or of an earlier one."""
+    """An index of the metadata log at or after the latest change of users and ACLs that the sender has applied."""
     principal: str
-    """Empty: the node asks for itself."""
+    """The client's principal. Empty if the sending node asks for itself."""
     host: str
 
     def text(self) -> str:
@@ -78,7 +84,7 @@ class _Claim(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> _Claim:
-        """Raises ValueError for an invalid text."""
+        """Parse a claim that `text` has formatted. Raise ValueError if it is invalid."""
         version, *numbers, principal, host = text.split(",")
         sender_id, sender_epoch, receiver_epoch, sequence, access_index = map(int, numbers)
         names = unquote(principal, errors="strict"), unquote(host, errors="strict")
@@ -86,13 +92,13 @@ class _Claim(NamedTuple):
 
 
 class NodeSignature:
-    """Signs the requests of one node to others, and checks those that it gets."""
+    """Signs the requests that this node sends to other nodes, and verifies the requests that it gets from them."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._sequence = count(1)
         self._seen: dict[int, tuple[int, SequenceWindow]] = {}
-        """By sender: its latest registration, and what it has sent since."""
+        """For each sending broker: its latest broker epoch, and the sequence numbers that it has used in that epoch."""
         self._access_index = node.image.applied_index
         node.authorizer.observe(self._on_access_change)
 
@@ -102,9 +108,10 @@ class NodeSignature:
     def sign(
         self, receiver: Broker, method: str, path: str, headers: Mapping[str, str], *, as_node: bool
     ) -> dict[str, str]:
-        """Return the header that names the client of the current request; none while the cluster has no secret.
+        """Return the signed header that names the client of the current request.
 
-        `path` includes the query, as it is sent. `as_node`: the node asks for itself.
+        The result is empty while the cluster has no secret or this broker is not registered. `path` includes the query,
+        exactly as it is sent. Set `as_node` if the node asks for itself and not for a client.
         """
         node, secret = self._node, self._node.image.access.secret
         epoch = node.broker_epoch
@@ -121,9 +128,10 @@ class NodeSignature:
         return {IDENTITY: f"{claim.text()},{signature}"}
 
     async def client_of(self, request: web.Request) -> Identity | None:
-        """Return who asks by way of another node, for a request with headers of nodes; None if an old node sent it.
+        """Return the client for which another node has sent this request. Call it for requests with node headers.
 
-        Raises 400 for headers that only nodes may send, unless a node of this cluster has sent them.
+        Return None if the request has no valid signature and the cluster accepts unsigned headers, as nodes of old
+        releases send them. Otherwise raise 400 for a request that no node of this cluster has signed.
         """
         headers = request.headers
         node = self._node
@@ -139,7 +147,7 @@ class NodeSignature:
         return Identity(claim.principal, claim.host)
 
     def _verified(self, request: web.Request) -> _Claim | None:
-        """Return the claim if a node of this cluster has signed it for this request, and for the first time."""
+        """Return the request's claim if a node of this cluster has signed it and it is no replay, otherwise None."""
         secret, headers = self._node.image.access.secret, request.headers
         text, _, signature = headers.get(IDENTITY, "").rpartition(",")
         if not secret or not text or len(headers.getall(IDENTITY)) != 1:
@@ -155,9 +163,11 @@ class NodeSignature:
         if not hmac.compare_digest(expected.encode(), signature.encode(errors="replace")):
             return None
         claim = _Claim.parse(text)
+        # A restart empties `_seen`, so the receiver's epoch is what stops the replay of a request from before it.
         return claim if claim.receiver_epoch == self._node.broker_epoch and self._is_first(claim) else None
 
     def _is_first(self, claim: _Claim) -> bool:
+        """Record the claim's sequence number. Return False if it was used before, or the sender has restarted since."""
         epoch, window = self._seen.get(claim.sender_id, (-1, None))
         if claim.sender_epoch > epoch or window is None:
             epoch, window = self._seen[claim.sender_id] = claim.sender_epoch, SequenceWindow()

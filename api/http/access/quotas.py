@@ -1,8 +1,9 @@
-"""Quotas of HTTP clients: a client above one gets 429 until the time in `Retry-After` is over.
+"""Applies quotas to HTTP clients. A client above a quota gets 429 until the time in `Retry-After` has passed.
 
-A client is its user, and the client id that it may name in `Client-Id`. Writes count with their bodies, reads with
-their answers before compression, searches with the stored bytes that they read. A request counts at the node that got
-it from the client, not at those that it is forwarded to. A stream of records is not refused but read more slowly.
+A client is identified by its user and by the client id that it may send in `Client-Id`. A write is charged the size of
+its body, a read the size of its answer before compression, and a search the stored bytes that it reads. Only the node
+that got the request from the client charges it, not the nodes to which it is forwarded. A running stream of records is
+not refused, but is read more slowly.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ READS: Final = QuotaKey.CONSUMER_BYTE_RATE
 
 
 class ClientQuota:
-    """The quotas that one request uses."""
+    """Checks the quotas of one request's client, and charges them with what the request uses."""
 
     __slots__ = ("_client", "_counted_bytes", "_usage")
 
@@ -42,6 +43,7 @@ class ClientQuota:
         self._counted_bytes = 0
 
     async def answer_write(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Run the handler of a write and charge the request's body. Raise 429 if the client is above its quota."""
         try:
             self._usage.check(WRITES, self._client)
         except AboveQuotaError as error:
@@ -53,6 +55,7 @@ class ClientQuota:
             self._count_body(request.content.total_bytes)  # of chunked bodies, whose length was not announced
 
     async def answer_read(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Run the handler of a read and charge its answer. Raise AboveQuotaError if the client is above its quota."""
         self._usage.check(READS, self._client)
         answer = await handler(request)
         if isinstance(answer, web.Response) and isinstance(answer.body, bytes):
@@ -60,17 +63,20 @@ class ClientQuota:
         return answer
 
     def charge_read(self, size_bytes: int) -> int:
-        """Count what a stream has sent or searched; returns for how many ms its client must wait for more."""
+        """Charge the bytes that a stream has sent or searched. Return how many ms the client must wait for more."""
         if not self._usage.is_active:
             return 0
         return self._usage.charge(READS, self._client, size_bytes)
 
     def bound_read(self, size_bytes: int) -> int:
-        """Limit one read of a stream to the quota's burst, since the quota would forget a larger excess too soon."""
+        """Return `size_bytes`, limited to what the client may read at once without a wait (the quota's burst).
+
+        The quota measures only a recent window of time, so it would forget a larger excess too soon.
+        """
         return min(size_bytes, self._usage.burst(READS, self._client)) if self._usage.is_active else size_bytes
 
     async def pace(self, request: web.Request) -> None:
-        """Count what has arrived of a stream, and wait until its client is within its limit or sends no more."""
+        """Charge what has arrived of a produce stream, then wait until the client is within quota or the body ends."""
         if wait_ms := self._count_body(request.content.total_bytes):
             with suppress(TimeoutError):
                 async with asyncio.timeout(wait_ms / 1000):
@@ -82,6 +88,10 @@ class ClientQuota:
             yield
 
     def _count_body(self, total_bytes: int) -> int:
+        """Charge the part of the body's `total_bytes` that is not charged yet.
+
+        Return how many ms the client must wait.
+        """
         new_bytes = max(total_bytes - self._counted_bytes, 0)
         self._counted_bytes += new_bytes
         return self._usage.charge(WRITES, self._client, new_bytes)
@@ -93,7 +103,10 @@ _QUOTA: Final[ContextVar[ClientQuota | None]] = ContextVar("quota", default=None
 async def answer_within_quota(
     request: web.Request, handler: Handler, quota: ClientQuota, key: QuotaKey | None
 ) -> web.StreamResponse:
-    """Run the handler of a route that uses up `key`, unless the client is above its limit."""
+    """Run a route's handler and charge the client's quota `key`.
+
+    Refuse the request if the client is above that quota.
+    """
     _QUOTA.set(quota)
     if key is WRITES:
         return await quota.answer_write(request, handler)
@@ -103,14 +116,14 @@ async def answer_within_quota(
 
 
 async def pace_stream(request: web.Request) -> None:
-    """Wait before more of a stream is read, if its client is above its limit."""
+    """Pause before more of a produce stream is read, if the stream's client is above its quota."""
     if (quota := _QUOTA.get()) is not None:
         await quota.pace(request)
 
 
 @contextmanager
 def changing_partitions(count: int) -> Iterator[None]:
-    """Count partitions while the current request creates or deletes them; refuses a client above its limit."""
+    """Charge the client for `count` partitions that the block creates or deletes. Refuse a client above its quota."""
     quota = _QUOTA.get()
     if quota is None:
         yield

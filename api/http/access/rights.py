@@ -1,7 +1,7 @@
-"""What the client of one request may do, by the needs of its route.
+"""Checks whether the client of a request has the rights that the request's route needs.
 
-Rights are checked by name before anything is looked up, so that a refusal is the same for a resource that does not
-exist. What outlives a request asks again (`recheck`): rights and logins end.
+Rights are checked by a resource's name before the resource is looked up, so that a refusal does not reveal whether the
+resource exists. Logins and rights can end, so work that lasts long checks them again with `recheck`.
 """
 
 from __future__ import annotations
@@ -32,10 +32,12 @@ PARAMETERS: Final = {
     ResourceType.GROUP: "group",
     ResourceType.TRANSACTIONAL_ID: "transactional_id",
 }
-"""The names of path parameters."""
+"""The path parameter that has the resource's name, for each type of resource."""
 
 
 class Rights:
+    """The access checks for one request. A failed check raises 403, or 401 if an anonymous client could log in."""
+
     __slots__ = ("_authorizer", "_changes", "_granted", "_login", "_needs", "_unchecked_path")
 
     def __init__(self, authorizer: Authorizer, login: Login, needs: Needs = NOTHING) -> None:
@@ -43,6 +45,7 @@ class Rights:
         self._login = login
         self._needs = needs
         self._granted: set[tuple[Need, str]] = set()
+        """The needs and resource names that `require` has allowed so far, which `recheck` checks again."""
         self._changes = authorizer.changes
         self._unchecked_path: Callable[[str], str] | None = None
 
@@ -57,12 +60,15 @@ class Rights:
 
     @property
     def login_ends_in_s(self) -> float | None:
-        """Seconds until the login ends by itself; None if it does not."""
+        """The seconds until the client's token expires, or None for a login that does not expire."""
         ends_at_s = self._login.ends_at_s
         return None if ends_at_s is None else ends_at_s - asyncio.get_running_loop().time()
 
     def check_path(self, parameter: Callable[[str], str]) -> None:
-        """Refuse what the path names, unless the client may do it; `parameter` returns a part of the path by name."""
+        """Refuse the request unless the client has the needed rights on the resources that the path names.
+
+        `parameter` returns the value of a path parameter by its name.
+        """
         if self._authorizer.is_off:
             self._unchecked_path = parameter  # access control may be switched on while the request waits
             return
@@ -78,9 +84,9 @@ class Rights:
             self._check_sees_any()
 
     def check(self, resource_type: ResourceType, names: Iterable[str], *, are_named: bool = True) -> None:
-        """Refuse what the body or the query names, unless the client may do it.
+        """Refuse the request unless the client has the needed rights on `names`, which the body or the query gives.
 
-        `are_named`: False if the client did not name them, and must not learn the names from the refusal.
+        Pass `are_named=False` if the client did not give the names itself, so that the refusal does not reveal them.
         """
         elsewhere = (Place.PATH, Place.OFFSETS, Place.CREATED, Place.DEAD_LETTERS)
         needs = [need for need in self._needs if need.place not in elsewhere and need.resource_type is resource_type]
@@ -90,7 +96,7 @@ class Rights:
                 self.require(need, name, is_named=are_named)
 
     def check_offsets(self, group_id: str, topics: Iterable[str]) -> None:
-        """Refuse the `offsets` of a body, unless the client may commit them."""
+        """Refuse the request unless the client may commit offsets for this group in these topics."""
         names = {ResourceType.GROUP: [group_id], ResourceType.TOPIC: sorted(topics)}
         needs = [need for need in self._needs if need.place is Place.OFFSETS]
         assert needs, "the route declares no need for offsets"
@@ -99,12 +105,12 @@ class Rights:
                 self.require(need, name)
 
     def check_creation(self, name: str) -> None:
-        """Refuse a request that must create this resource, unless the client may."""
+        """Refuse the request unless the client may create the resource `name`, which the request is about to create."""
         (need,) = (need for need in self._needs if need.place is Place.CREATED)
         self.require(need, name)
 
     def may_see(self, resource_type: ResourceType, name: str) -> bool:
-        """Whether an answer may contain this resource."""
+        """Return whether the client may see this resource in the route's answer."""
         return self._authorizer.is_off or all(
             self._has(need, name, logs_refusal=False)
             for need in self._needs
@@ -112,21 +118,24 @@ class Rights:
         )
 
     def may(self, operation: Operation, resource_type: ResourceType, name: str) -> bool:
-        """Whether the client may do this, whatever the route needs."""
+        """Return whether the client may do this operation on the resource, regardless of what the route needs."""
         authorizer = self._authorizer
         return authorizer.is_off or authorizer.may(self.identity, operation, resource_type, name, logs_refusal=False)
 
     def operations(self, resource_type: ResourceType, name: str) -> list[Operation]:
-        """All operations that the client may do on this resource, whatever the route needs (KIP-430)."""
+        """Return all operations that the client may do on this resource, whatever the route needs (KIP-430)."""
         may, identity = self._authorizer.may, self.identity
         return [one for one in OPERATIONS[resource_type] if may(identity, one, resource_type, name, logs_refusal=False)]
 
     def may_use(self, owner: str) -> bool:
-        """Whether the client may use what another request of this principal has created."""
+        """Return whether the client may use something that the principal `owner` has created, such as an instance.
+
+        While access control is on, only the owner may use it.
+        """
         return owner == self.identity.principal or self._authorizer.control is not AccessControl.ON
 
     def recheck(self) -> None:
-        """Raise the refusal if the login, or a right that this request has used, has ended meanwhile."""
+        """Raise 401 or 403 if the client has lost its login, or a right that this request has used."""
         self._login.check()
         if self._changes != self._authorizer.changes:
             self._changes = self._authorizer.changes
@@ -137,14 +146,17 @@ class Rights:
                 self.require(need, name)
 
     def _check_sees_any(self) -> None:
-        """Refuse a list to an anonymous client for which it is always empty: it has most likely forgotten to log in."""
+        """Raise 401 if an anonymous client asks for a list of which it may see nothing, and could log in.
+
+        An empty list would mislead the client, which has most likely forgotten to log in.
+        """
         for need in self._needs:
             enough = [need._replace(operation=one, place=Place.ANY) for one in ALLOWED_BY[need.operation]]
             if self._login.challenge and not any(self._has(one, "", logs_refusal=False) for one in enough):
                 raise self._refusal(need, "")
 
     def require(self, need: Need, name: str, *, is_named: bool = True) -> None:
-        """Refuse the request unless the client has this right, whatever the route needs."""
+        """Refuse the request unless the client meets `need` for the resource `name`. The route need not declare it."""
         logs_refusal = need.is_reported or self._authorizer.control is AccessControl.ON
         if not self._has(need, name, logs_refusal=logs_refusal):
             raise self._refusal(need, name if is_named else "")
@@ -180,10 +192,10 @@ _RIGHTS: Final[ContextVar[Rights]] = ContextVar("rights")
 
 
 def begin_request(rights: Rights) -> None:
-    """Make these the rights of the request that the current task handles."""
+    """Store the rights of the request that the current task handles, so that `client_rights` returns them."""
     _RIGHTS.set(rights)
 
 
 def client_rights() -> Rights:
-    """The rights of the client whose request is being handled."""
+    """Return the rights of the client whose request the current task handles."""
     return _RIGHTS.get()

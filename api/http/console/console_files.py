@@ -1,7 +1,8 @@
-"""Serves the files of the console, `assets/`.
+"""Serves the files of the console from `assets/`.
 
-They hold nothing about the cluster and need no login: what a page shows, it asks the HTTP API for, with the rights of
-its user. Scripts and styles come from these files only, and strings never become markup (`Content-Security-Policy`).
+The files contain nothing about the cluster and need no login. A page gets all its data from the HTTP API, with the
+rights of its user. The `Content-Security-Policy` ensures that scripts and styles come only from these files, and that
+strings never become markup.
 
 All addresses are relative, so that a proxy may serve the node below a path of its own.
 
@@ -26,17 +27,17 @@ from api.http.protocol.kept_reply import KeptReply, keep, reply_from
 ASSETS: Final = Path(__file__).parent / "assets"
 PAGE: Final = "index.html"
 ALIASES: Final = {"": "overview", "messages": "topics", "cluster": "nodes"}
-"""Further addresses of pages, as in `main.js`."""
+"""Alternative addresses of pages, each with the page that it shows. `main.js` has the same table."""
 FILE: Final = re.compile(r"(?:(?P<version>[0-9a-f]{16})/)?(?P<name>[\w.%-]+\.(?:css|html|js|py|svg))")
-"""The address of a file, below /console; all others are those of pages."""
+"""Matches the address of a file below /console, with an optional hash. Every other address there names a page."""
 LINK: Final = re.compile(r'"/console/([a-z]+)"')
-"""A link to a page. Its module has the same name."""
+"""Matches a link to a page, and captures the page's name, which is also the name of the page's module."""
 FILE_LINK: Final = re.compile(r'"/console/(?!operations)([a-z_]+\.(?:css|js|svg))"')  # the node makes the operations
 IMPORT: Final = re.compile(r'from "\./([a-z_]+\.js)"')
 LATE_IMPORT: Final = re.compile(r'import\("\./([a-z_]+\.js)"\)')
 DEPTH_MAX: Final = 32
 PRELOAD: Final = '<link rel="modulepreload" fetchpriority="low"'
-"""Modules are preloaded at low priority, after the styles for which the first paint waits."""
+"""The start of the tag that preloads a module. Its priority is low, because the first paint waits for the styles."""
 MEDIA_TYPES: Final = {
     ".css": "text/css; charset=utf-8",
     ".html": "text/html; charset=utf-8",
@@ -44,7 +45,8 @@ MEDIA_TYPES: Final = {
     ".svg": "image/svg+xml",
 }
 PAGE_HEADERS: Final = {
-    # The page goes on at other nodes when this one is away. Their addresses are for users who have logged in.
+    # `connect-src` allows any host, because the page turns to other nodes when this node is down. It can't list their
+    # addresses, which only users who have logged in may see.
     "Content-Security-Policy": "default-src 'self'; connect-src 'self' http: https:; object-src 'none'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
     "Referrer-Policy": "same-origin",
@@ -53,7 +55,10 @@ KEPT_HEADERS: Final = {"Cache-Control": "public, max-age=31536000, immutable"}
 
 
 async def get_page(request: web.Request) -> web.Response:
-    """Return the page, whose script then shows what the address names; with 404 if that is nothing."""
+    """Answer with the console's HTML, whose script shows the page that the path names.
+
+    An unknown page has status 404.
+    """
     path = request.match_info.get("path", "")
     name = ALIASES.get(path, path)
     version = _version(_changed_ns())
@@ -71,7 +76,7 @@ async def get_api_page(request: web.Request) -> web.Response:
 
 
 async def get_file(request: web.Request) -> web.Response:
-    """Return a file of the console; other addresses, such as `topics`, are those of pages."""
+    """Answer with a file of the console, or with a page if the path is no file name, such as `topics`."""
     asked = FILE.fullmatch(request.match_info["path"])
     if asked is None:
         return await get_page(request)
@@ -82,18 +87,22 @@ async def get_file(request: web.Request) -> web.Response:
 
 
 def _way_to_root(request: web.Request) -> str:
-    """Return the relative address of `/` for the browser, to which a slash at the end of the path counts too."""
+    """Return the relative address of `/` as the browser sees it from the request's path, such as `../`.
+
+    It uses the raw path, because the dispatcher drops a slash at the end, which the browser counts.
+    """
     path = URL(request.raw_path, encoded=True).raw_path
     return "../" * min(path.count("/") - 1, DEPTH_MAX)
 
 
 def _changed_ns() -> int:
-    """When a file was changed last, so that a change is seen without a restart."""
+    """Return the latest modification time of the console's files, so that a change is seen without a restart."""
     return max(path.stat().st_mtime_ns for path in ASSETS.iterdir())
 
 
 @lru_cache(maxsize=1)
 def _version(_changed_ns: int) -> str:
+    """Return a hash of all the console's files. The argument only makes the cache expire when a file changes."""
     return sha256(b"\0".join(path.read_bytes() for path in sorted(ASSETS.iterdir()))).hexdigest()[:16]
 
 
@@ -104,7 +113,7 @@ def _file_names(_version: str) -> frozenset[str]:
 
 @lru_cache(maxsize=1)
 def _page_names(_version: str) -> frozenset[str]:
-    """The pages in the navigation."""
+    """Return the names of the pages that the navigation in `index.html` links to."""
     return frozenset(LINK.findall(_text(PAGE)))
 
 
@@ -116,7 +125,10 @@ def _file(_version: str, name: str, *, is_kept: bool) -> KeptReply:
 
 @lru_cache(maxsize=32)
 def _page(version: str, name: str | None, root: str, *, has_query: bool) -> KeptReply:
-    """Return the page with the addresses of its files. With a query it also preloads the modules for details."""
+    """Return the HTML for the page `name`, with relative, hashed addresses of its files and with its modules preloaded.
+
+    If the address has a query, the page also preloads the modules for details, which it would otherwise import later.
+    """
     modules = _modules(["main.js", *([f"{name}.js"] if name else [])])
     if has_query and name:
         modules = _modules([*modules, *LATE_IMPORT.findall(_text(f"{name}.js"))])
@@ -127,7 +139,7 @@ def _page(version: str, name: str | None, root: str, *, has_query: bool) -> Kept
 
 
 def _modules(names: list[str]) -> list[str]:
-    """Return these modules and all that they import."""
+    """Return these JavaScript modules and all modules that they import, directly or indirectly."""
     found = dict.fromkeys(names)
     waiting = list(found)
     while waiting:

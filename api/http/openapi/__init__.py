@@ -1,1 +1,1 @@
-"""What is made from the declarations of the routes: the OpenAPI document, and the console's table of operations."""
+"""Builds the OpenAPI document and the console's table of operations from the declarations of the routes."""

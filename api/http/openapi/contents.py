@@ -1,4 +1,4 @@
-"""Bodies and answers by media type."""
+"""Builds the OpenAPI `content` of request bodies and answers, which has a schema for each media type."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ OCTETS: Final[Schema] = {"type": "string", "format": "binary"}
 
 
 def content_of(declared: Content | None, schemas: Schemas, *, example: Any = None) -> dict[str, Any]:
-    """Return the `content` of a body or an answer; nothing for one without a body. The example is one in JSON."""
+    """Return `{"content": ...}` for a request body or an answer, or an empty dict if there is no body.
+
+    `example` is added to the first JSON media type, not counting NDJSON.
+    """
     content = {}
     for media_type, kind in by_media_type(declared).items():
         schema = _schema_of(kind, schemas)
@@ -28,7 +31,7 @@ def content_of(declared: Content | None, schemas: Schemas, *, example: Any = Non
 
 
 def alternatives_of(kind: Any) -> tuple[Any, ...]:
-    """Return the types that a body may have, of which msgspec takes each only by itself."""
+    """Return the members of a union type, or else the type alone. msgspec takes such members only one at a time."""
     return get_args(kind) if isinstance(kind, UnionType) else (kind,)
 
 
@@ -40,7 +43,7 @@ def _schema_of(kind: Any, schemas: Schemas) -> Schema:
 
 
 def _event_with(data: Schema) -> Schema:
-    """Return the schema of each Server-Sent Event, in the form that OpenAPI 3.2 gives it."""
+    """Return the schema of one Server-Sent Event whose `data` field holds JSON of this schema, as in OpenAPI 3.2."""
     return {
         "type": "object",
         "properties": {

@@ -1,7 +1,8 @@
-"""The OpenAPI 3.1 document of the HTTP API, made from the declarations of its routes.
+"""Builds the OpenAPI 3.1 document of the HTTP API from the declarations of its routes.
 
-It describes the product, and of the cluster only how clients log in. Every object in it is closed and names the fields
-that it always has, so that generated clients know them; only a record's own data may be anything.
+The document describes the product, and says nothing about the cluster except how clients log in. Every object in it
+forbids additional properties and lists the fields that it always has, so that generated clients know all fields. Only a
+record's own data may be any JSON.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ SCHEMES: Final = {
 
 
 class Logins(NamedTuple):
-    """How clients log in at a node."""
+    """The ways in which clients can log in at a node, and whether they may also stay anonymous."""
 
     password: bool = False
     token: bool = False
@@ -45,19 +46,20 @@ class Logins(NamedTuple):
     are_optional: bool = True
 
     def security(self) -> dict[str, Any]:
-        """Return the schemes and the requirement to use one of them."""
+        """Return OpenAPI's security schemes for these logins, and the requirement that a client uses one of them."""
         names = [name for name in SCHEMES if getattr(self, name)]
         if not names:
             return {"schemes": {}, "security": []}
         required: list[dict[str, list[str]]] = [{name: []} for name in names]
         return {
             "schemes": {name: SCHEMES[name] for name in names},
+            # In OpenAPI, an empty requirement means that a client may also send no credentials.
             "security": [*required, *([{}] if self.are_optional else [])],
         }
 
 
 def make_document(routes: Iterable[Route], logins: Logins) -> dict[str, Any]:
-    """Return the document. Routes without a name are for browsers, and are left out."""
+    """Return the OpenAPI document for these routes. Routes without a name are for browsers, and are left out."""
     described = [route for route in routes if route.name]
     schemas = Schemas(
         bodies=(kind for route in described for kind in _types_in(route.body)),

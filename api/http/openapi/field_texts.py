@@ -1,6 +1,7 @@
-"""The strings under the fields of a class, which say what the fields mean.
+"""Reads the docstrings under the fields of a class, so that the OpenAPI document can describe the fields.
 
-Python keeps them in the source only, which an installed package has too. Each module is parsed once.
+Python does not keep these strings at run time, so they are read from the source, which an installed package has too.
+Each module is parsed once.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def texts_of_fields(kind: type) -> dict[str, str]:
-    """Return the text of each field that has one, those of the base classes included."""
+    """Return the docstring of each field of the class that has a docstring, including inherited fields."""
     texts: dict[str, str] = {}
     for base in reversed(kind.__mro__):
         texts |= _texts_of_module(base.__module__).get(base.__qualname__, {})
@@ -25,7 +26,7 @@ def texts_of_fields(kind: type) -> dict[str, str]:
 
 @cache
 def _texts_of_module(name: str) -> Mapping[str, dict[str, str]]:
-    """Return the texts by class and field; none if the module has no source."""
+    """Return a module's field docstrings by class and field. The result is empty if the module has no source."""
     try:
         source = inspect.getsource(sys.modules[name])
     except (OSError, TypeError):
@@ -44,5 +45,5 @@ def _texts_of_class(node: ast.ClassDef) -> dict[str, str]:
 
 
 def in_one_line(text: str) -> str:
-    """Return the text without the line breaks of the source; paragraphs stay."""
+    """Return the text with the lines of each paragraph joined. Blank lines between paragraphs are kept."""
     return "\n\n".join(" ".join(paragraph.split()) for paragraph in inspect.cleandoc(text).split("\n\n"))

@@ -1,4 +1,4 @@
-"""What a client must be allowed to do, as a sentence."""
+"""Describes the rights that a route needs in sentences, for the route's description in the OpenAPI document."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def needs_text(needs: Needs) -> str:
-    """Return the sentences for a route that has these needs; empty if it has none."""
+    """Return the sentences that say which rights a route with these needs requires, or "" if it requires none."""
     required = [_required(need) for need in needs if need.place is not Place.ANSWER]
     hidden = [_hidden(need) for need in needs if need.place is Place.ANSWER]
     return " ".join([f"Needs {' and '.join(required)}."] * bool(required) + hidden)

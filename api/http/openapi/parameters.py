@@ -1,4 +1,4 @@
-"""The parameters of an operation: parts of the path, query and headers."""
+"""Builds the OpenAPI parameters of an operation from the route's path, query and headers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 PART: Final = re.compile(r"\{(\w+)\}")
 OF_OTHER_FIELDS: Final = ("Accept", "Content-Type", "Authorization")
-"""OpenAPI has these headers in the media types and in the security schemes."""
+"""The headers that are not listed as parameters, because OpenAPI describes them as media types or security schemes."""
 
 
 def parameters_of(route: Route) -> list[dict[str, Any]]:
@@ -39,7 +39,7 @@ def parameters_of(route: Route) -> list[dict[str, Any]]:
 
 
 def parts_of_paths(names: Iterable[str]) -> dict[str, Any]:
-    """Return the parts that many paths share."""
+    """Return the definitions of these path parameters for `components`, to which the operations refer."""
     return {name: _part(name, PATH_PARTS[name].example) for name in names}
 
 

@@ -1,4 +1,4 @@
-"""The answers of an operation: those that its route declares, and the errors that any route of its kind may have."""
+"""Builds the OpenAPI responses of an operation: the answers that its route declares, and the common errors."""
 
 from __future__ import annotations
 
@@ -79,6 +79,7 @@ def _response(about: str, content: Content | None, headers: Mapping[str, str], s
 
 
 def _common_errors(route: Route) -> Iterator[int]:
+    """Yield the statuses of the common errors that this route can answer with."""
     yield from (400, 401, 403, 429, 500, 503)
     if "{" in route.path:
         yield 404

@@ -1,8 +1,11 @@
-"""The JSON schemas of the types that the API takes and returns.
+"""Builds the JSON schemas of the types that the API takes and returns.
 
-msgspec makes them; here fields get the text that stands under them in the source, and integers their width, without
-which typed clients would cut offsets to 32 bits. An answer names the fields that it always has. Defaults of a body are
-part of the text: as a `default`, generators for TypeScript demand the field from each caller.
+msgspec generates the schemas, and this module refines them:
+- Each field gets the docstring that stands under it in the source.
+- Each integer gets its width, because typed clients would otherwise cut offsets to 32 bits.
+- The schema of an answer lists the fields that the answer always has as required.
+- A default in a request body moves into the field's description. If it stayed a `default`, generators for TypeScript
+  would demand the field from every caller.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ SUBTYPES: Final = ("type", "item_type", "key_type", "value_type")
 
 
 class Schemas:
-    """The schema of each type; those of structs stand by name in `components`."""
+    """The JSON schemas of the API's types, indexed by type. `components` has the schemas of the structs by name."""
 
     def __init__(self, *, bodies: Iterable[Any], answers: Iterable[Any]) -> None:
         parsed = list(dict.fromkeys(bodies))
@@ -39,12 +42,12 @@ class Schemas:
         }
 
     def __getitem__(self, kind: Any) -> Schema:
-        """Return the schema, most often a reference to a component."""
+        """Return the schema of a type, which is most often a reference to an entry of `components`."""
         return self._schemas[kind]
 
 
 def structs_in(types: Iterable[Any]) -> Iterator[type[msgspec.Struct]]:
-    """Yield the structs that the types are made of, each once."""
+    """Yield each struct that occurs in these types, at any depth, once."""
     seen = set()
     waiting = [*inspect.multi_type_info(types)]
     while waiting:
@@ -60,6 +63,7 @@ def structs_in(types: Iterable[Any]) -> Iterator[type[msgspec.Struct]]:
 
 
 def _describe_fields(schema: Schema, kind: type[msgspec.Struct], *, is_answer: bool) -> None:
+    """Add the fields' descriptions to a struct's schema, remove their defaults, and work out which are required."""
     texts, properties = texts_of_fields(kind), schema["properties"]
     required = {*schema["required"], *(_fields_always_sent(kind) if is_answer else ())}
     schema["required"] = [
@@ -75,12 +79,17 @@ def _describe_fields(schema: Schema, kind: type[msgspec.Struct], *, is_answer: b
 
 
 def _is_object_or_null(field: Schema) -> bool:
-    """Whether the field is optional for clients: in Java, openapi-generator takes a required object for never null."""
+    """Return whether a field holds an object or null.
+
+    Such a field of an answer is not listed as required, because openapi-generator's Java client assumes that a required
+    object is never null.
+    """
     alternatives = field.get("anyOf", ())
     return {"type": "null"} in alternatives and any("$ref" in one for one in alternatives)
 
 
 def _fields_always_sent(kind: type[msgspec.Struct]) -> Iterator[str]:
+    """Yield the fields that have a default and are nevertheless in every encoded answer."""
     declared = inspect.type_info(kind)
     assert isinstance(declared, inspect.StructType)
     if not kind.__struct_config__.omit_defaults:
@@ -89,7 +98,10 @@ def _fields_always_sent(kind: type[msgspec.Struct]) -> Iterator[str]:
 
 
 def _refined(schema: Any) -> Any:
-    """Close objects, give integers their width, and name the type of fixed texts."""
+    """Return a copy of a schema that suits client generators.
+
+    Objects forbid additional properties, integers get their width, and enums of strings get the type `string`.
+    """
     if isinstance(schema, list):
         return [_refined(one) for one in schema]
     if not isinstance(schema, dict):
@@ -97,7 +109,8 @@ def _refined(schema: Any) -> Any:
     refined = {key: value if key in ("default", "enum") else _refined(value) for key, value in schema.items()}
     if isinstance(refined.get("description"), str):  # not a property of this name
         refined["description"] = in_one_line(refined["description"])
-    if "properties" in refined and refined.get("type") == "object":  # nodes of other versions may send each other more
+    # Clients see only closed objects, although some structs accept more fields from nodes of other versions.
+    if "properties" in refined and refined.get("type") == "object":
         refined.setdefault("additionalProperties", False)
     if refined.get("type") == "integer":
         refined["format"] = "int32" if refined.get("maximum", MAX_INT32 + 1) <= MAX_INT32 else "int64"
@@ -113,6 +126,9 @@ def _refined(schema: Any) -> Any:
 
 
 def _without_spare_maps(alternatives: list[Schema]) -> list[Schema]:
-    """Leave out a map that repeats another form of the field: openapi-generator's Java for both does not compile."""
+    """Return the alternatives of a field without those that are free-form maps, unless only null would remain.
+
+    Such a map repeats another form of the field, and the Java that openapi-generator makes for both does not compile.
+    """
     others = [one for one in alternatives if "properties" in one or "additionalProperties" not in one]
     return others if any(one != {"type": "null"} for one in others) else alternatives

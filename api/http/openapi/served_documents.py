@@ -1,7 +1,8 @@
 """Serves `/openapi.json` and the console's table of operations.
 
-Both are open to every client, as the manual is: they describe the product, and of the cluster only how clients log in,
-which a 401 says too. Each is made once, in a thread, since that takes longer than the event loop may wait.
+Both need no login, because they describe the product, as the manual does. They say nothing about the cluster except how
+clients log in, which a 401 says too. Each is built in a thread, because that takes too long for the event loop, and is
+then cached.
 """
 
 from __future__ import annotations
@@ -42,6 +43,7 @@ async def get_operations(request: web.Request) -> web.Response:
 
 
 async def _reply(request: web.Request, key: Hashable, make: Callable[[], KeptReply]) -> web.Response:
+    """Answer with the document that is cached under `key`, and build it first with `make` if it is missing."""
     documents = request.app[KEPT]
     if key not in documents:
         documents[key] = await asyncio.get_running_loop().run_in_executor(None, make)
@@ -59,10 +61,10 @@ def _logins(context: Context) -> Logins:
 
 
 def operations(routes: Iterable[Route]) -> str:
-    """Return the console's table of operations, an ES module with the method and path of each by its name.
+    """Return the source of a JavaScript module that maps the name of each operation to its method and path.
 
-    It has only the operations that a script of the console names, because every first page loads it. Its paths mean
-    this cluster; those below `/v3/clusters/-/` are relative.
+    The table has only the operations that a script of the console names, because every first visit loads it. Its paths
+    have `-` as the cluster's id, and the prefix `/v3/clusters/-/` is left out.
     """
     words = {word for script in ASSETS.glob("*.js") for word in re.findall(r"\w+", script.read_text(encoding="utf-8"))}
     table = {

@@ -24,7 +24,7 @@ TAGS: Final = {
     "Topic (v2)": r"/(topics|brokers)",
     "Node": r"/",
 }
-"""Patterns for the beginning of a path; the first that fits counts."""
+"""Each tag with a pattern for the beginning of its paths. A path gets the first tag whose pattern matches."""
 
 
 def tag_of(path: str) -> str:
