@@ -1,1 +1,1 @@
-"""Atomic batches: records for any partitions, and the offsets of a consumer instance, in one transaction."""
+"""Atomic batches, which write records to any partitions and commit a consumer's offsets in one transaction."""

@@ -1,7 +1,7 @@
-"""`POST /v3/clusters/{cluster_id}/records:batch`: write all entries or none, exactly once.
+"""The handler of `POST /v3/clusters/{cluster_id}/records:batch`, which writes all entries or none, exactly once.
 
-The node that gets the request drives its transaction. Every error has an outcome (S15). With `writer` or `offsets` a
-503 never says `not_written`, since the request may be the repeat of one that has committed.
+The node that gets the request runs its transaction. Every error states an outcome (S15). If the request has `writer` or
+`offsets`, a 503 never says `not_written`, because the request may repeat an earlier request that has committed.
 """
 
 import asyncio
@@ -42,6 +42,7 @@ _LATE: Final = {
     Outcome.UNKNOWN: "the batch may or may not be committed ({}): a repeat is safe if it has writer or offsets",
     Outcome.WRITTEN: "the batch is committed, but some partitions do not show it yet ({})",
 }
+"""The message for a request that runs out of time, for each outcome that it may have by then."""
 
 
 @produce_route
@@ -66,12 +67,16 @@ async def post_atomic_batch(request: web.Request) -> web.StreamResponse:
         raise _as_api_error(failure, batch, write.outcome, retries.reason) from None
     successes = await in_thread_if(has_long_keys(batch.entries), partial(successes_of, context, batch, receipt))
     is_readable = await _wait_until_readable(context.node, successes, retries, deadline_s)
+    # `run` sets WRITTEN only if this request has committed. Otherwise it has found the receipt of an earlier request.
     is_repeat = write.outcome is not Outcome.WRITTEN
     return json_reply(AtomicBatchResponse(successes=successes, duplicate=is_repeat, is_readable=is_readable))
 
 
 async def _encode_by_schemas(context: Context, batch: AtomicBatch) -> int:
-    """Return the size of the encoded keys and values."""
+    """Encode the entries' keys and values with their schemas, in place, and return their total size in bytes.
+
+    If entries can't be encoded, raise the error of the first such entry, with a list of all these entries.
+    """
     try:
         errors = await encode_records(context.node.schemas, batch.entries, [one.topic_name for one in batch.entries])
     except ApiError as error:
@@ -91,6 +96,7 @@ def _check_rights(batch: AtomicBatch) -> None:
 
 
 def _as_api_error(failure: Exception, batch: AtomicBatch, outcome: Outcome, reason: str) -> ApiError:
+    """Return the error answer for a failed batch, with its outcome. `reason` goes into the message of a timeout."""
     match failure:
         case ApiError():
             error = failure
@@ -109,7 +115,11 @@ def _as_api_error(failure: Exception, batch: AtomicBatch, outcome: Outcome, reas
 async def _wait_until_readable(
     node: Node, successes: list[ProduceBatchResponseSuccessEntry], retries: Retries, deadline_s: float
 ) -> bool:
-    """Wait for transactions that began earlier in the same partitions. The batch is committed, whatever fails here."""
+    """Wait until readers of committed records can see the batch, and return False if that takes too long.
+
+    An older transaction that is still open in one of the partitions hides the batch. The batch is committed already, so
+    no failure here fails the request.
+    """
     last_offsets = {(one.topic_name, one.partition_id): one.offset for one in successes}
     offsets = {
         TransactionPartition(name, partition, topic.topic_id): offset

@@ -1,9 +1,11 @@
-"""Drives one atomic batch through its transaction: offsets, partitions, records, decision, markers.
+"""Runs the transaction of one atomic batch: add the offsets and partitions, append, commit, wait for the markers.
 
-An attempt that times out or is aborted is followed by another, until the request's deadline. Invariants:
-- T1: the commit is asked for only when the in-sync replicas have all records and offsets;
-- S15: `outcome` is `not_written` until then, and again only if the coordinator says that it has aborted;
-- a writer's receipt is compared after its earlier attempts are fenced, so that only one of them commits (T4).
+An attempt that times out or is aborted is followed by another attempt, until the request's deadline. Invariants:
+- T1: The commit is requested only when the in-sync replicas have all records and offsets.
+- S15: `outcome` is `not_written` until the commit is requested. It returns to `not_written` only if the coordinator
+  says that it has aborted the transaction.
+- T4: An attempt of a writer first fences the writer's earlier attempts, and then checks the stored receipt for a
+  repeat. So only one of the attempts commits.
 """
 
 import asyncio
@@ -38,10 +40,11 @@ _NEEDS_NEW_ATTEMPT: Final = frozenset(
         ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
     }
 )
+"""The errors after which the transaction can't go on, but a new transaction may succeed."""
 
 
 class AtomicWrite:
-    """One request; `outcome` is right at any moment at which `run` fails or is cancelled."""
+    """The write of one atomic batch. Whenever `run` fails or is cancelled, `outcome` says whether it was written."""
 
     def __init__(
         self, context: Context, ids: TransactionalIds, batch: AtomicBatch, principal: str, retries: Retries
@@ -57,9 +60,10 @@ class AtomicWrite:
         self._writer = None if batch.writer is None else ids.of_writer(batch.writer, principal)
 
     async def run(self, *, body_bytes: int, transaction_timeout_ms: int) -> Receipt:
-        """Return the receipt when all markers are committed. A repeat gets the first receipt, and leaves `outcome`.
+        """Write the batch, and return its receipt when the transaction's markers are committed.
 
-        Raises ApiError, RefusedError, OutcomeUnknownError or TimeoutError.
+        If the batch repeats a committed batch, return the stored receipt of that batch and leave `outcome` unchanged.
+        Raise ApiError, RefusedError, OutcomeUnknownError or TimeoutError.
         """
         check_transactions(self._node.image)
         transactions = self._node.transactions
@@ -79,7 +83,10 @@ class AtomicWrite:
             await self._retries.pause()
 
     async def _find_repeat(self) -> Receipt | None:
-        """Return the stored receipt if this is a repeat. It fences no producer, which could abort the next batch."""
+        """Return the stored receipt if this batch repeats the writer's last batch, otherwise None.
+
+        This look-up fences no producer, because a late repeat could otherwise abort the writer's next batch.
+        """
         if self._writer is None or not self._node.transactions.has_topic:
             return None
         found = await self._writer.look_up(self._retries)
@@ -92,7 +99,10 @@ class AtomicWrite:
             check_partition(topics[one.topic_name], one.partition_id)
 
     async def _attempt(self, own: TransactionalId, plan: Plan, timeout_ms: int) -> Receipt | None:
-        """Run one transaction and return its receipt; None if it will never commit, so that another may begin."""
+        """Run one transaction and return its receipt.
+
+        Return None if it will never commit, so that another may begin.
+        """
         earlier_reason = self._retries.reason
         try:
             async with asyncio.timeout(timeout_ms / 1000):
@@ -102,6 +112,7 @@ class AtomicWrite:
                 assert producer is not None
                 receipt = await self._write(own, producer, plan)
         except TimeoutError:
+            # Keep the reason if a step of this attempt has given one, because it says more than the timeout does.
             if self._retries.reason is earlier_reason:
                 self._retries.reason = f"an attempt took longer than transaction_timeout={timeout_ms} ms"
             return None
@@ -113,7 +124,11 @@ class AtomicWrite:
         return receipt if await self._commit(own, producer, receipt) else None
 
     async def _initialize(self, own: TransactionalId, timeout_ms: int) -> Receipt | None:
-        """Get a producer for the id; returns the receipt if another request has committed this batch meanwhile."""
+        """Make sure that the transactional id has a producer id and epoch for a new transaction.
+
+        Return the stored receipt if another request of the writer has committed this batch meanwhile, otherwise None.
+        """
+        # Only this node uses an id of its pool, so the producer of the id's previous transaction is still valid.
         if own is not self._writer:
             if own.producer is None or own.timeout_ms != timeout_ms:
                 await own.initialize(timeout_ms, self._retries)
@@ -127,7 +142,9 @@ class AtomicWrite:
         return find_repeat(found.receipt, self._identity)
 
     async def _write(self, own: TransactionalId, producer: Producer, plan: Plan) -> Receipt:
-        if (offsets := self._batch.offsets) is not None:  # first: after a refusal the topics get no marker either
+        """Write the batch's offsets and records in the transaction, without committing it, and return the receipt."""
+        # The offsets go first, so that if they are refused, the topics get neither records nor an abort marker.
+        if (offsets := self._batch.offsets) is not None:
             await send_offsets(self._node, CommitConsumed(own.name, producer, self._principal, offsets), self._retries)
         if plan.batches:
             await own.ask(AddPartitions(own.name, producer, tuple(plan.batches)), self._retries)
@@ -135,10 +152,12 @@ class AtomicWrite:
         return Receipt(self._identity, plan.time_ms, plan.partitionings, placements)
 
     async def _commit(self, own: TransactionalId, producer: Producer, receipt: Receipt) -> bool:
+        """Commit the transaction and wait for its markers. Return False if the coordinator has aborted it instead."""
         stored = None if self._identity is None else msgspec.msgpack.encode(receipt)
         call = EndTransaction(
             transactional_id=own.name, producer=producer, commits=True, raises_epoch=True, receipt=stored
         )
+        # Set before the call, because the request may be cancelled after the coordinator has got the commit (S15).
         self.outcome = Outcome.UNKNOWN
         try:
             following = await own.ask(call, self._retries)

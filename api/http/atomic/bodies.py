@@ -1,4 +1,7 @@
-"""The request and the answer of an atomic batch. `AtomicBatchRequest` declares what `AtomicBatch` parses."""
+"""The request and the answer of an atomic batch.
+
+The body has two types: `AtomicBatchRequest` describes it in the OpenAPI document, and `AtomicBatch` parses it.
+"""
 
 from typing import Annotated, Final
 
@@ -27,26 +30,35 @@ WriterName = Annotated[str, Meta(min_length=1, max_length=249)]
 
 class AtomicQuery(Query):
     timeout: Annotated[int, Meta(ge=1, le=TIMEOUT_MS_MAX)] = 30_000
-    """How long the node tries, in ms."""
+    """How long the node keeps trying to commit the batch, in ms."""
     transaction_timeout: Annotated[int, Meta(ge=100, le=TIMEOUT_MS_MAX)] = TRANSACTION_TIMEOUT_MS
-    """After so many ms an attempt is aborted, also if the node has died. Readers of its partitions wait meanwhile."""
+    """After how many ms one attempt's transaction is aborted, even if the node has died.
+
+    While the transaction is open, readers of committed records wait in its partitions.
+    """
 
 
 class AtomicBatchRequestEntry(ProduceRequest, forbid_unknown_fields=True, kw_only=True):
     topic_name: str
     id: EntryId | None = None
-    """The client's own name for the record; by default its index."""
+    """A name that the client gives the entry, and that the answer repeats. The default is the entry's index."""
 
 
 class AtomicBatchRequest(Struct, forbid_unknown_fields=True):
     atomic: bool
-    """Must be true."""
+    """Confirms that all entries are to be written or none. Must be true."""
     entries: list[AtomicBatchRequestEntry]
-    """May be empty if there are `offsets`."""
+    """The records to write. The list may be empty if the request has `offsets`."""
     writer: WriterName | None = None
-    """A lasting name of the client, which sends one batch at a time."""
+    """A name that the client keeps across restarts, so that the cluster can recognize a repeated batch.
+
+    A writer must send one batch at a time.
+    """
     sequence: OffsetField | None = None
-    """With `writer`: higher than that of its last batch. A repeat of the last batch gets the first answer."""
+    """The number of this batch, required with `writer`. It must be higher than the number of the writer's last batch.
+
+    A repeat of the last batch, with the same number, writes nothing and gets the first answer again.
+    """
     offsets: ConsumedOffsets | None = None
 
 
@@ -69,16 +81,21 @@ class SchemaAtomicEntry(AtomicEntry, gc=False, forbid_unknown_fields=True, omit_
 
 
 class SchemaAtomicBatch(AtomicBatch, forbid_unknown_fields=True, omit_defaults=True):
+    """An atomic batch with keys or values that schemas must encode, which the faster `AtomicBatch` can't parse."""
+
     entries: list[SchemaAtomicEntry]  # type: ignore[assignment]  # as above
 
 
 class AtomicBatchResponse(Answer):
     successes: list[ProduceBatchResponseSuccessEntry]
-    """One for each entry, in their order."""
+    """Where each entry was written, in the order of the request's entries."""
     duplicate: bool
     """True if an earlier request with this `writer` and `sequence` has written the records."""
     is_readable: bool
-    """False if readers may still have to wait, since an older transaction is open in one of the partitions."""
+    """Whether readers of committed records can see the batch already.
+
+    If false, they may have to wait for an older transaction that is open in one of the partitions.
+    """
 
 
 _decoder: Final = msgspec.json.Decoder(AtomicBatch)
@@ -86,7 +103,7 @@ _schema_decoder: Final = msgspec.json.Decoder(SchemaAtomicBatch)
 
 
 async def parse_batch(body: bytes, *, entries_max: int) -> AtomicBatch:
-    """Decode a request, and refuse what is wrong with it in any cluster."""
+    """Decode the body of an atomic batch, and raise ApiError for any mistake that shows without the metadata."""
     try:
         batch = await json_guard.decode_records(_decoder, body, stored=STORED)
     except SchemaDataError:

@@ -10,20 +10,23 @@ from broker.calls.messages import BrokerCall
 from broker.producer import Producer
 
 PARTITIONS_MAX: Final = 1_000
-"""The limit is low because each record of the coordinator's log names all partitions of its transaction."""
+"""How many partitions an atomic batch may write to, and for how many it may commit offsets.
+
+The limit is low because each record of the coordinator's log names all partitions of its transaction.
+"""
 
 GroupName = Annotated[str, Meta(min_length=1, max_length=GROUP_ID_LENGTH_MAX)]
 
 
 class ConsumedRange(Struct, forbid_unknown_fields=True, frozen=True):
-    """What the client has read of a partition."""
+    """The range of offsets that the client has read from one partition."""
 
     topic_name: str
     partition_id: PartitionField
     start: OffsetField = field(name="from")
-    """The offset of the first record, or the group's committed offset."""
+    """The offset of the first record that was read, or the group's committed offset."""
     end: OffsetField = field(name="to")
-    """The offset to commit: the next one to read."""
+    """The offset to commit, which is the offset of the next record to read."""
 
 
 class ConsumedOffsets(Struct, forbid_unknown_fields=True, frozen=True):
@@ -35,7 +38,7 @@ class ConsumedOffsets(Struct, forbid_unknown_fields=True, frozen=True):
 
 
 class OffsetsRefusal(Struct, frozen=True):
-    """An `ApiError` for the client."""
+    """The coordinator's refusal of the offsets, which the calling node raises as an `ApiError` for its client."""
 
     status: int
     error_code: int
@@ -44,7 +47,10 @@ class OffsetsRefusal(Struct, frozen=True):
 
 
 class CommitConsumed(BrokerCall[OffsetsRefusal | None], frozen=True):
-    """Answered when the offsets are pending in the group's log."""
+    """Asks a group's coordinator to write the offsets as part of the producer's transaction.
+
+    The answer is None once the offsets are pending in the group's log, or else the refusal.
+    """
 
     transactional_id: str
     producer: Producer

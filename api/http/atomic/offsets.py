@@ -1,8 +1,11 @@
-"""The offsets of an atomic batch at the group's coordinator: a compare-and-set, pending until the marker (T5).
+"""Commits the offsets of an atomic batch at the group's coordinator, as a compare-and-set.
 
-Invariant: they are written only if no other commit of their partitions is under way, and each range begins at the
-committed offset, or after it with no record in between (markers, aborted and deleted records use up offsets). So of two
-batches for the same record one is refused. Without a committed offset the instance's first position stands for it.
+The offsets are pending until the transaction's marker arrives (T5).
+
+Invariant: the offsets are written only if no other commit of their partitions is under way, and each consumed range
+begins at the committed offset. A range may also begin later if no record lies in between, because markers and aborted
+or deleted records use up offsets. So if two batches have consumed the same record, one of them is refused. If the group
+has no committed offset, the instance's first position takes its place.
 """
 
 import asyncio
@@ -43,7 +46,7 @@ _Committed = dict[TopicPartition, int | None]
 
 
 async def send_offsets(node: Node, call: CommitConsumed, retries: Retries) -> None:
-    """Have the group's coordinator add the offsets to the transaction; raises its refusal."""
+    """Ask the group's coordinator to add the offsets to the transaction, and raise its refusal as an ApiError."""
     group_id = call.offsets.consumer_group_id
     if not node.groups.has_topic:
         raise instance_not_found(group_id, call.offsets.instance_id)
@@ -55,8 +58,9 @@ async def send_offsets(node: Node, call: CommitConsumed, retries: Retries) -> No
 
 
 async def commit_consumed(context: Context, instances: Instances, asked: CommitConsumed) -> OffsetsRefusal | None:
-    """Answer the call, as the group's coordinator."""
+    """Handle a `CommitConsumed` call at the group's coordinator. Return None, or the refusal for the client."""
     instance = instances.find(asked.offsets.consumer_group_id, asked.offsets.instance_id)
+    # To another principal, the instance looks as if it did not exist.
     if instance and instance.owner != asked.principal and context.node.authorizer.control is AccessControl.ON:
         instance = None
     try:
@@ -65,7 +69,8 @@ async def commit_consumed(context: Context, instances: Instances, asked: CommitC
     except TimeoutError:
         raise RefusedError(ErrorCode.REQUEST_TIMED_OUT, "the group's offsets were not written in time") from None
     except ApiError as error:
-        # S23: at a successor the instance may exist, and an earlier attempt of this write may have been committed.
+        # Confirm before refusing that this broker is still the coordinator (S23). At a successor the instance may
+        # exist, and an earlier attempt of this write may have been committed.
         await context.node.groups.shard(asked.offsets.consumer_group_id).confirm()
         if instance is not None and error.status == 409:  # the client drops the batch, and reads its records again
             instance.rewind(_ranges_of(asked))
@@ -80,9 +85,12 @@ def _ranges_of(asked: CommitConsumed) -> dict[TopicPartition, ConsumedRange]:
 async def _compare_and_set(
     context: Context, instances: Instances, instance: ConsumerInstance | None, asked: CommitConsumed
 ) -> None:
+    """Write the offsets into the transaction. Refuse if they skip or repeat records, or the instance may not commit."""
     group_id, ranges = asked.offsets.consumer_group_id, _ranges_of(asked)
     shard = context.node.groups.shard(group_id)
-    if shard.replica.log.has_open_transaction(*asked.producer):  # it would wait for its own offsets
+    # An earlier try of this call has written the offsets. They are pending, so the check below would wait for this very
+    # transaction. The caller aborts it and starts another.
+    if shard.replica.log.has_open_transaction(*asked.producer):
         raise RefusedError(ErrorCode.TRANSACTION_ABORTABLE, "the outcome of writing the group's offsets is unknown")
     if instance is not None and instance.settings.auto_commit:
         raise bad_request(
@@ -90,7 +98,9 @@ async def _compare_and_set(
             " without auto.commit.enable"
         )
     committed = _stable_offsets(context.node, group_id, ranges)
-    for one, offset in committed.items():  # first, so that a repeat learns its outcome when the instance is gone
+    # Compare the offsets before checking the instance, so that a repeated request learns that its records are consumed
+    # even if the instance is gone.
+    for one, offset in committed.items():
         if offset is not None and offset > ranges[one].start:
             raise _moved_error(ranges[one], f"the group has committed offset {offset}", committed)
     if instance is None:
@@ -102,6 +112,7 @@ async def _compare_and_set(
 
 
 def _stable_offsets(node: Node, group_id: str, partitions: Collection[TopicPartition]) -> _Committed:
+    """Return each partition's committed offset, or None. Raise a retriable error if a commit is under way for any."""
     stable = node.groups.stable_offsets(group_id, partitions)
     if len(stable) < len(partitions):
         raise _unstable_error(group_id)
@@ -109,17 +120,21 @@ def _stable_offsets(node: Node, group_id: str, partitions: Collection[TopicParti
 
 
 async def _check_owner(node: Node, instance: ConsumerInstance, ranges: Collection[TopicPartition]) -> None:
+    """Raise an error unless the instance owns these partitions and may commit their offsets for the group."""
     if not await instance.wait_until_assigned(0):
         raise RefusedError(ErrorCode.REBALANCE_IN_PROGRESS, f"group {instance.group_id!r} is rebalancing")
     instance.check_owned(ranges)
     group = node.groups.group(instance.group_id)
+    # An instance whose client assigned the partitions is no member, so it may commit only while the group is empty.
     if group is not None and not instance.topics and group.state is not GroupState.EMPTY:
         raise group_not_empty(instance.group_id, max(1, len(group.members)))
 
 
 async def _write(node: Node, instance: ConsumerInstance, asked: CommitConsumed, committed: _Committed) -> None:
+    """Write the offsets as pending in the transaction, provided that the group's offsets still equal `committed`."""
     ends = {one: consumed.end for one, consumed in _ranges_of(asked).items()}
 
+    # The earlier checks were followed by awaits, so this repeats them in the same turn of the loop as the write.
     def precondition() -> None:
         instance.check()
         if _stable_offsets(node, instance.group_id, ends) != committed or not instance.assignment >= ends.keys():
@@ -142,6 +157,7 @@ async def _write(node: Node, instance: ConsumerInstance, asked: CommitConsumed, 
 async def _check_nothing_skipped(
     context: Context, instance: ConsumerInstance, ranges: Mapping[TopicPartition, ConsumedRange], committed: _Committed
 ) -> None:
+    """Raise 409 if a record lies between a partition's committed offset and the start of its consumed range."""
     starts = {one: instance.first_positions.get(one) if at is None else at for one, at in committed.items()}
     gaps = [(ranges[one], at) for one, at in starts.items() if at is not None and at < ranges[one].start]
     for first in range(0, len(gaps), AT_ONCE):
@@ -153,9 +169,9 @@ async def _check_nothing_skipped(
 
 
 async def _find_skipped(context: Context, instance: ConsumerInstance, consumed: ConsumedRange, at: int) -> int | None:
-    """Return the first offset between `at` and the consumed range that has or may get a record; None if none has.
+    """Return the first offset from `at` up to the consumed range that has a record or may still get one, or None.
 
-    Run it in a task of its own, since it sets the task's requester to this node.
+    Run it in a task of its own, because it sets the task's requester to this node.
     """
     if (topic := context.node.image.topic(consumed.topic_name)) is None:
         raise topic_not_found(consumed.topic_name)
@@ -169,6 +185,7 @@ async def _find_skipped(context: Context, instance: ConsumerInstance, consumed: 
         except ApiError as error:
             if error.status != OUT_OF_RANGE and error.error_code != DAMAGED:
                 raise RefusedError(ErrorCode.REQUEST_TIMED_OUT, error.message) from None
+            # Deleted records do not count as skipped, so go on at the log's start. Damage counts as a record.
             runs, following = [], error.details.get("earliest_offset", at)
         if runs:
             offset = runs[0][1][0].offset

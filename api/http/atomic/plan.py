@@ -1,6 +1,6 @@
-"""Turns the entries of an atomic batch into record batches by partition.
+"""Turns the entries of an atomic batch into record batches for each partition.
 
-Invariant: what a leader would refuse for its content is refused here, before anything is written.
+Invariant: records that a leader would refuse for their content are refused here, before anything is written.
 """
 
 import asyncio
@@ -33,23 +33,29 @@ from wire.record_batch import RecordFields
 
 
 class Partitioning(NamedTuple):
-    """What decides the partitions of a topic's entries that name none."""
+    """The facts about one topic that choose a partition for an entry that names none.
+
+    A receipt stores them, so that a repeated batch maps its entries to the same partitions as the first did.
+    """
 
     partitions_count: int
     unkeyed_partition: int
+    """The partition for all entries without a key."""
 
 
 class Plan(NamedTuple):
+    """The record batches that an atomic batch will append, and the choices with which they were built."""
+
     time_ms: int
-    """The timestamp of entries that have none."""
+    """The timestamp for entries that have no timestamp of their own."""
     partitionings: list[Partitioning]
-    """By topic, in the order of their first entries."""
+    """The partitioning of each topic, in the order in which the topics first appear in the entries."""
     batches: dict[TransactionPartition, bytearray]
-    """In the order of `entries_by_partition`."""
+    """The encoded record batches for each partition, in the order that `entries_by_partition` returns."""
 
 
 async def find_topics(context: Context, names: Iterable[str]) -> dict[str, Topic]:
-    """Return the topics by name; waits a moment for one that another node has just created."""
+    """Return the topics by name. Wait a moment for an unknown topic, which another node may just have created."""
     now_s = asyncio.get_running_loop().time
     deadline_s = now_s() + context.settings.unknown_topic_wait_s
     found = {}
@@ -64,7 +70,7 @@ async def find_topics(context: Context, names: Iterable[str]) -> dict[str, Topic
 
 
 async def make_plan(context: Context, entries: Sequence[AtomicEntry], *, body_bytes: int) -> Plan:
-    """Raises ApiError or RefusedError."""
+    """Assign the entries to partitions, and build and check their record batches. Raise ApiError or RefusedError."""
     names = dict.fromkeys(entry.topic_name for entry in entries)
     for name in names:
         check_not_internal(name, "write to")
@@ -93,6 +99,7 @@ async def make_plan(context: Context, entries: Sequence[AtomicEntry], *, body_by
         except ApiError as error:
             error.details |= {"topic": name, "partition": partition}
             for invalid in error.details.get(RECORD_ERRORS, ()):
+                # The error counts within one partition's records, but the client needs the entry's index.
                 invalid["index"] = indexes[invalid["index"]]
             raise
         request_bytes().change_body(2 * len(batches))  # with the copy that goes to the leader
@@ -101,14 +108,17 @@ async def make_plan(context: Context, entries: Sequence[AtomicEntry], *, body_by
 
 
 def has_long_keys(entries: Sequence[AtomicEntry]) -> bool:
-    """Return whether `entries_by_partition` takes too long for the event loop."""
+    """Return whether the keys are so large that `entries_by_partition` must hash them in a thread, not on the loop."""
     return sum(len(entry.key.data or b"") for entry in entries if entry.key) > LOOP_KEY_BYTES_MAX
 
 
 def entries_by_partition(
     entries: Sequence[AtomicEntry], records: Sequence[RecordFields], partitionings: Sequence[Partitioning]
 ) -> dict[TopicPartition, list[int]]:
-    """Return the indexes of each partition's entries. Stored receipts rely on the order of the result."""
+    """Return for each partition the indexes of the entries that go to it.
+
+    Stored receipts rely on the result's order.
+    """
     by_topic: dict[str, list[int]] = {}
     for index, entry in enumerate(entries):
         by_topic.setdefault(entry.topic_name, []).append(index)
@@ -123,6 +133,7 @@ def entries_by_partition(
 
 
 async def _build(context: Context, topic: Topic, records: list[RecordFields], body_bytes: int) -> bytearray:
+    """Encode one partition's records as batches, and check them as the partition's leader would."""
     config = LogConfig.from_topic_configs({**context.node.topic_defaults, **topic.configs})
     try:
         batches = await build_batches(context, topic, records, records_bytes_max=body_bytes)

@@ -1,7 +1,7 @@
-"""The receipt of an atomic batch: with the request, it is enough to make the answer again.
+"""The receipt of an atomic batch, from which the answer can be built again when the request is repeated.
 
-That of a writer is stored with the decision to commit (T2), as MessagePack; its size grows with the partitions, not
-with the entries. A later release may add fields at its end.
+If the batch has a `writer`, its receipt is stored as MessagePack with the decision to commit (T2). The receipt's size
+grows with the number of partitions, not with the number of entries. A later release may add fields at its end.
 """
 
 import hashlib
@@ -22,7 +22,7 @@ DIGEST_BYTES: Final = 16
 
 
 class BatchIdentity(NamedTuple):
-    """What identifies the repeat of a writer's batch: its sequence and a digest of its content."""
+    """The sequence of a writer's batch and a digest of its content. A repeat of the batch has the same values."""
 
     sequence: int
     digest: bytes
@@ -33,11 +33,14 @@ class Receipt(Struct, frozen=True, array_like=True):
     time_ms: int
     partitionings: list[Partitioning]
     placements: list[Placement]
-    """In the order of `entries_by_partition`."""
+    """Where the records were appended in each partition, in the order that `entries_by_partition` returns."""
 
 
 def identity_of(batch: AtomicBatch) -> BatchIdentity | None:
-    """Return the batch's identity; None without a writer. The JSON's layout and the consumer instance do not count."""
+    """Return what identifies a repeat of this batch, or None if the batch has no writer.
+
+    The digest covers neither the layout of the JSON nor the consumer instance, so a repeat may differ in these.
+    """
     if batch.sequence is None:
         return None
     places = [(entry.topic_name, entry.named_partition) for entry in batch.entries]
@@ -47,7 +50,10 @@ def identity_of(batch: AtomicBatch) -> BatchIdentity | None:
 
 
 def find_repeat(stored: bytes, identity: BatchIdentity | None) -> Receipt | None:
-    """Return the writer's stored receipt if it is this batch's, None if the batch is newer; else raise 409."""
+    """Return the writer's stored receipt if it belongs to this batch, or None if this batch is new.
+
+    Raise 409 if the batch's sequence is below the stored sequence, or is the same but with other content.
+    """
     if identity is None or not stored:
         return None
     receipt = msgspec.msgpack.decode(stored, type=Receipt)
@@ -61,7 +67,7 @@ def find_repeat(stored: bytes, identity: BatchIdentity | None) -> Receipt | None
 
 
 def successes_of(context: Context, batch: AtomicBatch, receipt: Receipt) -> list[ProduceBatchResponseSuccessEntry]:
-    """Return where each entry is, in their order."""
+    """Return the partition, offset and timestamp of each entry for the answer, in the order of the entries."""
     records = fields_of(batch.entries, receipt.time_ms)
     shares = entries_by_partition(batch.entries, records, receipt.partitionings)
     found = {}

@@ -12,7 +12,7 @@ from broker.appends.transaction_calls import AppendInTransaction, AwaitStable, a
 
 
 def serve_calls(context: Context, instances: Instances) -> None:
-    """Take part in the atomic batches of all nodes, as a leader and as the coordinator of groups."""
+    """Register the calls that atomic batches send to this node as a partition's leader or a group's coordinator."""
     serve = context.node.calls.incoming.serve
     serve(AppendInTransaction, partial(append_in_transaction, context.node, context.in_flight))
     serve(AwaitStable, partial(await_stable, context.node))

@@ -1,7 +1,10 @@
-"""The transactional ids with which a node writes atomic batches: its own pool, and those of writers.
+"""The transactional ids with which a node writes atomic batches.
 
-Invariants: an id of the pool serves one transaction at a time, and returns only when that is complete. A transaction
-that its request leaves open, however that ends, is aborted; so are those of the pool after a restart (T3).
+A batch with a `writer` uses an id that is made from the writer's name. Other batches borrow an id from the node's pool.
+
+Invariants: an id of the pool serves one transaction at a time, and returns to the pool only when that transaction is
+complete. If a request ends in any way with its transaction open, the transaction is aborted. After a restart, the node
+also aborts the open transactions of its pool (T3).
 """
 
 import asyncio
@@ -23,8 +26,13 @@ from broker.transactions.transaction import HTTP_ID_PREFIX, State, Transaction
 from wire.errors import ErrorCode, RefusedError
 
 AT_ONCE: Final = 16
+"""How many batches without a writer a node runs at the same time."""
 POOL_SIZE: Final = 64
-"""More than `AT_ONCE`: an id whose markers wait for an offline partition must not stop the batches for others."""
+"""How many transactional ids a node's pool has.
+
+The pool is larger than `AT_ONCE`, so that ids whose markers wait for an offline partition do not stop the batches for
+other partitions.
+"""
 START_LOOK_S: Final = 0.1
 CLOSE_WAIT_S: Final = 0.5
 
@@ -42,17 +50,24 @@ class TransactionalId:
         self._node = node
 
     async def ask(self, call: BrokerCall[Answer], retries: Retries) -> Answer:
+        """Send a call to this id's transaction coordinator, with retries, and return the answer."""
         return await retries.run(lambda: self._node.transactions.call_coordinator(self.name, call))
 
     async def initialize(self, timeout_ms: int, retries: Retries, expected: Producer | None = None) -> Transaction:
-        """Fence earlier producers. With `expected`, raises PRODUCER_FENCED if that one has a successor."""
+        """Get a new producer epoch for this id, which fences earlier producers, and return the id's state.
+
+        If `expected` is given and another producer has replaced that producer, raise RefusedError(PRODUCER_FENCED).
+        """
         self.is_busy = True
         found = await self.ask(InitProducer(self.name, timeout_ms, expected), retries)
         self.producer, self.timeout_ms, self.is_busy = found.producer, timeout_ms, False
         return found
 
     async def look_up(self, retries: Retries) -> Transaction | None:
-        """Return the state when the markers of the last decision are committed; None for an unknown id."""
+        """Wait until the markers of the id's last decision are committed, and return its state.
+
+        None if it is unknown.
+        """
         try:
             return await self.ask(AwaitEnd(self.name), retries)
         except RefusedError as refused:
@@ -61,32 +76,43 @@ class TransactionalId:
         return None
 
     async def abort(self, producer: Producer, retries: Retries) -> None:
-        """Has no effect if the producer's transaction is decided, or the id has a newer producer."""
+        """Abort the producer's transaction. Do nothing if it is decided already, or the id has a newer producer."""
         call = EndTransaction(transactional_id=self.name, producer=producer, commits=False, raises_epoch=True)
         with suppress(RefusedError):
             await self.ask(call, retries)
 
 
 class TransactionalIds:
-    """Used on the node's loop."""
+    """Lends transactional ids to atomic batches, and aborts the transactions that they leave open.
+
+    It is used only on the node's loop.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self._node = node = context.node
         self._pool = [TransactionalId(node, f"{HTTP_ID_PREFIX}node.{node.broker_id}.{n}") for n in range(POOL_SIZE)]
         self._free = list(range(POOL_SIZE))
-        """A heap: the lowest numbers are used again, so that partitions remember few producers."""
+        """The numbers of the pool's free ids, as a heap.
+
+        The lowest numbers are used again first, so that partitions have to remember only a few producers.
+        """
         self._used_count = 0
+        """How many ids of the pool, counted from number 0, requests have used since the node started."""
         self._turns = asyncio.Semaphore(AT_ONCE)
         self._tasks = node.tasks.child()
         self._recovery = self._start(self._recover())
 
     def of_writer(self, writer: str, principal: str) -> TransactionalId:
+        """Return the id for a writer. It includes the principal, so that one user can't fence another user's writer."""
         return TransactionalId(self._node, f"{HTTP_ID_PREFIX}writer.{writer}@{principal}")
 
     @asynccontextmanager
     async def use(self, writer: TransactionalId | None, retries: Retries) -> AsyncIterator[TransactionalId]:
-        """Lend the writer's id, or one of the pool, for one transaction."""
+        """Lend an id for one transaction: `writer` if it is given, otherwise a free id of the pool.
+
+        If the block leaves the transaction open, a background task aborts it.
+        """
         if writer is not None:
             try:
                 yield writer
@@ -109,7 +135,7 @@ class TransactionalIds:
                     heapq.heappush(self._free, number)
 
     async def close(self) -> None:
-        """Give aborts a moment; the timeouts of their transactions do the rest."""
+        """Wait briefly for the aborts that are under way. Transactions that stay open will end by their timeouts."""
         self._recovery.cancel()
         await self._tasks.wait(CLOSE_WAIT_S)
         await self._tasks.close()
@@ -120,6 +146,7 @@ class TransactionalIds:
                 await writer.abort(producer, self._retries())
 
     async def _reclaim(self, number: int) -> None:
+        """Abort the open transaction of a pool id, wait for its markers, and return the id to the pool."""
         one, retries = self._pool[number], self._retries()
         producer, one.producer = one.producer, None  # the next request initializes the id, which fences late calls
         with suppress(TimeoutError, RefusedError, OutcomeUnknownError):
@@ -129,6 +156,7 @@ class TransactionalIds:
         heapq.heappush(self._free, number)
 
     async def _recover(self) -> None:
+        """Abort the transactions that the node's previous run has left open in the pool's ids."""
         while not self._node.is_in_service:  # noqa: ASYNC110 - the node has no event for it
             await asyncio.sleep(START_LOOK_S)
         if self._node.transactions.has_topic:
@@ -138,6 +166,7 @@ class TransactionalIds:
         one, retries = self._pool[number], self._retries()
         with suppress(TimeoutError, RefusedError, OutcomeUnknownError):
             found = await one.look_up(retries)
+            # If a request has used the id since the start, the open transaction may be that request's.
             if found is not None and found.state is State.ONGOING and number >= self._used_count:
                 await one.abort(found.producer, retries)
 

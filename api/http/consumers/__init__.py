@@ -1,1 +1,1 @@
-"""REST v2 consumer instances: members of a consumer group that run on a node."""
+"""The consumer instances of REST v2: members of a consumer group that a node runs on behalf of HTTP clients."""

@@ -1,15 +1,21 @@
 """One consumer instance of v2: a group member that runs at the group's coordinator for an HTTP client.
 
-It holds the position (the next offset to deliver) of each assigned partition, and the offsets delivered before the last
-poll: these count as consumed, and automatic commits write them. It refuses (409) to be subscribed and assigned at once,
-and to commit or seek a partition that it does not own: after a rebalance another member continues from the committed
-offset, and a late commit must not move it.
+For each assigned partition, the instance holds a *position*, which is the next offset to deliver. It also holds the
+positions from before the last poll. The records below those count as *consumed*, and automatic commits cover them.
 
-Invariants: a position moves only past delivered records, or by a seek. A partition that returns in the very next
-generation keeps its position, since no other member had it; otherwise it starts at the committed offset. Without one,
-`latest` is the end offset at the time of the subscription, however late the first poll comes. An automatic commit never
-covers the records of the last poll, unless the client deletes the instance. A partition does not start while a
-transaction may still change its committed offset, here or at a successor of this coordinator (T5).
+The instance refuses (409) to have a subscription and a manual assignment at once. It also refuses to commit or seek a
+partition that it does not own, because after a rebalance another member continues from the committed offset, and a late
+commit must not move that offset.
+
+Invariants:
+- A position moves only past delivered records, or by a seek.
+- A partition that the instance gets again in the very next generation keeps its position, because no other member had
+  it. Otherwise the partition starts at the committed offset.
+- If there is no committed offset, `latest` means the end offset at the time of the subscription, however late the first
+  poll comes.
+- An automatic commit never covers the records of the last poll, unless the client deletes the instance.
+- A partition does not start while a transaction may still change its committed offset, at this coordinator or at a
+  successor (T5).
 """
 
 from __future__ import annotations
@@ -41,22 +47,26 @@ if TYPE_CHECKING:
     from api.http.routing.context import Context
 
 AUTO_COMMIT_INTERVAL_S: Final = 5.0
-"""Kafka's auto.commit.interval.ms."""
+"""The shortest time between the automatic commits of polls. It is the default of Kafka's `auto.commit.interval.ms`."""
 AT_ONCE: Final = 16
+"""For how many partitions the leaders are asked at the same time."""
 REBALANCE_WAIT_S: Final = 5.0
-"""How long a commit waits for a rebalance, and how long a look-up of offsets keeps asking further leaders."""
+"""How long a commit waits for a rebalance to end, and how long `_bounds_of` goes on asking further leaders."""
 OUT_OF_RANGE: Final = 416
 
 
 class Bounds(NamedTuple):
-    """The first offset that can be read of a partition, and the one after the last."""
+    """The first readable offset of a partition, and the offset after its last readable record."""
 
     earliest: int
     latest: int
 
 
 class ConsumerInstance:
-    """One consumer instance; used on the node's loop, one poll at a time."""
+    """A consumer that the node runs for an HTTP client, with its subscription or assignment, positions and commits.
+
+    It is used only on the node's loop, and serves one poll at a time.
+    """
 
     def __init__(
         self,
@@ -68,7 +78,7 @@ class ConsumerInstance:
         *,
         owner: str,
     ) -> None:
-        """`owner`: the principal that created it."""
+        """Create an instance that reads nothing yet. `owner` is the principal whose request creates it."""
         self.owner = owner
         self.group_id = identity.group_id
         self.instance_id = instance_id
@@ -76,23 +86,34 @@ class ConsumerInstance:
         self.last_used_s = now_s
         self.polling = asyncio.Lock()
         self.changed = asyncio.Event()
-        """Set when a waiting poll must look again: new assignment, seek, end of the instance."""
+        """The event that wakes a waiting poll after a new assignment, a seek or the end of the instance.
+
+        `wake` sets the event and then replaces it, so a waiter must keep the event that it saw before it waited.
+        """
         self.positions: dict[TopicPartition, int] = {}
+        """The next offset to deliver, for each assigned partition whose start is known."""
         self.first_positions: dict[TopicPartition, int] = {}
-        """Where it began to read, or its last seek; this counts while the group has no committed offset."""
+        """For each partition, the offset at which the instance began to read, or to which it last sought.
+
+        It takes the place of the committed offset while the group has none.
+        """
         self.names_blocked = True
-        """Whether the next poll reports a partition that needs a seek, before it delivers records of the others."""
+        """Whether the next poll first reports a blocked partition, before it delivers records of other partitions."""
         self.is_over = False
         self._end_offsets: dict[tuple[UUID, int], int | None] = {}
-        """With `latest`: the end offsets at the time of the subscription; None where no leader answered."""
+        """The end offsets at the time of the subscription, for `latest`. None for a leader that did not answer."""
         self._consumed: dict[TopicPartition, int] = {}
+        """The offsets that the next automatic commit writes: mostly the positions from before the last poll."""
         self._committed_s = now_s
         self._committed: dict[TopicPartition, int] = {}
+        """The offsets that this instance has last committed, so that it does not commit them again."""
         self._context = context
         self._shard = context.node.groups.shard(self.group_id)
         self._restarts_count = self._shard.offsets.cuts.restarts[self.group_id]
         self._assigned: frozenset[TopicPartition] = frozenset()
+        """The partitions that the client has assigned by hand, instead of subscribing."""
         self._revoked: tuple[int, dict[TopicPartition, int]] = (NO_GENERATION, {})
+        """The generation in which the partitions were last revoked, and their positions at that time."""
         self._membership: Membership | None = None
         self._identity = identity
 
@@ -108,23 +129,27 @@ class ConsumerInstance:
 
     @property
     def _generation(self) -> tuple[str, int] | None:
-        """The member and generation that own the offsets; None if the client assigned the partitions."""
+        """The instance's member id and generation in its group, or None if the instance is not subscribed."""
         return None if self._membership is None else (self._membership.member_id, self._membership.generation_id)
 
     @property
     def has_work(self) -> bool:
-        """Whether it is subscribed, or the client assigned partitions."""
+        """Whether the instance has a subscription, or partitions that the client has assigned."""
         return self._membership is not None or bool(self._assigned)
 
     @property
     def is_lost(self) -> bool:
-        """Whether its state may be out of date: the group's coordinator has changed, or a log was cut (G4)."""
+        """Whether the instance is unusable: it has ended, the coordinator has changed, or a log was cut (G4)."""
         moved = self.is_over or self._shard.is_over or (self._membership is not None and self._membership.is_over)
         is_cut = self._shard.offsets.cuts.restarts[self.group_id] != self._restarts_count
         return moved or is_cut or not self._shard.leads
 
     async def record_end_offsets(self, partitions: Iterable[TopicPartition]) -> None:
-        """Store the end offsets for `latest`; call it before the subscription or assignment is answered."""
+        """Remember the current end offsets of these partitions, if `auto.offset.reset` is `latest`.
+
+        Call it before the subscription or assignment is answered, so that the client gets every record that is written
+        after that answer.
+        """
         if self.settings.auto_offset_reset != "latest":
             return
         named = {self._topic_id_and_partition(one): one for one in partitions}
@@ -149,7 +174,7 @@ class ConsumerInstance:
         self._membership.subscribe(frozenset(topics))
 
     async def unsubscribe(self) -> None:
-        """Leave the group, and drop what the client assigned."""
+        """Leave the group, after an automatic commit if that is enabled, and forget all positions."""
         if self._membership is not None:
             await self._on_revoke()
             await self._membership.leave()
@@ -167,21 +192,24 @@ class ConsumerInstance:
         return ApiError(409, SUBSCRIBED_OTHERWISE, f"instance {self.instance_id!r} {what}")
 
     async def close(self) -> None:
-        """End it on its client's request: everything that was delivered counts as consumed."""
+        """End the instance at its client's request.
+
+        All delivered records count as consumed for the automatic commit.
+        """
         self._consumed = dict(self.positions)
         await self.unsubscribe()
         self.is_over = True
         self.wake()
 
     async def abandon(self) -> None:
-        """End it without a commit: it was not used for its timeout, or it was lost."""
+        """End the instance without a commit, because it has timed out or is lost, or the node stops."""
         if self._membership is not None:
             await self._membership.leave()
         self.is_over = True
         self.wake()
 
     def wake(self) -> None:
-        """Make a waiting poll look again."""
+        """Wake a waiting poll, so that it checks the assignment and the positions again."""
         self.changed.set()
         self.changed = asyncio.Event()
 
@@ -189,6 +217,7 @@ class ConsumerInstance:
         membership = self._membership
         if membership is not None and membership.is_joined:
             generation_id, kept = self._revoked
+            # If no generation lay in between, no other member can have read these partitions.
             if membership.generation_id == generation_id + 1:
                 self.positions = {one: at for one, at in kept.items() if one in membership.assignment} | self.positions
             else:
@@ -197,6 +226,7 @@ class ConsumerInstance:
         self.wake()
 
     async def _on_revoke(self) -> None:
+        """Before the partitions are given up, make an automatic commit if enabled, and set the positions aside."""
         membership = self._membership
         if membership is None or not membership.is_joined:
             return
@@ -206,13 +236,18 @@ class ConsumerInstance:
         self.positions = {}
 
     def _forget_positions(self, but: frozenset[TopicPartition]) -> None:
+        """Forget the positions and offsets of all partitions except those in `but`."""
         for known in (self.positions, self.first_positions, self._consumed, self._committed):
             for one in known.keys() - but:
                 del known[one]
         self.wake()
 
     async def wait_until_assigned(self, timeout_s: float) -> bool:
-        """Wait for the group's assignment; False after `timeout_s`. Raises ApiError if the group refuses the member."""
+        """Wait until the group has given the instance its assignment. Return False if that takes over `timeout_s`.
+
+        An instance without a subscription does not wait. Raise ApiError if the group refuses the member or the instance
+        is lost.
+        """
         loop = asyncio.get_running_loop()
         until_s = loop.time() + timeout_s
         while (membership := self._membership) is not None and not membership.is_joined:
@@ -232,7 +267,7 @@ class ConsumerInstance:
         return True
 
     def check(self) -> None:
-        """Raise 404 if it is lost."""
+        """Raise 404 if the instance is lost, so that the client creates a new instance."""
         if self.is_lost:
             raise instance_not_found(self.group_id, self.instance_id)
 
@@ -254,14 +289,21 @@ class ConsumerInstance:
         self.wake()
 
     def rewind(self, partitions: Iterable[TopicPartition]) -> None:
-        """Go on at the committed offsets; without one, at the first position."""
+        """Forget the positions of these partitions, so that the next poll starts again at their committed offsets.
+
+        A partition without a committed offset starts again at its entry in `first_positions`.
+        """
         for one in partitions:
             for known in (self.positions, self._consumed, self._revoked[1]):
                 known.pop(one, None)
         self.wake()
 
     def on_pending_commit(self, offsets: Mapping[TopicPartition, int]) -> None:
-        """A transaction may commit these offsets: a position before its offset waits for the outcome."""
+        """Prepare for a transaction that may commit these offsets.
+
+        A position below its partition's pending offset is forgotten. The partition then waits until the transaction has
+        ended, and continues at the committed offset.
+        """
         for one in offsets:
             self._committed.pop(one, None)
         if behind := [one for one, offset in offsets.items() if self.positions.get(one, offset) < offset]:
@@ -272,7 +314,7 @@ class ConsumerInstance:
         return not self.positions.keys() >= self.assignment
 
     async def seek_to(self, partitions: Collection[TopicPartition], where: str) -> None:
-        """Seek to `earliest` or `latest`."""
+        """Move the positions of these partitions to the start (`earliest`) or the end (`latest`) of their logs."""
         self.check_owned(partitions)
         offsets = {}
         for one, bounds in (await self._bounds_of(partitions)).items():
@@ -292,10 +334,11 @@ class ConsumerInstance:
                 raise ApiError(409, NOT_ASSIGNED, message, details=details)
 
     async def find_positions(self) -> dict[TopicPartition, ApiError]:
-        """Set missing positions: to the committed offset, else as `auto.offset.reset` says.
+        """Give each assigned partition that lacks a position its committed offset, or else apply `auto.offset.reset`.
 
-        Returns the partitions that still have none because their leader does not answer, or because the coordinator is
-        in doubt: the others can be read. Those with a pending offset get none either, which is no error.
+        Return an error for each partition that got no position because its leader does not answer, or because this node
+        can't confirm that it is still the coordinator. The other partitions can be read. A partition with an offset
+        that is pending in a transaction gets no position either, but that is no error.
         """
         fresh = [one for one in self.assignment if one not in self.positions]
         if not fresh:
@@ -309,6 +352,7 @@ class ConsumerInstance:
             return dict.fromkeys(found, doubt)
         if self._generation != generation:
             return {}  # the partitions may have moved to other members and back meanwhile
+        # Leave out the partitions whose committed offset has changed or become pending during the awaits above.
         unchanged = self._stable_offsets(self.assignment & found.keys()).items() & stable.items()
         for one, _ in unchanged:
             if not isinstance(offset := found[one], ApiError):
@@ -323,13 +367,20 @@ class ConsumerInstance:
         return self._shard.offsets.stable_offsets(self.group_id, partitions)
 
     async def _confirm_offsets(self) -> ApiError | None:
-        """Return an error if the offsets that were read may be outdated, since another broker may coordinate (T5)."""
+        """Confirm that this node still coordinates the group, so that the offsets just read are current (T5).
+
+        Return None if it does, and otherwise the error for the client.
+        """
         if await result_of(self._context.node.groups.confirm_offsets(self._shard, stable=True)):
             message = f"this node can't confirm that it still coordinates group {self.group_id!r}: try again"
             return ApiError(503, RETRIABLE, message)
         return None
 
     async def _find_start(self, partitions: Collection[TopicPartition]) -> Mapping[TopicPartition, int | ApiError]:
+        """Return where `auto.offset.reset` starts each partition, or the error from its leader.
+
+        Raise 400 for `none`.
+        """
         where = self.settings.auto_offset_reset
         if where == "none" and partitions:
             one = min(partitions)
@@ -346,18 +397,25 @@ class ConsumerInstance:
         return found
 
     def _latest(self, one: TopicPartition, now: Bounds) -> int:
-        """The end offset when the client subscribed; a partition created since then is read from its start."""
+        """Return the start for `latest`: the end offset when the client subscribed, kept within the log's bounds.
+
+        A partition that was created since then is read from its start. If the leader did not answer at that time, the
+        current end is used.
+        """
         key = self._topic_id_and_partition(one)
         end = now.earliest if key is None else self._end_offsets.get(key, now.earliest)
         return now.latest if end is None else max(now.earliest, min(end, now.latest))
 
     def _topic_id_and_partition(self, one: TopicPartition) -> tuple[UUID, int] | None:
-        """Return the topic's id and the partition (S17); None if the topic was deleted."""
+        """Return the topic's id and the partition's number (S17), or None if the topic was deleted."""
         topic = self._context.node.image.topic(one.topic)
         return None if topic is None else (topic.topic_id, one.partition)
 
     async def _bounds_of(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, Bounds | ApiError]:
-        """Ask the leaders; one that does not answer must not keep the other partitions from being read."""
+        """Ask the leaders for the earliest and latest offset of each partition.
+
+        A failure is returned for its partition and not raised, so that the other partitions can still be read.
+        """
         loop, slots = asyncio.get_running_loop(), asyncio.Semaphore(AT_ONCE)
         ask_until_s = loop.time() + REBALANCE_WAIT_S
 
@@ -380,7 +438,7 @@ class ConsumerInstance:
         return dict(zip(wanted, await gather(map(ask, wanted)), strict=True))
 
     def reset_position(self, one: TopicPartition, error: ApiError) -> None:
-        """Reset a position that is out of range, as `auto.offset.reset` says."""
+        """Move a position that is out of range as `auto.offset.reset` says. Raise `error` if that setting is `none`."""
         where = self.settings.auto_offset_reset
         if where == "none" or f"{where}_offset" not in error.details:
             error.details |= {"topic": one.topic, "partition": one.partition}
@@ -390,7 +448,7 @@ class ConsumerInstance:
     # ---- commits
 
     def begin_poll(self) -> None:
-        """Count what the previous poll delivered as consumed."""
+        """Count the records of the previous poll as consumed, because the client has come back for more."""
         self._consumed = dict(self.positions)
 
     async def commit_if_due(self) -> None:
@@ -399,7 +457,7 @@ class ConsumerInstance:
             await self._commit_consumed()
 
     async def _commit_consumed(self) -> None:
-        """Commit what was consumed; a failure is left to the next commit, as in Kafka's consumer."""
+        """Commit the consumed offsets. A failure is ignored, because the next commit repeats them, as in Kafka."""
         self._committed_s = asyncio.get_running_loop().time()
         fresh = self._uncommitted(self._consumed)
         if fresh and not self.is_lost:
@@ -407,7 +465,10 @@ class ConsumerInstance:
             self._committed |= {one: fresh[one].offset for one in fresh if codes.get(one) is ErrorCode.NONE}
 
     def _uncommitted(self, positions: Mapping[TopicPartition, int]) -> dict[TopicPartition, CommittedOffset]:
-        """Return positions to commit. Skips deleted topics: a new topic of that name would inherit the offset (S17)."""
+        """Return those of the `positions` that differ from this instance's last commit, as offsets to commit.
+
+        Deleted topics are left out, because a new topic of the same name would inherit the offset (S17).
+        """
         fresh = {one: at for one, at in positions.items() if self._committed.get(one) != at}
         return {one: CommittedOffset(at) for one, at in fresh.items() if self._exists(one)}
 
@@ -415,7 +476,10 @@ class ConsumerInstance:
         return self._context.node.image.topic(one.topic) is not None
 
     async def commit(self, offsets: Mapping[TopicPartition, CommittedOffset] | None) -> None:
-        """Commit all or none; None: everything delivered. Waits for a rebalance to finish."""
+        """Commit all of these offsets or none, after waiting for a rebalance to end. Raise ApiError on failure.
+
+        If `offsets` is None, commit the current positions, which cover all delivered records.
+        """
         if not await self.wait_until_assigned(REBALANCE_WAIT_S):
             message = f"group {self.group_id!r} is rebalancing: try again; only a partition's new owner can commit it"
             raise ApiError(503, RETRIABLE, message)
@@ -451,6 +515,7 @@ class ConsumerInstance:
         return dict.fromkeys(offsets, codes) if isinstance(codes, ErrorCode) else codes
 
     async def committed_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
+        """Return the group's committed offsets for those of the partitions that have a committed offset."""
         self.check()
         offsets = self._shard.offsets.committed(self.group_id)
         committed = {one: found for one in partitions if (found := offsets.get(one)) is not None}

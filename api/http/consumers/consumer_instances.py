@@ -1,7 +1,8 @@
-"""The v2 consumers, `/consumers/{group}`: instances run at the group's coordinator, and any node forwards to it.
+"""The handlers of the v2 routes under `/consumers/{group}`.
 
-Bodies are those of Confluent's REST proxy, Pandaproxy, Karapace and the Strimzi bridge. As there, `POST offsets` with
-offset N commits N+1, the next offset to read.
+An instance runs at its group's coordinator, and any other node forwards the requests there. The bodies are those of
+Confluent's REST proxy, Pandaproxy, Karapace and the Strimzi bridge. As in those products, `POST offsets` with offset N
+commits N+1, the next offset to read.
 """
 
 import asyncio
@@ -38,7 +39,7 @@ TOPICS_MAX: Final = 1_000
 class NewSubscription(Struct, forbid_unknown_fields=True, omit_defaults=True):
     topics: Annotated[list[str], Meta(max_length=TOPICS_MAX)] | None = None
     topic_pattern: str | None = None
-    """Not supported."""
+    """Not supported: a request with a pattern is refused."""
 
 
 class InstancePartition(Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -64,7 +65,7 @@ class InstanceOffsets(Struct, forbid_unknown_fields=True, omit_defaults=True):
 class CreatedInstance(Answer):
     instance_id: str
     base_uri: str
-    """The address that all other requests to the instance begin with."""
+    """The URL with which all further requests to the instance begin."""
 
 
 class Subscription(Answer):
@@ -82,7 +83,7 @@ class Assignment(Answer):
 
 class InstanceCommit(AssignedPartition):
     offset: int
-    """The next offset to read."""
+    """The committed offset, which is the next offset to read."""
     metadata: str
 
 
@@ -95,7 +96,10 @@ def _no_instance(request: web.Request, group_id: str) -> ApiError:
 
 
 async def at_instance(request: web.Request, work: Any, **how: Any) -> web.StreamResponse:
-    """Call `work(received, instance)` on the node that holds the instance; 404 if there is none."""
+    """Call `work(received, instance)` at the group's coordinator, which holds the instance that the path names.
+
+    Raise 404 if there is no such instance. `how` is passed on to `at_coordinator`.
+    """
 
     async def with_instance(received: GroupRequest) -> web.StreamResponse:
         with received.request.app[INSTANCES].borrow(received.group_id, path_text(request, "instance")) as instance:
@@ -189,7 +193,7 @@ async def _show_assignments(_: GroupRequest, instance: ConsumerInstance) -> web.
 
 
 async def post_positions(request: web.Request) -> web.StreamResponse:
-    """Seek: the offset is the next one to read."""
+    """Move the instance to the offsets in the body. Each is the next offset to read in its partition."""
     return await at_instance(request, _seek)
 
 
@@ -219,7 +223,7 @@ async def _seek_to_end(received: GroupRequest, instance: ConsumerInstance) -> we
 
 
 async def post_offsets(request: web.Request) -> web.StreamResponse:
-    """Commit the given records as consumed; without a body, everything delivered."""
+    """Commit the offset after each record that the body names. Without a body, commit all delivered records."""
     return await at_instance(request, _commit)
 
 
@@ -235,13 +239,14 @@ async def _commit(received: GroupRequest, instance: ConsumerInstance) -> web.Res
         if len(metadata.encode()) > metadata_bytes_max:
             raise bad_request(f"metadata of {one.topic}-{one.partition} is above {metadata_bytes_max} bytes")
         offsets[partition] = CommittedOffset(min(one.offset + 1, MAX_INT64), metadata=metadata)
-    await asyncio.sleep(0)  # the coordinator takes all offsets in one step
+    # Let other requests run first, because the coordinator handles all offsets without a pause.
+    await asyncio.sleep(0)
     await instance.commit(offsets)
     return no_content()
 
 
 async def get_offsets(request: web.Request) -> web.StreamResponse:
-    """Return committed offsets (the next to read) of the partitions in the body, or of all that are assigned."""
+    """Answer with the committed offsets of the partitions in the body, or of all assigned partitions without a body."""
     return await at_instance(request, _show_committed)
 
 

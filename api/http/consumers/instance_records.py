@@ -1,11 +1,14 @@
-"""`GET /consumers/{group}/instances/{instance}/records`: the next records of a consumer instance.
+"""The handler of `GET /consumers/{group}/instances/{instance}/records`, which polls a consumer instance.
 
-Waits for the assignment, then for records of any partition; `timeout` bounds both. The media type selects a format of
-v2 (JSON, base64, MessagePack); `format` selects that of v3, by partition, with headers and timestamps.
+A poll waits for the instance's assignment, and then for records in any of its partitions. `timeout` limits both waits
+together. The media type selects a format of v2 (JSON, base64, MessagePack). The parameter `format` instead selects the
+answer of v3, which is grouped by partition and has headers and timestamps.
 
-A partition is blocked if its next record does not fit the format, or lies in a damaged range. It does not delay the
-others: polls alternate between their records and an error that names the blocked partition, so that the client can seek
-past it. Invariant: positions move in the same step that builds the answer, and never past a record that is not in it.
+A partition is *blocked* if its next record does not fit the format, or lies in a damaged range. A blocked partition
+does not delay the others: polls alternate between the records of the others and an error that names the blocked
+partition, so that the client can seek past the record.
+
+Invariant: positions move in the same step that builds the answer, and never past a record that is not in the answer.
 """
 
 from __future__ import annotations
@@ -55,7 +58,7 @@ if TYPE_CHECKING:
 
 OUT_OF_RANGE: Final = 416
 PAUSE_S: Final = 0.05
-"""Pause before it retries partitions that cannot be read now."""
+"""How long a poll pauses before it tries again the partitions that it could not read."""
 _encode: Final = msgspec.json.Encoder().encode
 _encode_msgpack: Final = msgspec.msgpack.Encoder().encode
 
@@ -65,9 +68,12 @@ PullResult = dict["TopicPartition", "Batches | ApiError"]
 
 class PollQuery(Query):
     format: FormatName | None = None
-    """Answer as `records:consume` does, by partition, with headers and timestamps; keys and values in this format."""
+    """The format of keys and values. With it, the answer has the form of `records:consume`.
+
+    That answer is grouped by partition, and has headers and timestamps.
+    """
     timeout: PollTimeoutField | None = None
-    """Milliseconds to wait for records; by default the instance's `consumer.request.timeout.ms`."""
+    """How many milliseconds to wait for records. The default is the instance's `consumer.request.timeout.ms`."""
     max_bytes: Annotated[int, Meta(ge=1)] = MAX_BYTES_DEFAULT
     max_records: Annotated[int, Meta(ge=1, le=MAX_INT32)] = MAX_INT32
 
@@ -83,7 +89,7 @@ class AnswerFormat(NamedTuple):
 
 
 class Part(NamedTuple):
-    """Records of one partition, in the requested format."""
+    """The records of one partition for the answer, already in the requested format, and the position after them."""
 
     partition: TopicPartition
     batches: Batches
@@ -94,7 +100,7 @@ class Part(NamedTuple):
 class PollResult(NamedTuple):
     parts: list[Part]
     blocked: dict[TopicPartition, ApiError]
-    """Partitions that need a seek before they can be read, and why."""
+    """The partitions that can't be read until the client seeks, each with the error that says why."""
 
 
 async def get_records(request: web.Request) -> web.StreamResponse:
@@ -107,6 +113,7 @@ async def get_records(request: web.Request) -> web.StreamResponse:
     async def poll(received: GroupRequest, instance: ConsumerInstance) -> web.StreamResponse:
         return await _poll(received, instance, shape)
 
+    # The instance's own timeout is known only at the coordinator, so a forwarding node allows for the longest.
     wait_s = (POLL_TIMEOUT_MS_MAX if query.timeout is None else query.timeout) / 1000
     return await at_instance(request, poll, is_repeatable=False, wait_s=wait_s)
 
@@ -126,7 +133,10 @@ async def _poll(received: GroupRequest, instance: ConsumerInstance, shape: Answe
 async def _next_records(
     context: Context, instance: ConsumerInstance, shape: AnswerFormat, until_s: float
 ) -> list[Part]:
-    """Return the next records, up to the limits; none if nothing arrives in time."""
+    """Return the instance's next records within the limits, or an empty list if none arrive before `until_s`.
+
+    The positions are not moved past these records. `_reply` does that.
+    """
     loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout_at(max(until_s, loop.time())):
@@ -153,6 +163,7 @@ async def _next_records(
             pulled = await _pull(context, positions, limits, min_bytes=min_bytes, timeout_ms=left_ms, until=changed)
             taken = AnswerRecords(limits, _decoder(context, shape))
             parts, newly_blocked = await _sort_out(instance, pulled, positions, shape, taken)
+            # After a seek or a rebalance, the partitions that were blocked earlier may be readable.
             blocked = newly_blocked if changed.is_set() else blocked | newly_blocked
             if instance.names_blocked or len(blocked) == len(instance.positions):
                 _raise_blocked(instance, blocked)
@@ -160,7 +171,8 @@ async def _next_records(
                 instance.names_blocked = True
                 return parts
             if newly_blocked and not changed.is_set() and len(pulled) < len(positions):
-                continue  # their records have taken the place of those of other partitions
+                # The blocked partitions have used up the read's limits, so read the others without them.
+                continue
             if loop.time() >= until_s:
                 _raise_blocked(instance, blocked)
                 _raise_if_all_failed({**pulled, **away})
@@ -181,9 +193,9 @@ async def _pull(
     timeout_ms: int,
     until: asyncio.Event,
 ) -> PullResult:
-    """Return the batches from these offsets on, and wait if there are none.
+    """Return each partition's batches from its offset on, or its error. Wait for records if there are none.
 
-    There is no wait if a position can move past markers or aborted records: the caller moves it, and pulls again.
+    There is no wait if a position can move past markers or aborted records. The caller moves it and pulls again.
     """
     positions: dict[TopicPartition, Position] = {}
     pulled: PullResult = {}
@@ -200,7 +212,7 @@ async def _pull(
 
 
 def _is_next(instance: ConsumerInstance, part: Part) -> bool:
-    """Whether it still starts at the position: no seek, rebalance or other poll came in between."""
+    """Return whether the part still starts at the instance's position, which a seek, rebalance or poll can move."""
     return instance.positions.get(part.partition) == part.batches.start_offset
 
 
@@ -224,11 +236,11 @@ async def _sort_out(
     shape: AnswerFormat,
     taken: AnswerRecords,
 ) -> PollResult:
-    """Convert the pulled records, and sort out the blocked partitions."""
+    """Convert the pulled records into the requested format, and find the partitions that are blocked."""
     result = PollResult([], {})
     for partition, batches in pulled.items():
         if instance.positions.get(partition) != positions[partition] or taken.records_left == 0:
-            continue  # sought or revoked meanwhile
+            continue  # the position has changed meanwhile, or the answer is full
         if isinstance(batches, ApiError):
             _note_failure(instance, partition, batches, result)
             continue
@@ -247,6 +259,10 @@ async def _sort_out(
 
 
 def _note_failure(instance: ConsumerInstance, one: TopicPartition, error: ApiError, found: PollResult) -> None:
+    """Reset a position that is out of range, and mark a damaged partition as blocked.
+
+    Other errors are retried later.
+    """
     if error.status == OUT_OF_RANGE:
         instance.reset_position(one, error)
     elif error.error_code == DAMAGED:
@@ -254,7 +270,7 @@ def _note_failure(instance: ConsumerInstance, one: TopicPartition, error: ApiErr
 
 
 def _converter(shape: AnswerFormat, one: TopicPartition) -> Callable[[RecordRuns], list[Any]]:
-    """Return the converter of this partition's records into the requested format."""
+    """Return the function that converts this partition's records into the requested format."""
     topic, partition = one
     if shape.form is not None:
         return partial(records_v3, partition=partition, form=FORMATS[shape.form])
@@ -268,7 +284,7 @@ def _converter(shape: AnswerFormat, one: TopicPartition) -> Callable[[RecordRuns
 
 
 def _raise_blocked(instance: ConsumerInstance, blocked: dict[TopicPartition, ApiError]) -> None:
-    """Raise the error of one blocked partition; the next poll first returns records of the others."""
+    """Raise the error of the first blocked partition, if any. The next poll then first tries the other partitions."""
     for one, error in blocked.items():
         instance.names_blocked = False
         raise _with_partition(one, error)
@@ -280,13 +296,14 @@ def _with_partition(one: TopicPartition, error: ApiError) -> ApiError:
 
 
 def _raise_if_all_failed(pulled: PullResult) -> None:
-    """Raise an error if no partition could be read: an empty answer would hide the failure."""
+    """Raise the first partition's error if all partitions have failed, because an empty answer would hide that."""
     errors = {one: error for one, error in pulled.items() if isinstance(error, ApiError)}
     if errors and len(errors) == len(pulled):
         raise _with_partition(*next(iter(errors.items())))
 
 
 def _reply(instance: ConsumerInstance, shape: AnswerFormat, parts: list[Part]) -> web.StreamResponse:
+    """Build the answer, and move the instance's positions past the records in it."""
     request_bytes().reserve_answer(sum(len(part.batches.data) for part in parts))
     answer: Any = [record for part in parts for record in part.records]
     if shape.form is not None:

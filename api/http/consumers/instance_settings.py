@@ -1,7 +1,7 @@
-"""The settings of a consumer instance: Confluent's names and defaults, with limits.
+"""Parses the settings of a new consumer instance, which have Confluent's names and defaults.
 
-Refuses (422, 42204) unknown settings and invalid values. Numbers and booleans may be strings, as clients of the REST
-proxy send them.
+Unknown settings and invalid values are refused with status 422 and code 42204. Numbers and booleans may be given as
+strings, because clients of the REST proxy send them so.
 """
 
 from typing import Annotated, Any, Final, TypeVar
@@ -29,26 +29,31 @@ REQUEST_TIMEOUT_MS_MAX: Final = 60_000
 
 class NewInstance(Struct, forbid_unknown_fields=True):
     name: str | None = None
-    """By default the node generates one."""
+    """The instance's name within its group. By default the node generates a name."""
     format: str = "binary"
-    """The format of records unless `Accept` names one: `binary`, `json`, `avro`, `jsonschema` or `protobuf`."""
+    """The format of records if `Accept` names none: `binary`, `json`, `avro`, `jsonschema` or `protobuf`."""
     auto_offset_reset: str = field(default="latest", name="auto.offset.reset")
     """Where to start without a valid committed offset: `earliest`, `latest`, or `none` (an error)."""
     auto_commit: bool | str = field(default=False, name="auto.commit.enable")
-    """Whether a request for records commits those of the request before it."""
+    """Whether the instance commits by itself.
+
+    Every 5 s, a request for records then commits what earlier ones returned.
+    """
     fetch_min_bytes: int | str = field(default=1, name="fetch.min.bytes")
-    """Wait for so many bytes of records, or for the timeout."""
+    """How many bytes of records a request waits for, until its timeout."""
     request_timeout_ms: int | str = field(default=REQUEST_TIMEOUT_MS, name="consumer.request.timeout.ms")
     """How long a request for records waits, unless it has a `timeout`."""
     instance_timeout_ms: int | str = field(default=INSTANCE_TIMEOUT_MS, name="consumer.instance.timeout.ms")
-    """After this time without a request the instance is deleted, and its partitions go to the other members."""
+    """How long the instance may get no request before it is deleted and its partitions go to the other members."""
     isolation: str = field(default=READ_COMMITTED, name="isolation.level")
-    """`read_uncommitted` includes the records of open and of aborted transactions."""
+    """`read_committed`, or `read_uncommitted` to get the records of open and aborted transactions too."""
 
 
 class InstanceSettings(Struct, frozen=True):
+    """The settings of a consumer instance after they were checked. `NewInstance` describes them."""
+
     name: Annotated[str, Meta(min_length=1, max_length=NAME_LENGTH_MAX)] | None
-    """None: the node generates one."""
+    """The instance's name, or None if the node is to generate a name."""
     format: str
     auto_offset_reset: str
     auto_commit: bool
@@ -102,6 +107,7 @@ def _flag(name: str, value: Any) -> bool:
 
 def _number(name: str, value: int | str, minimum: int, maximum: int) -> int:
     try:
+        # A long string counts as too large, without being parsed.
         number = int(value) if isinstance(value, int) or len(value) < 20 else maximum + 1
     except ValueError:
         raise consumer_config_error(f"{name} must be a number, not {str(value)[:64]!r}") from None

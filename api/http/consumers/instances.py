@@ -1,9 +1,10 @@
-"""The consumer instances of this node: those of the groups that it coordinates.
+"""The consumer instances on this node, which belong to the groups that it coordinates.
 
-An instance belongs to the principal that created it. It ends when its client deletes it, after its timeout without a
-request, or when this node no longer coordinates its group. It is not replicated: after a change of coordinator the
-client gets 404 and creates a new one, which continues at the committed offsets. Invariant: an instance does not expire
-while a request uses it.
+An instance belongs to the principal that created it. It ends when its client deletes it, when it gets no request within
+its timeout, or when this node no longer coordinates its group. Instances are not replicated. After a change of
+coordinator the client gets 404 and creates a new instance, which continues at the committed offsets.
+
+Invariant: an instance does not expire while a request uses it.
 """
 
 from __future__ import annotations
@@ -27,15 +28,21 @@ if TYPE_CHECKING:
     from api.http.routing.context import Context
 
 INSTANCES_MAX: Final = 1_000
-"""Each instance costs a task and two heartbeats a second; this many take about a tenth of a core."""
+"""How many instances a node may hold.
+
+Each instance costs a task and two heartbeats a second, so this many take about a tenth of a core.
+"""
 SWEEP_S: Final = 0.5
 
 
 class Instances:
+    """Creates and finds the consumer instances of this node, and removes those that are idle or lost."""
+
     def __init__(self, context: Context) -> None:
         self._context = context
         self._by_name: dict[tuple[str, str], ConsumerInstance] = {}
         self._in_use: dict[ConsumerInstance, int] = {}
+        """For each instance that is in use, the number of requests that use it."""
         self._sweeping: asyncio.Task[None] | None = None
 
     def make(self, group_id: str, settings: InstanceSettings, client_host: str) -> ConsumerInstance:
@@ -64,7 +71,10 @@ class Instances:
         return None if found is None or found.is_lost else found
 
     def borrow(self, group_id: str, instance_id: str) -> contextlib.AbstractContextManager[ConsumerInstance]:
-        """Lend the instance to a request; 404 if it does not exist any more."""
+        """Return a context manager that gives a request the instance, and keeps the instance from expiring meanwhile.
+
+        Raise 404 if the instance does not exist, is lost, or belongs to another principal.
+        """
         found = self.find(group_id, instance_id)
         if found is None or not client_rights().may_use(found.owner):
             raise instance_not_found(group_id, instance_id)
@@ -72,7 +82,7 @@ class Instances:
 
     @contextlib.contextmanager
     def keep(self, instance: ConsumerInstance) -> Iterator[ConsumerInstance]:
-        """Keep the instance from expiring."""
+        """Keep the instance from expiring during the block, and start its idle time again afterwards."""
         self._in_use[instance] = self._in_use.get(instance, 0) + 1
         try:
             yield instance

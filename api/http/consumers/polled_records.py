@@ -1,4 +1,4 @@
-"""The declared types of the records that an instance returns."""
+"""The types that describe the answer to a poll of a consumer instance in the OpenAPI document."""
 
 from typing import Final
 
@@ -20,10 +20,10 @@ class PolledPartition(Answer):
     topic_name: str
     partition_id: int
     next_offset: int
-    """Where the next request goes on."""
+    """The offset at which the next request continues in this partition."""
     high_watermark: int
     last_stable_offset: int
-    """The end for readers of committed records: the start of the oldest open transaction, or the high watermark."""
+    """Where readers of committed records stop: at the oldest open transaction, or else at the high watermark."""
     log_start_offset: int
     records: list[FetchedRecord]
 
@@ -39,4 +39,4 @@ CONTENT: Final = {
     MSGPACK: list[PolledPackedRecord],
     JSON: PolledPartitions,
 }
-"""The answer by media type; JSON alone is the answer to a request with `format`."""
+"""The type of a poll's answer for each media type. Plain JSON is the answer to a request with `format`."""

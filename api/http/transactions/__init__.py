@@ -1,1 +1,1 @@
-"""Transactions as operators see and abort them."""
+"""The routes with which operators list, describe and abort transactions."""

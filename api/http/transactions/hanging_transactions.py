@@ -1,4 +1,7 @@
-"""`C/hanging-transactions`: those that do not end by themselves, and the abort of an orphan in its partition."""
+"""The routes that list transactions which do not end by themselves, and abort an orphan.
+
+An orphan is a transaction that is open in a partition although no coordinator knows it.
+"""
 
 from typing import Final
 
@@ -26,23 +29,27 @@ PATH: Final = "/hanging-transactions"
 
 class HangingTransactionData(Answer):
     cause: str
-    """`orphaned`: open in the partition, and no coordinator has it. `no_coordinator`: open in the partition, and a
-    coordinator can't be asked. `overdue`: not aborted after its timeout. `unfinished`: decided, but not complete."""
+    """Why the transaction hangs.
+
+    `orphaned`: it is open in the partition, but no coordinator has it. `no_coordinator`: it is open in the partition,
+    and a coordinator can't be asked. `overdue`: it was not aborted after its timeout. `unfinished`: it is decided, but
+    not complete.
+    """
     advice: str
     topic_name: str
-    """Where it is open; of `overdue` and `unfinished`, the coordinator's topic."""
+    """The topic in which the transaction is open. For `overdue` and `unfinished`, the coordinator's internal topic."""
     partition_id: int
     producer_id: int
     first_offset: int | None
-    """Where readers of committed records wait."""
+    """The transaction's first offset, where readers of committed records wait. Null for `overdue` and `unfinished`."""
     transactional_id: str | None
-    """Null if it is unknown, or the client may not describe it."""
+    """The producer's transactional id. Null if it is unknown, or if the client may not describe it."""
 
 
 class HangingTransactionDataList(Listing, tag="KraftHangingTransactionList"):
     data: list[HangingTransactionData]
     total_count: int = 0
-    """`data` has the first 100 of each broker."""
+    """How many hanging transactions were found. `data` has only the first 100 of each broker."""
     unanswered: list[str] = []  # noqa: RUF012 - msgspec copies it
     """Which brokers could not be asked, and why."""
 
@@ -68,6 +75,7 @@ async def list_hanging(request: web.Request) -> web.Response:
 
 
 async def abort_orphan(request: web.Request) -> web.Response:
+    """Have the partition's leader abort the open transaction of the producer that the body names."""
     context = context_of(request)
     producer_id = (await json_body_of(request, OrphanToAbort)).producer_id
     topic = await find_topic(context, request)

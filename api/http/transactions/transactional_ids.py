@@ -1,4 +1,4 @@
-"""`C/transactions`: list and describe transactional ids, and abort a transaction through its coordinator."""
+"""The routes under `/transactions`: list and describe transactional ids, and abort one through its coordinator."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -41,13 +41,13 @@ _STATES: Final[dict[str | None, frozenset[State]]] = {
 
 class TransactionQuery(Query):
     state: StateName | None = None
-    """Only ids in this state; `open` stands for `Ongoing`, `PrepareCommit` and `PrepareAbort`."""
+    """List only ids in this state. `open` stands for `Ongoing`, `PrepareCommit` and `PrepareAbort`."""
     contains: str | None = None
     """Only ids that contain this text."""
     limit: Annotated[int, Meta(ge=1, le=PAGE_MAX)] = PAGE_MAX
     """How many ids a page has at most."""
     after: str | None = None
-    """Where the page begins, as `metadata.next` has it."""
+    """The id after which the page begins. The link in `metadata.next` of the previous page sets it."""
 
 
 class TransactionPartitionData(Answer):
@@ -55,7 +55,7 @@ class TransactionPartitionData(Answer):
     partition_id: int
     leader_id: int | None
     problem: str | None
-    """Why the partition takes no marker now."""
+    """Why the transaction's marker can't be written to this partition now, or null if it can."""
 
 
 class TransactionData(Resource, tag="KraftTransaction"):
@@ -69,24 +69,27 @@ class TransactionData(Resource, tag="KraftTransaction"):
     producer_epoch: int
     timeout_ms: int
     open_ms: int | None
-    """The age of the transaction by the wall clock; null if none is open."""
+    """How many ms the transaction has been open, by the wall clock. Null if no transaction is open."""
     update_timestamp: int
     partitions_count: int
     partitions: list[TransactionPartitionData] | UnsetType = UNSET
-    """Those of topics that the client may describe. Lists leave them out."""
+    """The transaction's partitions, in the topics that the client may describe.
+
+    Lists of transactions omit this field.
+    """
 
 
 class TransactionDataList(Listing, tag="KraftTransactionList"):
     data: list[TransactionData]
     total_count: int = 0
-    """Of all pages."""
+    """How many ids match the query, on all pages together."""
     unanswered: list[str] = []  # noqa: RUF012 - msgspec copies it
-    """Which coordinators could not be asked, and why: their ids are missing."""
+    """Which coordinators could not be asked, and why. Their transactional ids are missing from the list."""
 
 
 @contextmanager
 def transaction_errors() -> Iterator[None]:
-    """Translate the refusals that only transactions have."""
+    """Turn the refusals "transactional id not found" and "invalid transaction state" in the block into 404 and 409."""
     try:
         yield
     except RefusedError as refused:
@@ -121,7 +124,10 @@ async def get_transaction(request: web.Request) -> web.Response:
 
 
 async def abort_transaction(request: web.Request) -> web.Response:
-    """Answer when the markers are written, or else with the decision alone (`PrepareAbort`)."""
+    """Abort the ongoing transaction of the id in the path, and answer with the id's new state.
+
+    The answer waits up to `END_WAIT_MS` for the markers. If they take longer, the state is `PrepareAbort`.
+    """
     found, transactions = await _find(request), context_of(request).node.transactions
     name = found.transaction.transactional_id
     try:
@@ -131,6 +137,7 @@ async def abort_transaction(request: web.Request) -> web.Response:
         if refused.code in host.RETRIABLE:  # S15: the decision may be in the log
             raise ApiError(503, RETRIABLE, refused.message, outcome=Outcome.UNKNOWN) from None
         raise
+    # The abort is decided, so a failure to wait for its markers must not fail the request.
     with suppress(RefusedError, OutcomeUnknownError):
         aborted = await transactions.call_coordinator(name, AwaitEnd(name, END_WAIT_MS))
     return _reply(request, found._replace(transaction=aborted))
@@ -183,6 +190,7 @@ def _partition(node: Node, one: TransactionPartition) -> TransactionPartitionDat
 
 
 def _by_reason(unanswered: dict[int, str]) -> Iterator[str]:
+    """Yield one line for each reason why coordinators did not answer, which names the affected partitions in short."""
     partitions: dict[str, list[int]] = {}
     for partition, reason in unanswered.items():
         partitions.setdefault(reason, []).append(partition)
