@@ -1,1 +1,4 @@
-"""The routes of `kraft backup` and `kraft restore`. They import `archive` on use, since most nodes never need it."""
+"""The routes that `kraft backup`, `kraft restore` and `kraft mirror` use.
+
+They import `archive` only when a request needs it, because most nodes never do.
+"""

@@ -1,6 +1,7 @@
-"""`P/batches`: read a partition as the objects of a backup, and write batches at the offsets that they have.
+"""The routes at a partition's `/batches`: read it as the objects of a backup, and write batches at their own offsets.
 
-Any node forwards both to the leader. A repetition does no harm: a write names the end that it expects.
+Any node forwards both requests to the leader. A repeated write does no harm, because each write names the end offset
+that it expects.
 """
 
 from typing import Annotated, Final
@@ -33,9 +34,13 @@ from metadata.versions import check_version
 from wire.identifiers import uuid_to_text
 
 WAIT_S: Final = WAIT_MS / 1000
-"""For the replicas of a write, and for the leader's answer to a read."""
+"""How long a write waits for the replicas, and how long a read waits for the leader's answer."""
 OBJECT_BYTES: Final = 8 << 20
-"""Half of what the format allows: the node holds an object up to three times, and a backup asks for four at once."""
+"""The size limit of the object that one read returns.
+
+It is half of what the format allows, because the node holds up to three copies of an object, and a backup asks for four
+objects at once.
+"""
 LAST_BATCH_CRC: Final = "Last-Batch-Crc"
 IS_CLEANED: Final = "Is-Cleaned"
 OPEN_PRODUCER_ID: Final = "Open-Producer-Id"
@@ -54,29 +59,35 @@ OffsetField = Annotated[int, Meta(ge=0, le=OFFSET_MAX)]
 
 class PartitionQuery(Query):
     topic_id: str | None = None
-    """Answer 404 if the topic has another id: it was deleted and created again."""
+    """The id that the topic must have. The answer is 404 if the topic was deleted and created again with another id."""
 
 
 class ObjectQuery(PartitionQuery, kw_only=True):
     offset: OffsetField = 0
-    """Where the copy ends. If the partition begins later, the object begins there."""
+    """The offset to read from, which is where the client's copy ends.
+
+    If the log starts later, the object starts there.
+    """
     last_crc: Annotated[int, Meta(ge=-1, le=2**32 - 1)] | None = None
-    """With `last_leader_epoch`, of the copy's last batch: answer 409 unless the log has that batch before `offset`."""
+    """The CRC of the last batch in the client's copy, whose leader epoch is `last_leader_epoch`.
+
+    The answer is 409 unless the log has that batch just before `offset`.
+    """
     last_leader_epoch: Annotated[int, Meta(ge=-1, le=MAX_INT32)] = -1
 
 
 class CopyQuery(PartitionQuery, kw_only=True):
     expected_offset: OffsetField
-    """Write only if the partition ends here."""
+    """The offset at which the partition must end now. If it ends elsewhere, nothing is written."""
     end_offset: OffsetField | None = None
-    """In place of a body: let the partition end here, with a marker that readers skip."""
+    """Given instead of a body: extend the partition to this offset, by writing a marker that readers skip."""
 
 
 class CopyReceipt(Answer):
     topic_name: str
     partition_id: int
     log_end_offset: int
-    """All in-sync replicas have the records below it."""
+    """The partition's end offset after the write. All in-sync replicas have the records below it."""
 
 
 async def _find_target(request: web.Request, query: PartitionQuery) -> Target:
@@ -91,6 +102,7 @@ async def _find_target(request: web.Request, query: PartitionQuery) -> Target:
 
 
 async def get_batches(request: web.Request) -> web.Response:
+    """Answer with the partition's next object for a backup, which is read at the leader."""
     query = query_of(request, ObjectQuery)
     target = await _find_target(request, query)
     context, topic, partition, _ = target
@@ -104,7 +116,7 @@ async def get_batches(request: web.Request) -> web.Response:
         answer = await context.forwarder.get(
             leader, path, query=asked, topic_id=topic.topic_id, accept=STORE_FILE, timeout_s=WAIT_S
         )
-        # A leader of release 0.2.0 does not send all of them.
+        # A leader of release 0.2.0 does not send all of these headers.
         headers = {name: answer.headers[name] for name in _ABOUT_OBJECT if name in answer.headers}
         return answer.body, headers | leader_headers(context, leader)
 
@@ -117,7 +129,8 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     from broker.copying.next_object import LastBatch, read_next_object  # noqa: PLC0415 - see the package
 
     await wait_for_leader_syncs([replica], context.node.purgatory)
-    # A successor may have later records, and the backup would take itself for complete, or for another history (S23).
+    # A replaced leader must not answer (S23). Its successor may have later records, so the backup would wrongly
+    # conclude that it is complete, or that the log has another history.
     if replica.is_cut_off or not await replica.is_confirmed():
         raise StaleRouteError(503, RETRIABLE, f"another broker may lead {replica.name} by now: try again")
     last = None if query.last_crc is None else LastBatch(query.last_leader_epoch, query.last_crc)
@@ -142,10 +155,11 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
 
 
 async def post_batches(request: web.Request) -> web.Response:
+    """Append the body's batches at the offsets that they have, or extend the partition to `end_offset`."""
     query = query_of(request, CopyQuery)
     target = await _find_target(request, query)
     context, topic, partition, _ = target
-    # One batch always fits, however it came into the source.
+    # Raise the limit to that of a Kafka request, so that any batch that the source has accepted fits.
     body = await read_body(request, context.settings, extra_bytes=context.node.config.socket_request_max_bytes)
     if body and (media_type := content_type(request)) != RECORD_BATCH:
         raise media_type_error(media_type, RECORD_BATCH)

@@ -1,7 +1,7 @@
-"""`C/group-offsets:copy`: give a group the offsets of a mirror's source, and say which ones it keeps instead (M4).
+"""The route `/group-offsets:copy`, which gives a group the offsets that it has at a mirror's source (M4).
 
-The group's name is in the body, because a path can't carry every name. `broker/groups/mirrored_offsets.py` has the
-rules.
+The answer names the offsets that the group keeps instead. The group's name is in the body, because a path can't carry
+every name. `broker/groups/mirrored_offsets.py` has the rules.
 """
 
 from typing import Annotated
@@ -37,10 +37,10 @@ class OffsetCopy(Struct, forbid_unknown_fields=True):
     topic_name: str
     partition_id: PartitionField
     offset: OffsetField
-    """The next offset to read; of a share group the first unfinished one."""
+    """The next offset to read. For a share group, the first offset that is not finished."""
     metadata: str = ""
     is_guess: bool = False
-    """Whether to take it only if the group has no offset in this partition."""
+    """If true, the offset is used only if the group has no offset in this partition yet."""
 
 
 class GroupOffsetsCopy(Struct, forbid_unknown_fields=True):
@@ -54,12 +54,12 @@ class KeptOffset(Struct):
     partition_id: int
     offset: int
     is_own: bool
-    """Whether a consumer, a worker or an operator has set it here; otherwise it is an earlier copy."""
+    """True if a consumer, a worker or an operator has set the offset in this cluster. False for an earlier copy."""
 
 
 class KeptOffsets(Struct):
     kept: list[KeptOffset]
-    """The partitions in which the group has another offset than the request, or an own one."""
+    """The group's offsets that differ from those in the request, or that were set in this cluster."""
 
 
 async def post_copy(request: web.Request) -> web.StreamResponse:
@@ -93,7 +93,7 @@ async def post_copy(request: web.Request) -> web.StreamResponse:
 async def _copy_commits(
     received: GroupRequest, offsets: dict[TopicPartition, CommittedOffset], guesses: set[TopicPartition]
 ) -> dict[TopicPartition, PresentOffset]:
-    """Returns the offsets that were not replaced."""
+    """Commit the copied offsets that a consumer group accepts, and return its offsets that were not replaced."""
     kept = {}
 
     def replaces(partition: TopicPartition, old: CommittedOffset) -> bool:
@@ -110,7 +110,7 @@ async def _copy_commits(
 async def _copy_starts(
     received: GroupRequest, offsets: dict[TopicPartition, CommittedOffset], guesses: set[TopicPartition]
 ) -> dict[TopicPartition, PresentOffset]:
-    """Returns where the share group is afterwards."""
+    """Move a share group to the copied offsets that it accepts, and return its resulting offsets."""
     context = received.context
     topic_ids = {name: topic_by_name(context, name).topic_id for name in {partition.topic for partition in offsets}}
     named = {SharedPartition(topic_ids[partition.topic], partition.partition): partition for partition in offsets}

@@ -1,7 +1,7 @@
-"""What a restore or a mirror sets in a group, with the group's name in the body instead of the path.
+"""The routes with which a restore or a mirror sets a group's offsets and settings, naming the group in the body.
 
-Kafka's protocol allows every name of up to 32,767 bytes, also the empty one, and a path can't carry all of these. The
-answers are empty, because the usual ones repeat the name for each offset.
+Kafka's protocol allows every name of up to 32,767 bytes, including the empty name, and a path can't carry all of these.
+The answers are empty, because the answers of the usual routes repeat the name for each offset.
 """
 
 from aiohttp import web
@@ -67,7 +67,7 @@ async def post_configs(request: web.Request) -> web.StreamResponse:
 
 
 def named_group_request(request: web.Request, group_id: str, body: bytes) -> GroupRequest:
-    """Check the name that the body gives, and the client's right to use that group."""
+    """Return the `GroupRequest` for a group that the body names, after checking the name and the client's rights."""
     _check_group(group_id)
     return GroupRequest(request, context_of(request), group_id, body)
 

@@ -1,6 +1,6 @@
-"""`C/state` and `C/topics/-/state`: what a backup holds besides the records, in the format of a checkpoint.
+"""The routes `/state` and `/topics/-/state`, which return what a backup holds besides records, as a checkpoint.
 
-The answer is complete or an error: it has every change that was acknowledged before the request, and all groups.
+The answer is either complete or an error. It has all groups, and every change that was acknowledged before the request.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ async def get_cluster_state(request: web.Request) -> web.Response:
 
 
 async def get_topics_state(request: web.Request) -> web.Response:
+    """Answer with only the topics and the groups' offsets that the client may see, without the rest of the state."""
     state, rights = await _read_state(request), client_rights()
     topics = await keep(lambda topic: rights.may_see(ResourceType.TOPIC, topic.name), state.topics)
     names = {topic.name for topic in topics}
@@ -49,9 +50,9 @@ async def get_topics_state(request: web.Request) -> web.Response:
 
 
 def _without_secrets(group_id: str, entry: GroupOffset) -> GroupOffset:
-    """Leave out the key that seals a queue's dead letters, unless the client has the rights of a reset anyway.
+    """Return a group's offset without the key that seals its dead letters, unless the client may reset the group.
 
-    With that key, a writer of the dead letters could make a job of any record (Q6).
+    With that key, a client that may write to the dead letters could make a job of any record (Q6).
     """
     if entry.queue is None or entry.queue.letters is None:
         return entry
@@ -62,6 +63,7 @@ def _without_secrets(group_id: str, entry: GroupOffset) -> GroupOffset:
 
 
 async def _read_state(request: web.Request) -> Checkpoint:
+    """Return a checkpoint of the cluster's current metadata and all groups' offsets. Raise 503 if a part is missing."""
     from broker.copying.cluster_state import cluster_state, offsets_in  # noqa: PLC0415 - see the package
 
     context = context_of(request)
@@ -69,10 +71,12 @@ async def _read_state(request: web.Request) -> Checkpoint:
     node = context.node
     check_version(node.image, OPERATIONS_METADATA_VERSION, "a backup")
     try:
-        await context.admin(AlterAclsRequest())  # changes nothing, and returns when this node's image is current
+        # This empty request changes nothing, but returns only when this node's image is current.
+        await context.admin(AlterAclsRequest())
         before = node.image
         offsets = await collect_all_offsets(before, node.calls)
-        await context.admin(AlterAclsRequest())  # a group may have written its results to a topic that is newer (R5)
+        # Catch up again, because before its commit a group may have written results to a newly created topic (R5).
+        await context.admin(AlterAclsRequest())
     except (RefusedError, OutcomeUnknownError) as error:
         raise ApiError(503, RETRIABLE, error.message) from None
     image, control = node.image, node.authorizer.control

@@ -1,1 +1,1 @@
-"""Consumer groups as resources: members, lags, committed offsets."""
+"""The v3 routes for consumer groups: their members, lags, committed offsets and settings."""

@@ -1,4 +1,4 @@
-"""One consumer group of v3: describe it, its members and their assignments; delete it."""
+"""The v3 routes that describe one consumer group, its members and their assignments, and that delete the group."""
 
 from aiohttp import web
 
@@ -41,7 +41,7 @@ class ConsumerAssignmentDataList(Listing, tag="KafkaConsumerAssignmentList"):
 
 
 def find_group(received: GroupRequest) -> Group:
-    """Return the group; 404 if there is none."""
+    """Return the group of the request. Raise 404 if it does not exist, or has no members, offsets or stored records."""
     group = received.context.node.groups.group(received.group_id)
     if group is None or group.can_be_removed:
         raise group_not_found(received.group_id)

@@ -1,7 +1,7 @@
-"""The settings of a group of any type: read them, and change one, or several at once (all or none).
+"""The routes that read the settings of a group of any type, and change one setting or several at once (all or none).
 
-They are metadata, so any node answers, and the group need not exist. Only the presets of a share group are stored with
-the group, so the node asks the coordinator for them.
+The settings are metadata, so any node answers, and the group need not exist. Only the presets of a share group are
+stored with the group, so the node asks the coordinator for them.
 """
 
 from typing import Final
@@ -56,6 +56,7 @@ class GroupConfigs(ConfigRoutes[str]):
     def admin_request(self, node: Node, /, owner: str, alteration: Alteration) -> AlterGroupConfigsRequest:
         changes, validate_only = alteration
         own = node.image.group_configs.get(owner, {})
+        # Brokers write dead letters without a client, so the right to write is checked when their topic is named.
         for change in changes:
             text = None if change.operation == "DELETE" else change.value
             if (topic := topic_to_write(owner, own, change.name, text)) is not None:

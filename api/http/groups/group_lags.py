@@ -1,8 +1,8 @@
-"""Consumer lag: the committed offset of each partition against its high watermark.
+"""The routes for a group's lag, which compares each partition's committed offset with its high watermark.
 
-Lag is the number of readable offsets after the committed one, at least 0; null if nothing is committed or the leader
-does not answer. Covers partitions with a committed offset and those that a member reads, except of deleted topics.
-The lag of a share group is the number of its unfinished records.
+The lag is the number of offsets from the committed offset to the high watermark, and at least 0. It is null if nothing
+is committed or the leader does not answer. The routes cover the partitions that have a committed offset or that a
+member reads, except in deleted topics. The lag of a share group is the number of its unfinished records.
 """
 
 from collections.abc import Iterable
@@ -38,19 +38,22 @@ class ConsumerLagData(Resource, tag="KafkaConsumerLag"):
     topic_name: str
     partition_id: int
     consumer_id: str | None
-    """The member that reads the partition; null if none does now. So are the next three."""
+    """The member that reads the partition. If none does, this field, `instance_id`, `client_id` and `host` are null."""
     instance_id: str | None
     client_id: str | None
     host: str | None
     current_offset: int | None
-    """The committed offset, the next one to read; null if the group has committed none here."""
+    """The committed offset, which is the next offset to read.
+
+    Null if the group has committed none in this partition.
+    """
     metadata_text: str | None
-    """The text that the consumer committed with it."""
+    """The text that the consumer committed together with the offset."""
     log_start_offset: int | None
     log_end_offset: int | None
-    """The end of what consumers can read; null if the partition's leader does not answer."""
+    """The offset after the last record that consumers can read. Null if the partition's leader does not answer."""
     lag: int | None
-    """The number of readable offsets from the committed one on; null if either is unknown."""
+    """The number of offsets from `current_offset` to `log_end_offset`. Null if either is unknown."""
 
 
 class ConsumerLagDataList(Listing, tag="KafkaConsumerLagList"):
@@ -58,7 +61,7 @@ class ConsumerLagDataList(Listing, tag="KafkaConsumerLagList"):
 
 
 class ConsumerGroupLagSummaryData(Resource, tag="KafkaConsumerGroupLagSummary"):
-    """The partition with the largest lag, and sums. All `max_lag` fields are null if no lag is known."""
+    """A group's total lag, and the partition with the largest lag. All `max_lag` fields are null if no lag is known."""
 
     consumer_group_id: str
     max_lag_consumer_id: str | None
@@ -70,22 +73,24 @@ class ConsumerGroupLagSummaryData(Resource, tag="KafkaConsumerGroupLagSummary"):
     max_lag_consumer: Relationship | None
     max_lag_partition: Relationship | None
     total_lag: int
-    """The sum over all partitions whose lag is known."""
+    """The sum of the lags of all partitions whose lag is known."""
     partitions_count: int
     unknown_count: int
-    """Partitions without a committed offset, or whose leader does not answer."""
+    """How many partitions have an unknown lag, because nothing is committed or their leader does not answer."""
     queue: QueueCounts | UnsetType = UNSET
-    """The jobs of a share group."""
+    """The numbers of jobs by state. Only a share group has this field."""
 
 
 class Lag(NamedTuple):
+    """How far a group has read one partition, and the member that reads it."""
+
     partition: TopicPartition
     member: GroupMember | None
     committed: CommittedOffset | None
     log_start_offset: int | None
     high_watermark: int | None
     view: "PartitionView | None" = None
-    """Of a share group, whose `committed` is its first unfinished offset."""
+    """The state of the partition's queue, only for a share group. `committed` is then the first unfinished offset."""
 
     @property
     def lag(self) -> int | None:
@@ -97,6 +102,7 @@ class Lag(NamedTuple):
 
 
 async def lags_of(context: Context, group: Group, *, only: TopicPartition | None = None) -> list[Lag]:
+    """Return the group's lag in each of its partitions that the client may see, or just in the partition `only`."""
     if group.type is GroupType.SHARE:
         views = await visible_views(context, group.group_id)
         return [
@@ -130,7 +136,10 @@ async def lags_of(context: Context, group: Group, *, only: TopicPartition | None
 
 
 async def states_of(context: Context, partitions: Iterable[TopicPartition], *, as_node: bool = False) -> States:
-    """Ask the leaders for the state of these partitions, once per leader and topic; `as_node`: see `StateQuery`."""
+    """Ask the leaders for the offsets and states of these partitions, with one request for each leader and topic.
+
+    Set `as_node` to ask in this node's name, and not with the rights of the current client.
+    """
     image = context.node.image
     by_topic: dict[str, list[int]] = {}
     for name, partition in partitions:

@@ -1,7 +1,7 @@
-"""`GET C/consumer-groups`: the groups of all coordinators, by name; in pages if the client asks for them.
+"""The route `GET /consumer-groups`, which lists the groups of all coordinators by name, optionally in pages.
 
-Every coordinator lists its own groups, and the node that got the request merges the lists. Refuses (503) to return an
-incomplete list: while a partition of the offsets topic has no leader, or a coordinator loads its log or does not
+Every coordinator lists its own groups, and the node that got the request merges the lists. The node answers 503 instead
+of an incomplete list: while a partition of the offsets topic has no leader, or a coordinator loads its log or does not
 answer.
 """
 
@@ -40,7 +40,7 @@ class GroupQuery(Query):
     type: Literal["classic", "consumer", "share"] | None = None
     """Only groups of this type."""
     limit: Annotated[int, msgspec.Meta(ge=1, le=MAX_INT32)] | None = None
-    """Answer in pages of so many groups; `metadata.next` is the address of the next one. Without it: all groups."""
+    """How many groups a page has at most. `metadata.next` links to the next page. By default all groups are listed."""
     after: str | None = None
     """The name of the last group of the previous page."""
 
@@ -57,6 +57,7 @@ async def list_groups(request: web.Request) -> web.StreamResponse:
     context = context_of(request)
     check_cluster(context, request)
     query = query_of(request, GroupQuery)
+    # Another node merges the lists, so it gets only the groups of this coordinator, as `GroupFacts`.
     if is_forwarded(request):
         return await list_reply(request, {"data": []}, await _local_groups(context, query))
     page, following = await list_facts(request, PATH)
@@ -68,7 +69,10 @@ async def list_groups(request: web.Request) -> web.StreamResponse:
 async def list_facts(
     request: web.Request, path: str, only: GroupType | None = None
 ) -> tuple[list[GroupFacts], str | None]:
-    """Return the page of groups that the request asks for, and the path of the next one."""
+    """Return the page of groups that the request asks for, and the path of the next page or None.
+
+    `only` restricts the list to one type of group.
+    """
     context, query = context_of(request), query_of(request, GroupQuery)
     check_cluster(context, request)
     if only is not None:
@@ -81,7 +85,10 @@ async def list_facts(
 
 
 async def _select(groups: list[GroupFacts], query: GroupQuery) -> list[GroupFacts]:
-    """Return the groups that the query asks for, by name, and one more if there is a next page."""
+    """Return the groups that match the query, sorted by name.
+
+    The result has up to `limit` + 1 groups, so that the caller can see whether there is a next page.
+    """
     state, after = None if query.state is None else _state(query.state), query.after
     wanted = await keep(
         lambda one: (
@@ -95,7 +102,7 @@ async def _select(groups: list[GroupFacts], query: GroupQuery) -> list[GroupFact
 
 
 def _state(text: str) -> str:
-    """Parse a state in Kafka's spelling or in that of the answers."""
+    """Return the group state that `text` names, in Kafka's spelling or in that of the answers. Raise 400 for others."""
     for state in GroupState:
         if text.replace("_", "").lower() == state.lower():
             return state.value
@@ -126,7 +133,10 @@ async def _list_all(context: Context, query: GroupQuery) -> list[GroupFacts]:
 
 
 def _coordinators(context: Context) -> dict[int, Broker]:
-    """Return the leaders of the offsets topic; none while there is no such topic."""
+    """Return the brokers that lead partitions of the offsets topic, by id. Raise 503 if a partition has no leader.
+
+    The result is empty while the topic does not exist.
+    """
     image = context.node.image
     topic = image.topic(OFFSETS_TOPIC)
     if topic is None:
@@ -154,7 +164,7 @@ async def _local_groups(context: Context, query: GroupQuery) -> list[GroupFacts]
 async def _remote_groups(context: Context, broker: Broker, query: GroupQuery) -> list[GroupFacts]:
     selection = {name: str(value) for name, value in msgspec.structs.asdict(query).items() if value is not None}
     if context.node.image.cluster_metadata_version < OPERATIONS_METADATA_VERSION:
-        selection = {}  # a node of an older release refuses it
+        selection = {}  # a node of an older release refuses these parameters
     answer = await context.forwarder.get(broker, PATH, query=selection, timeout_s=context.settings.fetch_timeout_s)
     try:
         return _decoder.decode(answer.body).data

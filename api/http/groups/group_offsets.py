@@ -1,8 +1,10 @@
-"""The committed offsets of a group, for administrators: list, commit, reset and delete them.
+"""The routes with which administrators list, commit, reset and delete the committed offsets of a group.
 
-Every offset is the next one to read. Writes need an empty group (409 otherwise): a running consumer would overwrite
-them with its next commit. Invariants: a commit or reset changes all or nothing, and is answered after all in-sync
-replicas have it (acks=all); a reset never sets an offset outside of the log.
+Every offset is the next offset to read. A commit or reset needs an empty group, and gets 409 otherwise, because a
+running consumer would overwrite the offsets with its next commit.
+
+Invariants: a commit or reset changes all offsets or none, and is answered after all in-sync replicas have it
+(acks=all). A reset never sets an offset outside of the log.
 """
 
 import asyncio
@@ -49,8 +51,9 @@ from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_GENERATION, NO_MEMBER
 
 OFFSETS_MAX: Final = 10_000
-"""Per request: it becomes one write to the coordinator's log."""
+"""How many offsets one request may have. They become a single write to the coordinator's log."""
 AT_ONCE: Final = 16
+"""For how many partitions a reset asks the leaders at the same time."""
 OffsetField = Annotated[int, Meta(ge=0, le=MAX_INT64)]
 ShiftField = Annotated[int, Meta(ge=-MAX_INT64, le=MAX_INT64)]
 
@@ -66,14 +69,14 @@ class OffsetToCommit(Struct, forbid_unknown_fields=True, omit_defaults=True):
     offset: OffsetField
     """The next offset to read."""
     metadata: str = ""
-    """Any text, kept beside the offset."""
+    """Any text that is to be stored with the offset."""
     leader_epoch: Annotated[int, Meta(ge=-1, le=2**31 - 1)] = -1
 
 
 class GroupOffsetCommit(Struct, forbid_unknown_fields=True, omit_defaults=True):
     offsets: Annotated[list[OffsetToCommit], Meta(min_length=1, max_length=OFFSETS_MAX)]
     only_forward: bool = False
-    """Whether to leave out the offsets that the group has reached already. The answer lists the others."""
+    """If true, offsets that the group has already reached are not committed. The answer lists the committed offsets."""
 
 
 class GroupOffsetDeletion(Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -81,19 +84,22 @@ class GroupOffsetDeletion(Struct, forbid_unknown_fields=True, omit_defaults=True
 
 
 class GroupOffsetReset(Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
-    """The partitions, by default all with a committed offset, and one of `to`, `offset`, `timestamp` and `shift`."""
+    """Says which partitions to reset, and to where. Give exactly one of `to`, `offset`, `timestamp` and `shift`.
+
+    Without `topics` or `partitions`, all partitions with a committed offset are reset.
+    """
 
     topics: Annotated[list[str], Meta(max_length=OFFSETS_MAX)] | None = None
-    """All partitions of these topics."""
+    """Reset all partitions of these topics."""
     partitions: Annotated[list[GroupPartition], Meta(max_length=OFFSETS_MAX)] | None = None
     to: Literal["earliest", "latest"] | None = None
     offset: OffsetField | None = None
     timestamp: TimestampField | dt.datetime | None = None
-    """The first record from this time on, in milliseconds since 1970 or as a date."""
+    """Reset to the first record at or after this time, given in milliseconds since 1970 or as a date."""
     shift: ShiftField | None = None
-    """So many records on from the committed offset; negative: back."""
+    """Move each committed offset forward by this many offsets, or back if the number is negative."""
     dry_run: bool = False
-    """Whether only to say what the offsets would be."""
+    """If true, the answer shows the new offsets, but nothing is changed."""
 
 
 class ConsumerGroupOffsetData(Resource, tag="KafkaConsumerGroupOffset"):
@@ -101,7 +107,7 @@ class ConsumerGroupOffsetData(Resource, tag="KafkaConsumerGroupOffset"):
     topic_name: str
     partition_id: int
     offset: int | None
-    """The committed offset, the next one to read; null if the group has none here now."""
+    """The committed offset, which is the next offset to read. Null if the group has none in this partition."""
 
 
 class ConsumerGroupOffsetDataList(Listing, tag="KafkaConsumerGroupOffsetList"):
@@ -111,9 +117,9 @@ class ConsumerGroupOffsetDataList(Listing, tag="KafkaConsumerGroupOffsetList"):
 class CommittedOffsetData(ConsumerGroupOffsetData, tag="KafkaConsumerGroupOffset"):
     metadata_text: str
     leader_epoch: int | None
-    """The leader epoch of the record before it; null if the consumer named none."""
+    """The leader epoch of the record before the committed offset. Null if the consumer gave none."""
     commit_timestamp: int
-    """Milliseconds since 1970."""
+    """When the offset was committed, in milliseconds since 1970."""
 
 
 class CommittedOffsetDataList(Listing, tag="KafkaConsumerGroupOffsetList"):
@@ -140,7 +146,8 @@ async def list_offsets(request: web.Request) -> web.StreamResponse:
 async def _list(received: GroupRequest) -> web.StreamResponse:
     group, rights, links = find_group(received), client_rights(), Links(received.request)
     offsets = await sort(list(group.offsets))
-    await confirm_coordinator(received)  # a client may go on reading at these offsets
+    # A client may start to read at these offsets, so a replaced coordinator must not return them (S23).
+    await confirm_coordinator(received)
     data = (
         _resource(
             CommittedOffsetData,
@@ -169,7 +176,7 @@ async def _commit(received: GroupRequest) -> web.StreamResponse:
 
 
 async def commit_wanted(received: GroupRequest, wanted: GroupOffsetCommit) -> dict[TopicPartition, CommittedOffset]:
-    """Check and commit the offsets of a request; returns those that were committed."""
+    """Check and commit the offsets of a request's body, and return the offsets that were committed."""
     offsets = await check_offsets(
         received,
         (
@@ -186,7 +193,7 @@ async def commit_wanted(received: GroupRequest, wanted: GroupOffsetCommit) -> di
 async def check_offsets(
     received: GroupRequest, rows: Iterable[tuple[str, int, CommittedOffset]]
 ) -> dict[TopicPartition, CommittedOffset]:
-    """Return the offsets of a request by partition; a row has the topic, the partition and the offset."""
+    """Check the rows (topic, partition, offset) of a request's body, and return the offsets by partition."""
     metadata_bytes_max = received.context.node.groups.settings.offset_metadata_bytes_max
     offsets: dict[TopicPartition, CommittedOffset] = {}
     pace = Pace()
@@ -206,9 +213,10 @@ async def commit_forward(
     offsets: Mapping[TopicPartition, CommittedOffset],
     replaces: Callable[[TopicPartition, CommittedOffset], bool],
 ) -> dict[TopicPartition, CommittedOffset]:
-    """Commit and return the offsets that the group lacks, and those that may replace its old one.
+    """Commit each offset for which the group has no offset yet, or for which `replaces(partition, old)` is true.
 
-    They are compared and committed in one step (M4), and count as copies, not as the group's own.
+    Return the offsets that were committed. They are compared and committed in one step of the loop (M4). They count as
+    copies, not as offsets that the group has set itself.
     """
     await asyncio.sleep(0)
     try:
@@ -221,23 +229,26 @@ async def commit_forward(
     if ahead:
         await _commit_now(received, ahead, is_copy=True)
     else:
-        await confirm_coordinator(received)  # at a successor the group may have been moved back
+        # Nothing is written, so confirm that the offsets are current: a successor may have moved the group back.
+        await confirm_coordinator(received)
     return ahead
 
 
 async def commit(received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
-    """Commit without a member id, as consumers do that assign their own partitions: the group must be empty."""
-    await asyncio.sleep(0)  # the coordinator takes all offsets in one step
+    """Commit the offsets without a member id, as a consumer without a subscription does. The group must be empty."""
+    # Let other requests run first, because the coordinator handles all offsets without a pause.
+    await asyncio.sleep(0)
     await _commit_now(received, offsets)
 
 
 async def _commit_now(
     received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset], *, is_copy: bool = False
 ) -> None:
-    """Copies share their lines in the audit log, because a mirror sends one every second."""
+    """Hand the offsets to the coordinator without yielding to the loop first, and raise ApiError if it refuses them."""
     if received.context.node.groups.is_share_group(received.group_id):
         raise ApiError(409, OTHER_PROTOCOL, "a share group has no committed offsets: move it with offsets:reset")
     to_commit = OffsetsToCommit(received.group_id, NO_MEMBER, None, NO_GENERATION, offsets, is_copy=is_copy)
+    # Copies share their lines in the audit log, because a mirror sends a copy every second.
     series = "only forward" if is_copy else None
     answer = received.context.node.groups.set_offsets(to_commit, REQUESTER.get(), connection=series)
     refused = first_error(await result_of(answer))
@@ -246,7 +257,7 @@ async def _commit_now(
 
 
 def topic_by_name(context: Context, name: str) -> Topic:
-    """Return a topic that the body names; refuses one that the client may not use, and one that does not exist."""
+    """Return a topic that the body names. Raise an error if the client may not use it, or it does not exist."""
     client_rights().check(ResourceType.TOPIC, [name])
     check_name(name)
     topic = context.node.image.topic(name)
@@ -256,7 +267,10 @@ def topic_by_name(context: Context, name: str) -> Topic:
 
 
 def find_topic_partition(context: Context, name: str, partition: int) -> TopicPartition:
-    """Return a partition that the body names; refuses as `topic_by_name` does, and one that the topic lacks."""
+    """Return a partition that the body names.
+
+    Raise as `topic_by_name` does, and 404 if the topic lacks the partition.
+    """
     topic = topic_by_name(context, name)
     return TopicPartition(topic.name, check_partition(topic, partition))
 
@@ -267,7 +281,7 @@ def _members_count(received: GroupRequest) -> int:
 
 
 async def post_delete(request: web.Request) -> web.StreamResponse:
-    """Delete committed offsets; in a running group only those of topics to which no member is subscribed."""
+    """Delete committed offsets. If the group has members, none of them may be subscribed to the offsets' topics."""
     return await at_coordinator(request, _delete)
 
 
@@ -275,7 +289,8 @@ async def _delete(received: GroupRequest) -> web.StreamResponse:
     wanted = (await parse_json_body(received.request, GroupOffsetDeletion, received.body)).partitions
     partitions = [TopicPartition(one.topic_name, one.partition_id) for one in wanted]
     client_rights().check(ResourceType.TOPIC, [one.topic for one in partitions])
-    await asyncio.sleep(0)  # the coordinator takes all partitions in one step
+    # Let other requests run first, because the coordinator handles all partitions without a pause.
+    await asyncio.sleep(0)
     groups, group = received.context.node.groups, find_group(received)
     members_count = len(group.members)
     refused = first_error(await result_of(groups.delete_offsets(received.group_id, partitions, REQUESTER.get())))
@@ -291,7 +306,10 @@ async def post_reset(request: web.Request) -> web.StreamResponse:
 
 
 async def reset_offsets(received: GroupRequest, *, is_share: bool = False) -> web.StreamResponse:
-    """`is_share`: the group is a share group, or is to become one."""
+    """Move the group's offsets as the request's body says, and answer with the old and new offsets.
+
+    Set `is_share` if the group is a share group, or is to be created as a share group.
+    """
     wanted = await parse_json_body(received.request, GroupOffsetReset, received.body)
     _check_one_way(wanted)
     group = received.context.node.groups.group(received.group_id)
@@ -299,7 +317,8 @@ async def reset_offsets(received: GroupRequest, *, is_share: bool = False) -> we
     committed = {} if group is None else await _share_offsets(received) if is_share else dict(group.offsets)
     targets = await _targets(received, wanted, committed)
     if group is not None and group.state is not GroupState.EMPTY and not wanted.dry_run:
-        raise group_not_empty(received.group_id, len(group.members))  # before leaders are asked; the commit checks too
+        # The commit checks this too, but checking here saves asking the leaders.
+        raise group_not_empty(received.group_id, len(group.members))
     moves = await _moves(received.context, wanted, targets, committed)
     if moves and not wanted.dry_run and is_share:
         await _reset_share_group(received, moves)
@@ -318,7 +337,7 @@ async def reset_offsets(received: GroupRequest, *, is_share: bool = False) -> we
 
 
 async def _share_offsets(received: GroupRequest) -> dict[TopicPartition, CommittedOffset]:
-    """The first unfinished offsets of a share group."""
+    """Return the first unfinished offset of each partition in which the share group has started."""
     with share_errors(received.group_id, creates=True):
         views = await received.context.node.shares.coordinator.inspect(received.group_id)
     return {one.named: CommittedOffset(one.start_offset) for one in views if one.is_started}
@@ -334,6 +353,7 @@ async def _reset_share_group(received: GroupRequest, moves: Mapping[TopicPartiti
 
 
 def _check_one_way(wanted: GroupOffsetReset) -> None:
+    """Raise 400 unless the reset has exactly one destination, and at most one of `topics` and `partitions`."""
     ways = (wanted.to, wanted.offset, wanted.timestamp, wanted.shift)
     if sum(way is not None for way in ways) != 1:
         raise bad_request('say where to, once: "to" ("earliest" or "latest"), "offset", "timestamp" or "shift"')
@@ -346,6 +366,7 @@ def _check_one_way(wanted: GroupOffsetReset) -> None:
 async def _targets(
     received: GroupRequest, wanted: GroupOffsetReset, committed: Iterable[TopicPartition]
 ) -> list[TopicPartition]:
+    """Return the partitions to reset, sorted: those that the body names, or else all with a committed offset."""
     context = received.context
     if wanted.partitions is not None:
         found = await collect(
@@ -375,7 +396,7 @@ async def _moves(
     targets: Iterable[TopicPartition],
     committed: Mapping[TopicPartition, CommittedOffset],
 ) -> dict[TopicPartition, int]:
-    """Return the new offset of each partition; a shift applies only to those with a committed offset."""
+    """Return the new offset of each partition, within its log. A shift skips partitions without a committed offset."""
     moment = None if wanted.timestamp is None else timestamp_ms(wanted.timestamp, 0)
     slots = asyncio.Semaphore(AT_ONCE)
 

@@ -1,4 +1,4 @@
-"""Consumer groups and their members as v3 resources: Confluent's fields, and those that Kafka's tools show."""
+"""Builds the v3 resources for consumer groups and their members. They have Confluent's fields and some of Kafka's."""
 
 from typing import Literal, TypeAlias
 from urllib.parse import quote
@@ -16,17 +16,23 @@ TypeName: TypeAlias = Literal[tuple(GroupType.__members__)]  # type: ignore[vali
 class ConsumerGroupData(Resource, tag="KafkaConsumerGroup"):
     consumer_group_id: str
     is_simple: bool
-    """It has only committed offsets and never had members: its consumers assign their own partitions."""
+    """True if the group only stores committed offsets and never had members.
+
+    Its consumers assign their own partitions.
+    """
     partition_assignor: str
     """The assignment strategy; empty for a classic group that is not stable."""
     state: StateName
     type: TypeName
     is_mixed_consumer_group: bool
-    """A group of the type CONSUMER still has classic members."""
+    """True if the group has the type CONSUMER and still has members that use the classic protocol."""
     protocol_type: str
-    """`consumer`; another word for a group of other members, such as Kafka Connect's; empty if it never had any."""
+    """`consumer` for consumers, or another word for other members such as Kafka Connect's.
+
+    Empty if it never had any.
+    """
     generation_id: int
-    """The number of the last rebalance; of the type CONSUMER, the group's epoch."""
+    """The number of the group's last rebalance. For a group of the type CONSUMER, the group's epoch."""
     members_count: int
     coordinator_id: int
     """The broker that coordinates the group."""
@@ -49,7 +55,7 @@ class ConsumerData(Resource, tag="KafkaConsumer"):
     host: str
     """The client's address."""
     protocol: TypeName
-    """CLASSIC in a group of the type CONSUMER: the member has not moved yet."""
+    """The protocol that the member uses. A group of the type CONSUMER may still have CLASSIC members."""
     session_timeout_ms: int
     rebalance_timeout_ms: int
     assignments: Relationship
@@ -60,6 +66,8 @@ class ConsumerDataList(Listing, tag="KafkaConsumerList"):
 
 
 class GroupFacts(Struct, omit_defaults=True):
+    """The description of a group without links, which a coordinator sends to the node that lists all groups."""
+
     consumer_group_id: str
     is_simple: bool
     partition_assignor: str

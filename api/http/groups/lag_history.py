@@ -1,8 +1,8 @@
-"""The lag of each group that this node coordinates on each of its topics: now, and in the last hour.
+"""Measures the lag of each group that this node coordinates on each of its topics, and keeps the last hour of it.
 
-The history is in memory, so it begins again when a group gets another coordinator. Memory and work are bounded: the
-`SERIES_MAX` largest lags have a history, and a round of samples takes one period for every `TOPICS_PER_PERIOD` topics,
-since the leaders are asked once for each topic.
+The history is in memory, so it begins again when a group gets another coordinator. Memory and work are bounded. Only
+the `SERIES_MAX` largest lags have a history. The time between two rounds of samples grows by one period for every
+`TOPICS_PER_PERIOD` topics, because the leaders are asked once for each topic.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ SERIES_MAX: Final = 2_000
 TOPICS_PER_PERIOD: Final = 200
 TOPICS_AT_ONCE: Final = 20
 UNKNOWN: Final = -1
+"""Stands for an unknown lag in a series, because an array of integers can't hold None."""
 
 
 class GroupTopic(NamedTuple):
@@ -50,20 +51,22 @@ class GroupProgress(NamedTuple):
     member_ids: set[str]
     """The members that read the topic now."""
     queue_lag: int | None = None
-    """That of a share group, which has no offsets, as its coordinator has last seen it."""
+    """For a share group, which has no committed offsets: its lag on the topic, as its coordinator has last seen it."""
 
 
 class LagHistory:
+    """Samples the lags of this node's groups in the background, and keeps the samples of the last hour."""
+
     def __init__(self, context: Context) -> None:
         self._context = context
         self._series: dict[GroupTopic, array[int]] = {}
-        """Times and lags in turn, the oldest first."""
+        """The samples of each group and topic, as a flat array of time, lag, time, lag and so on, the oldest first."""
         self.last_lags: Mapping[GroupTopic, int | None] = {}
-        """Of the last round, also for lags without a history."""
+        """All lags of the last round of samples, including the lags that are too small to have a history."""
         self.sampling = context.tasks.start(self._sample_regularly(), "lag history")
 
     def samples(self, key: GroupTopic, *, since_ms: int) -> list[tuple[int, int | None]]:
-        """Return the times and lags after `since_ms`, the oldest first."""
+        """Return the samples (time, lag) of a group and topic after `since_ms`, the oldest first."""
         series = self._series.get(key, ())
         pairs = zip(series[::2], series[1::2], strict=True)
         return [(at_ms, None if lag == UNKNOWN else lag) for at_ms, lag in pairs if at_ms > since_ms]
@@ -88,6 +91,7 @@ class LagHistory:
             periods = 1 + len({key.topic for key in self.last_lags}) // TOPICS_PER_PERIOD
             due_ms = (round(now_ms() / PERIOD_MS) + periods) * PERIOD_MS  # the same times on all nodes
             await asyncio.sleep((due_ms - now_ms()) / 1000)
+            # Skip this round if a coordinator is still loading.
             with suppress(RefusedError):
                 await self.take_samples(due_ms)
 
@@ -95,7 +99,10 @@ class LagHistory:
 async def progress_of(
     context: Context, groups: Iterable[Group], is_wanted: Callable[[str], bool]
 ) -> dict[GroupTopic, GroupProgress]:
-    """Return the progress on each existing, wanted topic that a group has committed offsets for or reads now."""
+    """Return how far each group has read each topic that it has offsets for or is reading now.
+
+    Deleted topics are left out, and so are the topics whose name `is_wanted` rejects.
+    """
     image, pace, found = context.node.image, Pace(), dict[GroupTopic, GroupProgress]()
     coordinator = context.node.shares.running_coordinator
     watched = {} if coordinator is None else {group.group_id: views for _, group, views in coordinator.watched}
@@ -118,7 +125,7 @@ async def progress_of(
 
 
 def _queue_lags(views: Iterable[PartitionView]) -> dict[str, int | None]:
-    """By topic; None if a leader has not answered."""
+    """Return a share group's lag on each topic. A topic's lag is None if one of its leaders has not answered."""
     lags: dict[str, int | None] = {}
     for view in views:
         lag = lags.get(view.state.topic_name, 0)
@@ -127,9 +134,9 @@ def _queue_lags(views: Iterable[PartitionView]) -> dict[str, int | None]:
 
 
 async def read_lags(context: Context, progress: Mapping[GroupTopic, GroupProgress]) -> dict[GroupTopic, int | None]:
-    """Ask the leaders, and return the sum of each group's lags on each topic.
+    """Ask the leaders for their high watermarks, and return each group's total lag on each topic.
 
-    The sum is None if the group has committed nothing there, or if a leader does not answer.
+    The total is None if the group has committed nothing in the topic, or if a leader does not answer.
     """
     by_topic, pace = dict[str, set[int]](), Pace()
     for key, one in progress.items():

@@ -1,4 +1,4 @@
-"""The jobs of a share group by state, in one partition or in many."""
+"""Counts the jobs of a share group by state, for one partition or for several together."""
 
 from __future__ import annotations
 
@@ -17,40 +17,53 @@ if TYPE_CHECKING:
 
 
 class QueueCounts(Answer):
-    """The first six are null while a leader does not answer."""
+    """The numbers of a share group's jobs by state.
+
+    `lag`, its four parts and the two `oldest` fields are null while a partition's leader does not answer.
+    """
 
     lag: int | None
-    """All records that are not finished, given out or not: the sum of the next four."""
+    """How many records are not finished: the sum of the waiting, acquired, delayed and dying jobs."""
     waiting_count: int | None
-    """For a worker. Markers of transactions and compacted offsets count until the group reaches them."""
+    """How many jobs wait for a worker. Transaction markers and compacted offsets count until the group reaches them."""
     acquired_count: int | None
     delayed_count: int | None
     dying_count: int | None
-    """Rejected or out of deliveries, and not yet copied to the dead letters."""
+    """How many jobs were rejected or have used up their deliveries, and are not yet copied to the dead letters."""
     oldest_timestamp: int | None
-    """Of the first record that is not finished, in ms since 1970; null also without one."""
+    """The timestamp of the oldest record that is not finished, in ms since 1970. Null if there is no such record."""
     oldest_age_ms: int | None
     dead_count: int
-    """Dead letters that wait for a person: they were neither tried again nor discarded."""
+    """How many dead letters wait for an operator, because they were neither tried again nor discarded."""
     dropped_count: int
-    """Given up without a copy, since the group began or was reset; the next one counts from then too."""
+    """How many jobs were given up without a dead letter, since the group began or was last reset."""
     expired_count: int
-    """Removed from the topic before they were finished, by retention, a trim or compaction: at most so many."""
+    """At most how many jobs retention, a trim or compaction has removed from the topic before they were finished.
+
+    It counts since the group began or was last reset.
+    """
     expired_count_min: int
-    """At least so many. It is lower if some of the removed offsets may have been markers or aborted records."""
+    """At least how many jobs have expired.
+
+    It is below `expired_count` if some of the removed offsets may have been markers or aborted records.
+    """
 
 
 async def visible_views(context: Context, group_id: str) -> list[PartitionView]:
-    """Ask the leaders for the group's partitions in the topics that the client may see. Raises ApiError."""
+    """Return the state of the group's queues, from their leaders, in the topics that the client may see.
+
+    Raise ApiError if the group does not exist or its coordinator is not available.
+    """
     with share_errors(group_id):
         views = await context.node.shares.coordinator.inspect(group_id)
     return [one for one in views if client_rights().may_see(ResourceType.TOPIC, one.state.topic_name)]
 
 
 def counts_of(views: Sequence[PartitionView], now_ms: int) -> QueueCounts:
-    """Sum up partitions; those in which the group has not started yet have no jobs."""
+    """Add up the job counts of these partitions. A partition in which the group has not started has no jobs."""
     known = [one.progress for one in views if one.progress is not None]
     is_whole = all(one.progress is not None or not one.is_started for one in views)
+    # The counts of ended jobs are also in the coordinator's stored state, so they are known without the leader.
     ended = [one.progress or one.state for one in views]
     lag, acquired = sum(one.lag for one in known), sum(one.acquired_count for one in known)
     delayed, dying = sum(one.delayed_count for one in known), sum(one.dying_count for one in known)

@@ -1,6 +1,7 @@
-"""`GET C/consumer-lags`: which groups read which topics, how far they are behind, and were in the last hour.
+"""The route `GET /consumer-lags`: which groups read which topics, and their lags now and in the last hour.
 
-Each coordinator answers for its groups. One that is down does not fail the answer, which says that it is incomplete.
+Each coordinator answers for its own groups. If a coordinator is down, the request does not fail, and the answer says
+that it is incomplete.
 """
 
 from typing import Annotated, Final
@@ -31,7 +32,7 @@ from wire.errors import RefusedError
 PATH: Final = "/consumer-lags"
 LAGS_MAX: Final = 200
 COORDINATOR_ANSWER_S: Final = 3 * ANSWER_S
-"""A coordinator may itself wait for a leader that is down."""
+"""How long to wait for a coordinator. It is longer than usual, because the coordinator may wait for a dead leader."""
 
 
 class LagsQuery(Query):
@@ -40,36 +41,39 @@ class LagsQuery(Query):
     group: str | None = None
     """Only lags of this group."""
     seconds: Annotated[int, Meta(ge=0, le=HOUR_MS // 1000)] = 0
-    """How far `samples` go back; 3600 is all that a coordinator remembers."""
+    """How many seconds of history `samples` covers. A coordinator remembers at most 3600."""
     limit: Annotated[int, Meta(ge=1, le=LAGS_MAX)] = 100
 
 
 class LagSample(Answer, gc=False):
     timestamp: int
-    """In milliseconds since 1970."""
+    """When the sample was taken, in milliseconds since 1970."""
     lag: int | None
 
 
 class TopicLag(Answer):
-    """A group on one topic."""
+    """The lag of one group on one topic."""
 
     consumer_group_id: str
     topic_name: str
     state: StateName
     members_count: int
-    """The members that read this topic now."""
+    """How many members of the group read this topic now."""
     lag: int | None
-    """The sum over the partitions with a committed offset; null if there is none, or if a leader does not answer. It is
-    that of the last sample if the request covers more than 20 topics at one coordinator."""
+    """The sum of the lags of the partitions that have a committed offset.
+
+    It is null if no partition has a committed offset, or if a leader does not answer. If the request covers more than
+    20 topics at one coordinator, it is the lag of the last sample.
+    """
     samples: list[LagSample]
-    """The oldest first, one for each 30 s, since the group has its coordinator."""
+    """The earlier lags, the oldest first, one for each 30 s. They go back at most to the last change of coordinator."""
 
 
 class TopicLagList(Listing, tag="KraftTopicLagList"):
     data: list[TopicLag]
-    """The largest lag first."""
+    """One entry for each group and topic, the largest lag first."""
     total_count: int
-    """How many there are without `limit`."""
+    """How many entries there would be without `limit`."""
     is_complete: bool
     """False if groups may be missing, because a coordinator is down, loading, or of an older release."""
 
@@ -110,7 +114,10 @@ async def list_lags(request: web.Request) -> web.Response:
 
 
 def _coordinator_ids(context: Context) -> set[int | None]:
-    """Return the leaders of the offsets topic, with None for a partition that has none."""
+    """Return the ids of the brokers that lead the offsets topic's partitions, and None if a partition has no leader.
+
+    No broker answers for None, so the answer then counts as incomplete.
+    """
     image = context.node.image
     if (topic := image.topic(OFFSETS_TOPIC)) is None:
         return set()

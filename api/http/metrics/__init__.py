@@ -1,1 +1,1 @@
-"""What the node counts and measures: for Prometheus, and as rates of the last hour."""
+"""The node's metrics for Prometheus, and the routes for the traffic rates of the last hour."""

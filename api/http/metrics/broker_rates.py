@@ -1,6 +1,6 @@
-"""How many records, bytes and requests per second each broker had, in the last minute or hour.
+"""The routes for how many records, bytes and requests per second each broker has handled, up to an hour back.
 
-Each broker knows its own: this node asks the others.
+Each broker knows only its own rates, so this node asks the others.
 """
 
 from typing import Annotated, Final
@@ -23,32 +23,32 @@ from metadata.image import Broker
 
 HOUR_S: Final = 3_600
 SHORTEST_MS: Final = 1_000
-"""Rates are computed over at least this time, or a node that has just started would report exaggerated ones."""
+"""The shortest time over which a rate is computed, so that a node that has just started does not report huge rates."""
 
 
 class RatesQuery(Query):
     seconds: Annotated[int, Meta(ge=1, le=HOUR_S)] = 60
-    """How far to go back; 3600 is all that a broker remembers."""
+    """How many seconds of history to return. A broker remembers at most 3600."""
 
 
 class BrokerRates(Answer):
-    """The averages of some seconds."""
+    """A broker's average rates over an interval of a few seconds."""
 
     timestamp: int
-    """When they ended, in milliseconds since 1970."""
+    """When the interval ended, in milliseconds since 1970."""
     records_in_per_s: float
-    """Records written to partitions that the broker leads."""
+    """Records per second written to the partitions that the broker leads."""
     bytes_in_per_s: float
     bytes_out_per_s: float
-    """Read by clients; what followers copy does not count."""
+    """Bytes per second that clients have read. What followers copy does not count."""
     requests_per_s: float
-    """Of clients, over Kafka's protocol and HTTP."""
+    """Requests per second from clients, over Kafka's protocol and HTTP together."""
 
 
 class BrokerRatesData(Resource, tag="KraftBrokerRates"):
     broker_id: int
     samples: list[BrokerRates] | None
-    """The oldest first, one for each 5 s; null if the broker did not answer."""
+    """The broker's rates for each 5 s, the oldest first. Null if the broker did not answer."""
 
 
 class BrokerRatesDataList(Listing, tag="KraftBrokerRatesList"):
@@ -63,7 +63,10 @@ _decoder: Final = msgspec.json.Decoder(_Answered)
 
 
 async def list_rates(request: web.Request) -> web.Response:
-    """Answer for all brokers; one that is down does not delay the others for long."""
+    """Answer with the rates of all brokers.
+
+    A broker that is down delays the answer only briefly, and has no samples.
+    """
     context = context_of(request)
     check_cluster(context, request)
     seconds, links = query_of(request, RatesQuery).seconds, Links(request)

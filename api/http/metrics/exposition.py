@@ -1,4 +1,4 @@
-"""Writes metrics as Prometheus text 0.0.4 or as OpenMetrics 1.0, in slices between other work of the loop."""
+"""Formats metrics as Prometheus text 0.0.4 or as OpenMetrics 1.0, with pauses so that the loop can do other work."""
 
 from __future__ import annotations
 
@@ -16,16 +16,19 @@ if TYPE_CHECKING:
     from broker.metrics import Histogram
 
 SLICE_S: Final = 0.0005
-"""The longest work between two pauses. It is short, since another request waits for a slice at each of its turns."""
+"""How long a scrape works before it lets the loop run other tasks.
+
+It is short, because another request waits for one slice at each of its own turns on the loop.
+"""
 PIECES_AT_ONCE: Final = 20
 BLOCK_BYTES: Final = 32 * 1024
-"""The text stays in blocks of about this size: to join and send megabytes at once holds the loop for milliseconds."""
+"""The size of the blocks in which the text is kept, because joining and sending megabytes blocks the loop for ms."""
 TOTAL: Final = "_total"
 _ESCAPES: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 
 class Format(Enum):
-    """The value is the content type."""
+    """The text formats for metrics. Each value is the format's content type."""
 
     TEXT = "text/plain; version=0.0.4; charset=utf-8"
     OPEN_METRICS = "application/openmetrics-text; version=1.0.0; charset=utf-8"
@@ -33,7 +36,7 @@ class Format(Enum):
 
 class Kind(Enum):
     COUNTER = "counter"
-    """Never falls while the process runs; the name ends in `_total`."""
+    """A value that never falls while the process runs. Its name ends in `_total`."""
     GAUGE = "gauge"
     HISTOGRAM = "histogram"
 
@@ -53,32 +56,32 @@ class LoopTurns:
 
 
 class Family:
-    """One metric with all its series."""
+    """One metric with all its series, which are stored as formatted lines of text."""
 
     __slots__ = ("_kind", "_meaning", "_name", "_pieces")
 
     def __init__(self, name: str, kind: Kind, meaning: str) -> None:
-        """`meaning`: one line without a backslash."""
+        """Create a metric without series. `meaning` is its HELP text, which must be one line without a backslash."""
         assert name.endswith(TOTAL) == (kind is Kind.COUNTER), name
         self._name = name
         self._kind = kind
         self._meaning = meaning
         self._pieces: list[str] = []
-        """Each has one line or some dozens."""
+        """The formatted series. Each piece has one line, or up to some dozens."""
 
     def add(self, value: float, labels: str = "") -> Family:
-        """Add a series; `labels` as `labels_of` returns them. Each series may be added once."""
+        """Add one series, with `labels` as `labels_of` formats them. The caller must not add the same labels twice."""
         self._pieces.append(f"{self._name}{labels} {value}\n")
         return self
 
     def add_column(self, labels: Sequence[str], values: Sequence[float | None]) -> None:
-        """Add some dozens of series at once; None: there is no such series."""
+        """Add one series for each pair of labels and value, except where the value is None. Meant for some dozens."""
         name = self._name
         lines = [f"{name}{label} {value}\n" for label, value in zip(labels, values, strict=True) if value is not None]
         self._pieces.append("".join(lines))
 
     def add_histogram(self, durations: Histogram) -> Family:
-        """Add the buckets, the number and the sum."""
+        """Add the series of a histogram: its cumulative buckets, its count and its sum."""
         counts = list(durations.cumulative())
         for bound_s, count in zip((*BOUNDS_S, inf), counts, strict=True):
             self._pieces.append(f'{self._name}_bucket{{le="{"+Inf" if bound_s == inf else bound_s}"}} {count}\n')
@@ -86,7 +89,10 @@ class Family:
         return self
 
     def text(self, form: Format) -> Iterable[str]:
-        """Yield the lines, some at a time; nothing without any series."""
+        """Yield the metric's HELP and TYPE lines and its series, several lines at a time.
+
+        Yield nothing without series.
+        """
         if not self._pieces:
             return
         name = self._name.removesuffix(TOTAL) if form is Format.OPEN_METRICS else self._name
@@ -96,9 +102,10 @@ class Family:
 
 
 def add_rows(families: Sequence[Family], labels: Sequence[str], rows: Iterable[Sequence[float | None]]) -> None:
-    """Add a row for each of `labels`, with a value for each family; None: it has no such series.
+    """Add a table of series, with one row for each of `labels` and one column for each family. None adds no series.
 
-    This takes a third of the time of `Family.add`, and holds the loop: for some dozens of rows.
+    This takes a third of the time of calling `Family.add` for each value. It does not pause, so pass only some dozens
+    of rows at a time.
     """
     if labels:
         for family, values in zip(families, zip(*rows, strict=True), strict=True):
@@ -118,13 +125,13 @@ def histogram(name: str, meaning: str, durations: Histogram) -> Family:
 
 
 def labels_of(**labels: str) -> str:
-    """Return the beginning of a line after the metric's name; an empty value means that there is no such label."""
+    """Format labels as `{name="value",...}`, to follow a metric's name. A label with an empty value is left out."""
     pairs = [f'{name}="{value.translate(_ESCAPES)}"' for name, value in labels.items() if value]
     return f"{{{','.join(pairs)}}}" if pairs else ""
 
 
 async def exposition(families: Iterable[Family], form: Format, turns: LoopTurns) -> list[bytes]:
-    """Return the text of all families, in blocks."""
+    """Return the encoded text of all families, in blocks of about `BLOCK_BYTES`."""
     blocks, block = [], bytearray()
     for family in families:
         for text in family.text(form):

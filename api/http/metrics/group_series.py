@@ -1,8 +1,10 @@
-"""States, members, offsets and lags of the groups that this node coordinates.
+"""Metrics of the groups that this node coordinates: their states, members, offsets and lags.
 
-Partitions may have other leaders, so the lags are gathered in the background, from the first scrape on and as long as
-scrapes go on; a scrape only writes what was found last. Beyond `SERIES_MAX` committed offsets, the lags of further
-groups are one sum without a group; those of topics without series of their own are one sum for each group.
+A lag needs the high watermark from the partition's leader, which may be another broker. So a background task gathers
+the lags, from the first scrape on and for as long as scrapes go on. A scrape only reports the last result.
+
+The number of series is limited. Beyond `SERIES_MAX` committed offsets, the lags of further groups become one sum
+without a group label. Lags in topics that have no series of their own become one sum for each group.
 """
 
 from __future__ import annotations
@@ -30,27 +32,30 @@ SERIES_MAX: Final = 10_000
 AT_ONCE: Final = 50
 PAUSE_S: Final = 10.0
 PAUSE_FACTOR: Final = 20
-"""With many topics a round takes long: then the pause grows, and the rounds take a twentieth of the time at most."""
+"""The pause after a round of gathering is at least this many times as long as the round was.
+
+So even with many topics, gathering takes at most a twentieth of the time.
+"""
 IDLE_S: Final = 300.0
-"""Without a scrape for so long, no more lags are gathered."""
+"""How long after the last scrape the node stops gathering lags."""
 
 
 class _CommittedOffset(NamedTuple):
     shard: GroupShard
     """The shard that coordinates the group. Once it has moved to another node, only that node reports the series."""
     group_id: str
-    """Empty: the group has no series of its own."""
+    """The group's name, or "" if the group is beyond `SERIES_MAX` and gets no series of its own."""
     partition: TopicPartition
     offset: int
 
 
 class _Found(NamedTuple):
-    """The values of one series, or of a part of a sum."""
+    """The committed offset and lag of one group in one partition, with the labels under which they are reported."""
 
     shard: GroupShard
     labels: str
     offset: int | None
-    """None: the lag is a part of a sum."""
+    """The committed offset, or None if the partition has no series of its own and its lag is added to a sum."""
     lag: int | None
 
 
@@ -62,11 +67,14 @@ class GroupSeries:
         self._scraped_s = 0.0
 
     async def families(self, turns: LoopTurns) -> list[Family]:
-        """Return what the last round has found; the first call begins to gather."""
+        """Return the groups' metrics, with the lags of the last round.
+
+        Start the background task if it is not running.
+        """
         loop = asyncio.get_running_loop()
         self._scraped_s = loop.time()
         if self._gathering is None or self._gathering.done():
-            # not in the name of the client that scrapes
+            # An empty context, so that the task does not inherit the identity of the client that scrapes.
             self._gathering = self._context.tasks.start(self._gather(), "consumer lags", context=TaskContext())
         offsets = gauge("kafka_consumergroup_current_offset", "The group's committed offset.")
         lags = gauge("kafka_consumergroup_lag", "Committed records after the group's offset.")
@@ -104,7 +112,8 @@ class GroupSeries:
         now_s = asyncio.get_running_loop().time
         while now_s() - self._scraped_s < IDLE_S:
             began_s = now_s()
-            with suppress(RefusedError):  # a coordinator is still loading: what is known of the others stays
+            # While a coordinator is still loading, keep the result of the previous round.
+            with suppress(RefusedError):
                 self._found = await self._find()
             await asyncio.sleep(max(PAUSE_S, PAUSE_FACTOR * (now_s() - began_s)))
         self._found = []

@@ -1,4 +1,4 @@
-"""How long the node's event loop keeps its work waiting, measured by a timer from the first scrape on."""
+"""Measures how long work waits for the node's event loop, by how late a timer fires. It starts at the first scrape."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ INTERVAL_S: Final = 0.1
 class LoopDelay:
     def __init__(self) -> None:
         self.delays = Histogram()
-        """Up to a millisecond is the timer's own inaccuracy."""
+        """How many seconds late the timer has fired. Up to a millisecond of that is the timer's own inaccuracy."""
         self._timer: asyncio.TimerHandle | None = None
 
     def begin(self) -> None:
-        """Measure from now on; no effect if it does."""
+        """Start to measure, unless the measuring has started already."""
         if self._timer is None:
             self._set_timer(asyncio.get_running_loop())
 

@@ -1,4 +1,4 @@
-"""Metrics of this node's process, of its disks and its load; those of the cluster come from the controller."""
+"""Metrics of this node's process, disks and load, and the cluster-wide metrics that the active controller reports."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ MEMORY: Final = Path("/proc/self/statm")
 
 
 async def controller_families(node: Node, turns: LoopTurns) -> list[Family]:
-    """Return the metrics of the cluster; on other nodes only zeros, as in Kafka."""
+    """Return the cluster-wide metrics.
+
+    A node that is not the active controller reports its gauges as 0, as in Kafka.
+    """
     is_controller, image, leaderless = node.quorum.is_leader, node.image, 0
     families = [
         gauge(
@@ -103,7 +106,10 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
 
 
 def _process_state() -> tuple[int, int]:
-    """Return the number of open files, and the bytes of memory in use. Many open files take a while to count."""
+    """Return the number of open files and the resident memory in bytes.
+
+    It runs in a thread, because counting is slow.
+    """
     pages = int(MEMORY.read_text(encoding="ascii").split()[1])
     open_files = len(os.listdir(OPEN_FILES))  # noqa: PTH208 - paths would take long, and block the loop
     return open_files, pages * os.sysconf("SC_PAGE_SIZE")

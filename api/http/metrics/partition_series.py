@@ -1,7 +1,7 @@
-"""Metrics of topics and partitions, each from the partition's leader, and this broker's part in them.
+"""Metrics of topics and partitions, and this broker's totals. Only a partition's leader reports its series.
 
-The names and meanings are those of Kafka's JMX metrics and of kafka_exporter. Beyond `TOPICS_MAX` topics, the others
-have no series of their own: the totals include them.
+The names and meanings are those of Kafka's JMX metrics and of kafka_exporter. Only the oldest `TOPICS_MAX` topics have
+series of their own. The totals include the other topics too.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ TRAFFIC: Final = {
     "failed_produces": ("failedproducerequests", "Writes that failed by a fault of the broker."),
     "failed_fetches": ("failedfetchrequests", "Reads that failed by a fault of the broker."),
 }
-"""By the attribute of `TopicCounts`: the end of the name, and the meaning."""
+"""For each attribute of `TopicCounts`: the part of the metric's name that stands for it, and the metric's HELP text."""
 PARTITION_GAUGES: Final = {
     "kafka_topic_partition_current_offset": "The offset after the last committed record.",
     "kafka_topic_partition_oldest_offset": "The offset of the first record.",
@@ -45,13 +45,13 @@ PARTITION_GAUGES: Final = {
     "kafka_cluster_partition_atminisr": "1 if just as many replicas are in sync as acks=all needs.",
     "kafka_cluster_partition_underminisr": "1 if fewer replicas are in sync than acks=all needs.",
 }
-"""In the order of `_Walk.add`."""
+"""The name and HELP text of each gauge of a partition. The order must match the row that `_Walk.add` builds."""
 AT_ONCE: Final = 25
 _counts_of: Final = attrgetter(*TRAFFIC)
 
 
 def named_topics(image: Image) -> frozenset[str]:
-    """Return the topics that have series of their own: the oldest ones, the same on every node."""
+    """Return the names of the topics that have series of their own: the oldest `TOPICS_MAX`, the same on every node."""
     return frozenset(topic.name for topic in islice(image.topics.values(), TOPICS_MAX))
 
 
@@ -77,7 +77,7 @@ async def partition_families(node: Node, turns: LoopTurns) -> list[Family]:
 
 
 class _LedTopic:
-    """What the series of a topic's partitions have in common."""
+    """The facts about a topic that the series of all its partitions need, computed once for each scrape."""
 
     __slots__ = ("begin", "is_named", "min_in_sync_replicas", "partitions", "speaker")
 
@@ -86,18 +86,19 @@ class _LedTopic:
         self.partitions = topic.partitions
         self.min_in_sync_replicas = min_in_sync_replicas(topic.configs, defaults)
         self.begin = _topic_labels(topic.name).removesuffix("}") + ',partition="'
+        """The formatted labels of the topic's partitions, up to the partition's number."""
         led = (index for index in range(len(topic.partitions)) if image.leader_of(topic, index) is not None)
         self.speaker = next(led, -1)
         """The topic's first partition that has a leader. That leader reports the series of the topic as a whole."""
 
 
 class _Walk:
-    """The series of the partitions that this broker leads, and their counts."""
+    """Collects the series of the partitions that this broker leads during one scrape, and counts these partitions."""
 
     def __init__(self, node: Node) -> None:
         self.led = self.under_replicated = self.under_minimum = self.waiting_writes = 0
         self.led_topics: set[str] = set()
-        """Those with series of their own."""
+        """The topics in which this broker leads a partition, as far as they have series of their own."""
         self._image = node.image
         self._defaults = node.topic_defaults
         self._purgatory = node.purgatory
@@ -110,6 +111,7 @@ class _Walk:
         self._rows: list[tuple[int | None, ...]] = []
 
     def add(self, replica: Replica) -> None:
+        """Count a partition that this broker leads, and collect a row of its gauges for the next `write`."""
         log = replica.log
         topic, index = self._topics.get(log.topic_id) or self._begin_topic(log.topic_id), log.partition
         if topic is None or index >= len(topic.partitions):
@@ -140,7 +142,7 @@ class _Walk:
             ))  # fmt: skip
 
     def write(self) -> None:
-        """Write the series of the partitions since the last call."""
+        """Add the rows that were collected since the last call to the gauges."""
         add_rows(self._gauges, self._labels, self._rows)
         self._labels.clear()
         self._rows.clear()
@@ -168,7 +170,7 @@ class _Walk:
 
 
 async def _traffic(node: Node, led_topics: set[str], turns: LoopTurns) -> list[Family]:
-    """Return the counters of this broker: the total, and those of topics that it leads or has led."""
+    """Return this broker's traffic counters: the totals, and series for the topics that it leads or has led."""
     by_topic = node.counts.by_topic(node.image.topic_ids)
     families = []
     for attribute, (name, meaning) in TRAFFIC.items():

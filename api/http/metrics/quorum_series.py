@@ -1,4 +1,4 @@
-"""Metrics of the metadata quorum as this node sees it: Kafka's names, where it has them, and Kraft's."""
+"""Metrics of the metadata quorum as this node sees it. They have Kafka's names where Kafka has such a metric."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def quorum_families(node: Node) -> list[Family]:
 
 
 def _part_in_quorum(node: Node, status: QuorumStatus) -> str:
-    """Return Kafka's word for it."""
+    """Return this node's role in the quorum in Kafka's words: leader, follower, observer or unattached."""
     if node.quorum.is_leader:
         return "leader"
     if all(voter.node_id != node.broker_id for voter in status.voters):

@@ -1,4 +1,4 @@
-"""Metrics of the Kafka listeners and of requests to them, by API, with Kafka's names; and of HTTP requests."""
+"""Metrics of Kafka connections and of Kafka requests by API, with Kafka's names, and the count of HTTP requests."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ async def request_families(node: Node, turns: LoopTurns) -> list[Family]:
 
 
 def _by_name(requests: Mapping[int, RequestTimes]) -> dict[str, RequestTimes]:
-    """Return the requests by API; as in Kafka, fetches count as `Fetch`, and by the kind of client too."""
+    """Return the requests' counts and times by the name of their API.
+
+    As in Kafka, each fetch counts twice: as `Fetch`, and as `FetchConsumer` or `FetchFollower`.
+    """
     named = {API[key].name: times for key, times in requests.items() if key not in (FOLLOWERS, ApiKey.FETCH)}
     fetches = {"FetchConsumer": requests.get(ApiKey.FETCH), "FetchFollower": requests.get(FOLLOWERS)}
     made = {name: times for name, times in fetches.items() if times is not None}

@@ -1,4 +1,4 @@
-"""Metrics of the schema registry. Only its coordinator has the series about what it holds."""
+"""Metrics of the schema registry. Only the registry's coordinator reports its subjects, versions and size."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`GET /metrics`: all metrics of this node, for Prometheus and what reads its formats."""
+"""The route `GET /metrics`, which returns all metrics of this node in the formats of Prometheus."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from api.http.routing.context import context_of
 
 _FORMATS: Final = {form.value.partition(";")[0]: form for form in Format}
 METRICS: Final = dict.fromkeys(_FORMATS, bytes)
-"""What the answer can be, by media type."""
+"""The media types of the answer, for the route's declaration."""
 
 
 async def get_metrics(request: web.Request) -> web.StreamResponse:

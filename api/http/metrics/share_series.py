@@ -1,6 +1,7 @@
-"""The jobs of the share groups that this node coordinates, by group and topic, as their leaders have last reported.
+"""Metrics of the jobs of the share groups that this node coordinates, by group and topic.
 
-Beyond `SERIES_MAX` pairs of group and topic, further ones have no series.
+The numbers are those that the partitions' leaders have last reported. Only the first `SERIES_MAX` pairs of group and
+topic have series.
 """
 
 from __future__ import annotations
@@ -35,7 +36,8 @@ async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
     for group_id, topic, views in islice(pairs, SERIES_MAX):
         counts, names = counts_of(views, now_ms), {"sharegroup": group_id, "topic": topic}
         cleared_count = sum((view.progress or view.state).cleared_count for view in views)
-        lost.add(counts.dead_count + cleared_count, labels_of(**names, end="dead"))  # a counter must not fall
+        # Include the letters that were tried again or discarded, because a counter must never fall.
+        lost.add(counts.dead_count + cleared_count, labels_of(**names, end="dead"))
         letters.add(counts.dead_count, labels_of(**names))
         for end in ("dropped", "expired"):
             lost.add(getattr(counts, f"{end}_count"), labels_of(**names, end=end))

@@ -1,4 +1,4 @@
-"""Metrics of the cluster's store; a node has none while no topic is stored."""
+"""Metrics of tiered storage. A node reports none of them while no topic uses the store."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def store_families(node: Node, turns: LoopTurns) -> list[Family]:
 
 
 async def _of_topics(node: Node, turns: LoopTurns) -> list[Family]:
-    """Sums over the partitions that this node leads."""
+    """Return each topic's bytes in the store and bytes waiting for upload, over the partitions that this node leads."""
     stored, waiting, named = Counter[str](), Counter[str](), named_topics(node.image)
     for led in list(node.remote.service.leaders.partitions.values()):
         if (name := led.log.topic_name) in named and led.is_current and not led.replica.is_cut_off:

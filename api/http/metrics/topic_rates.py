@@ -1,6 +1,6 @@
-"""How many records and bytes per second each topic has now, and the busiest ones had in the last hour.
+"""The routes for each topic's records and bytes per second: now, and for the busiest topics over the last hour.
 
-A topic's rates are the sums over the brokers that lead its partitions, so this node asks all others.
+A topic's rates are the sums over the brokers that lead its partitions, so this node asks all other brokers.
 """
 
 from collections.abc import Iterable
@@ -34,25 +34,25 @@ class BusiestTopicsQuery(Query):
 
 
 class TopicRates(Answer):
-    """The averages of about the last half minute."""
+    """A topic's average rates over about the last half minute."""
 
     topic_name: str
     records_in_per_s: float
     bytes_in_per_s: float
     bytes_out_per_s: float
-    """Read by clients; what followers copy does not count."""
+    """Bytes per second that clients have read. What followers copy does not count."""
 
 
 class TopicRatesList(Listing, tag="KraftTopicRatesList"):
     data: list[TopicRates]
-    """The busiest first, by bytes; topics without traffic are left out."""
+    """The rates of the topics, the busiest by bytes first. Topics without traffic are left out."""
 
 
 class TopicMinute(Answer):
-    """The averages of a minute; null for a topic that was not among the 100 busiest of a broker."""
+    """A topic's average rates over one minute. They are null if the topic was not among a broker's 100 busiest."""
 
     timestamp: int
-    """When it ended, in milliseconds since 1970."""
+    """When the minute ended, in milliseconds since 1970."""
     records_in_per_s: float | None
     bytes_in_per_s: float | None
     bytes_out_per_s: float | None
@@ -61,7 +61,7 @@ class TopicMinute(Answer):
 class TopicRatesData(Resource, tag="KraftTopicRates"):
     topic_name: str
     samples: list[TopicMinute]
-    """The last hour, the oldest first."""
+    """The topic's rates for each minute of the last hour, the oldest first."""
 
 
 class _Minutes(Struct):
@@ -128,7 +128,7 @@ def _sum(one: TopicRates, other: TopicRates) -> TopicRates:
 
 
 def _minute(minute: TopicsSpan, topic: str) -> TopicMinute:
-    """The minute's end is rounded, so that those of all brokers agree."""
+    """Return a topic's rates at this broker in one minute. The end time is rounded, so that all brokers agree on it."""
     ended_ms, traffic = round(minute.ended_ms / MINUTE_MS) * MINUTE_MS, minute.traffic(topic)
     if traffic is None:
         return TopicMinute(timestamp=ended_ms, records_in_per_s=None, bytes_in_per_s=None, bytes_out_per_s=None)

@@ -1,4 +1,4 @@
-"""Metrics of transactions, each from the coordinator or from the partition's leader.
+"""Metrics of transactions. A node reports them for the transactions it coordinates and the partitions it leads.
 
 A cluster that has never had a transaction has no series by partition.
 """
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from broker.node import Node
 
 LATE_MS: Final = 300_000
-"""Beyond `transaction.max.timeout.ms`, as in KIP-664."""
+"""How much longer than `transaction.max.timeout.ms` a transaction must be open to count as late, as in KIP-664."""
 
 
 async def transaction_families(node: Node, turns: LoopTurns) -> list[Family]:
@@ -41,6 +41,7 @@ async def transaction_families(node: Node, turns: LoopTurns) -> list[Family]:
 
 
 async def _of_partitions(node: Node, turns: LoopTurns) -> list[Family]:
+    """Return how far open transactions hold back each led partition, and how many have a late transaction."""
     lags = gauge("kafka_cluster_partition_laststableoffsetlag", "Offsets that open transactions hold back.")
     late_ms, late_count = node.transactions.settings.timeout_ms_max + LATE_MS, 0
     named = named_topics(node.image)
