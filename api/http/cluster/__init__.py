@@ -1,1 +1,1 @@
-"""The cluster as a resource: its nodes, their health, elections, reassignments."""
+"""The routes that administer the cluster: brokers, health, the quorum, elections, reassignments, users and ACLs."""

@@ -1,6 +1,7 @@
-"""`C/access-control`: whether nodes apply the ACLs (`off`, `report`, `on`), and what they have refused lately.
+"""The route `/access-control`: whether nodes apply the ACLs (`off`, `report`, `on`), and what they refused lately.
 
-Switching on is refused if the client could then not switch off again, unless it says `force`.
+A request to switch access control on is refused if its client could then not switch it off again, unless the request
+has `force`.
 """
 
 import asyncio
@@ -30,18 +31,21 @@ from metadata.requests import SetAccessControlRequest
 class NewAccessControl(Struct, forbid_unknown_fields=True):
     control: AccessControl
     force: bool = False
-    """Whether to switch on although the client could not switch off again."""
+    """If true, switch access control on even if this client would then lack the right to switch it off again."""
 
 
 class AccessControlData(Resource, tag="KraftAccessControl"):
     control: AccessControl
     acls_count: int
     refusals: list[Refusal]
-    """What the nodes refused lately, or would have refused, the most frequent first."""
+    """The requests that nodes have refused lately, or in the mode `report` would have refused.
+
+    The most frequent first.
+    """
 
 
 class _OtherNode(Struct):
-    """What this node reads of another node's answer."""
+    """The part of another node's answer that this node needs."""
 
     refusals: list[Refusal]
 
@@ -66,6 +70,7 @@ async def put_access_control(request: web.Request) -> web.Response:
 
 
 def _check_stays_in_control(context: Context) -> None:
+    """Raise 409 if the ACLs would not let the client switch access control off again."""
     requester = REQUESTER.get()
     assert requester is not None, "the application sets it for each request"
     if not context.node.authorizer.decide(requester, Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME).is_allowed:
@@ -95,7 +100,7 @@ async def _answer(request: web.Request, context: Context) -> web.Response:
 
 
 async def _refusals_of(context: Context, broker: Broker) -> list[Refusal]:
-    """What another node refused; nothing if it does not answer."""
+    """Return the refusals that another broker has counted, or an empty list if the broker does not answer."""
     try:
         answer = await context.forwarder.get(broker, "/access-control", timeout_s=ASK_TIMEOUT_S)
         return _decoder.decode(answer.body).refusals
@@ -104,7 +109,7 @@ async def _refusals_of(context: Context, broker: Broker) -> list[Refusal]:
 
 
 def _merged(found: Iterable[list[Refusal]]) -> list[Refusal]:
-    """One entry for each refusal, the most frequent first."""
+    """Add up the counts of equal refusals from all nodes, and return the `LISTED_MAX` most frequent, in that order."""
     counts = Counter[Refusal]()
     for refusals in found:
         for refusal in refusals:

@@ -1,7 +1,8 @@
-"""`C/acls`: list, create and delete ACLs, as Confluent's REST API; `C/acls:check` says what one user may do.
+"""The routes under `/acls`, which list, create and delete ACLs as Confluent's REST API does.
 
-Names of types and operations may be lower case. A parameter of a filter that is missing or empty matches all; DELETE
-must name the types, the operation and the permission, if only as `ANY`.
+`/acls:check` says whether one user may do one operation. Names of types and operations may be lower case. In a filter,
+a parameter that is missing or empty matches everything. But DELETE must give the resource type, the pattern type, the
+operation and the permission, even if only as `ANY`.
 """
 
 from enum import IntEnum
@@ -37,11 +38,11 @@ class NewAcl(Struct, forbid_unknown_fields=True):
     """`TOPIC`, `GROUP`, `CLUSTER`, `TRANSACTIONAL_ID` or another type of Kafka's."""
     resource_name: str
     pattern_type: str
-    """`LITERAL`, or `PREFIXED` for all resources whose names begin so."""
+    """`LITERAL` for exactly this name, or `PREFIXED` for all resources whose names begin with `resource_name`."""
     principal: str
-    """As `User:alice`; `User:*` is every user."""
+    """The user to whom the ACL applies, such as `User:alice`. `User:*` means every user."""
     host: str
-    """The client's IP address; `*` is every address."""
+    """The client IP address to which the ACL applies. `*` means every address."""
     operation: str
     """`READ`, `WRITE`, `CREATE`, `DELETE`, `ALTER`, `DESCRIBE`, `ALL` or another operation of Kafka's."""
     permission: str
@@ -53,12 +54,12 @@ class NewAcls(Struct, forbid_unknown_fields=True):
 
 
 class AclQuery(Query):
-    """Which ACLs. What is missing or empty matches all."""
+    """A filter that selects ACLs. A parameter that is missing or empty matches every ACL."""
 
     resource_type: str = "ANY"
     resource_name: str | None = None
     pattern_type: str = "ANY"
-    """`MATCH` finds every pattern that covers `resource_name`."""
+    """`LITERAL`, `PREFIXED`, `ANY`, or `MATCH` for all ACLs whose pattern covers `resource_name`."""
     principal: str | None = None
     host: str | None = None
     operation: str = "ANY"
@@ -66,7 +67,7 @@ class AclQuery(Query):
 
 
 class AclDeletionQuery(AclQuery, kw_only=True):
-    """Which ACLs to delete. `ANY` matches all."""
+    """A filter that selects the ACLs to delete. Four parameters are required, and `ANY` there matches every ACL."""
 
     resource_type: str
     pattern_type: str
@@ -76,19 +77,19 @@ class AclDeletionQuery(AclQuery, kw_only=True):
 
 class AclCheckQuery(Query):
     principal: str
-    """As `User:alice`."""
+    """The user whose right is to be checked, such as `User:alice`."""
     operation: str
-    """As in an ACL: `READ`, `WRITE` and so on."""
+    """The operation to check, named as in an ACL: `READ`, `WRITE` and so on."""
     resource_type: str = "TOPIC"
     resource_name: str | None = None
-    """Needed, except for the cluster."""
+    """The name of the resource. It is required unless the resource is the cluster."""
     host: str = ANY_NAME
     """The client's IP address."""
 
 
 class AclMetadata(Answer):
     self: str
-    """The address of a list that has only this ACL."""
+    """The URL of the ACL list, with a filter that selects only this ACL."""
 
 
 class AclData(Answer, tag_field="kind", tag="KafkaAcl"):
@@ -109,10 +110,10 @@ class AclDataList(Listing, tag="KafkaAclList"):
 
 class AclDecision(Answer):
     is_allowed: bool
-    """By the ACLs, also while they are not applied."""
+    """Whether the ACLs allow the operation. The answer is the same whether access control is on or not."""
     is_super_user: bool
     acl: AclData | None
-    """The ACL that decides; null if none matches, or if the user is a super user."""
+    """The ACL that decides. Null if no ACL matches, or if the user is a super user."""
     access_control: AccessControl
 
 
@@ -135,7 +136,7 @@ async def post_acl(request: web.Request) -> web.Response:
 
 
 async def post_acls(request: web.Request) -> web.Response:
-    """Create several; nothing is created if one is invalid."""
+    """Create all ACLs of the body. If any of them is invalid, none is created."""
     context = context_of(request)
     check_cluster(context, request)
     wanted = await json_body_of(request, NewAcls)
@@ -156,7 +157,7 @@ async def delete_acls(request: web.Request) -> web.StreamResponse:
 
 
 async def check_right(request: web.Request) -> web.Response:
-    """Whether the ACLs allow something, and which one decides; also while they are not applied."""
+    """Answer whether the ACLs allow a user an operation, and which ACL decides, even while access control is off."""
     context = context_of(request)
     check_cluster(context, request)
     query = query_of(request, AclCheckQuery)

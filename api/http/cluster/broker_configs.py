@@ -1,6 +1,7 @@
-"""The settings of brokers: of one, of each, and those set for all brokers; changes to the dynamic ones.
+"""The routes that read the settings of brokers, and that change the dynamic settings of one broker or of all.
 
-Only a broker itself knows its configuration file, so the node that is asked forwards the request to it.
+Only a broker itself knows its configuration file, so a node forwards a read of another broker's settings to that
+broker.
 """
 
 import asyncio
@@ -34,7 +35,7 @@ from metadata.requests import AlterBrokerConfigsRequest
 from metadata.topic_configs import ConfigSource, ConfigType
 
 ASK_TIMEOUT_S: Final = 5.0
-"""For another broker's settings, which it has in memory."""
+"""How long to wait for another broker's settings, which that broker answers from memory."""
 
 
 class BrokerConfigData(ConfigData, tag="KafkaBrokerConfig"):
@@ -46,7 +47,7 @@ class BrokerConfigDataList(Listing, tag="KafkaBrokerConfigList"):
 
 
 class ClusterConfigData(ConfigData, tag="KafkaClusterConfig"):
-    """A setting for all brokers. What is set for a single broker goes before it."""
+    """A setting for all brokers. A value that is set for a single broker overrides it."""
 
     config_type: Literal["BROKER"] = "BROKER"
 
@@ -56,7 +57,7 @@ class ClusterConfigDataList(Listing, tag="KafkaClusterConfigList"):
 
 
 class _OtherBroker(Struct):
-    """What this node reads of another broker's answer: its settings stay as that broker wrote them."""
+    """Another broker's list of settings. The entries are not decoded, so that they reach the client unchanged."""
 
     data: list[msgspec.Raw]
 
@@ -65,7 +66,7 @@ _decoder: Final = msgspec.json.Decoder(_OtherBroker)
 
 
 class ClusterConfigs(ConfigRoutes[int]):
-    """The dynamic settings that are set for all brokers."""
+    """The handlers for the dynamic settings that are set for all brokers together."""
 
     listing: type[Listing] = ClusterConfigDataList
 
@@ -90,7 +91,7 @@ class ClusterConfigs(ConfigRoutes[int]):
 
 
 class BrokerConfigs(ClusterConfigs):
-    """All settings of one broker. Any node changes them, but only that broker can list them."""
+    """The handlers for the settings of one broker. Any node can change them, but only that broker can list them."""
 
     listing = BrokerConfigDataList
 
@@ -124,7 +125,7 @@ of_broker: Final = BrokerConfigs()
 
 
 async def _from_other_broker(request: web.Request) -> web.Response | None:
-    """Return the answer of the broker in the path; None if that is this one."""
+    """Forward the request to the broker that the path names and return its answer. Return None if it is this broker."""
     broker = find_broker(request)
     if broker.broker_id == context_of(request).node.broker_id:
         return None
@@ -132,7 +133,7 @@ async def _from_other_broker(request: web.Request) -> web.Response | None:
 
 
 async def list_all_configs(request: web.Request) -> web.Response:
-    """Return all settings of each broker in service."""
+    """Answer with all settings of each broker that is in service."""
     context = context_of(request)
     check_cluster(context, request)
     brokers = [broker for _, broker in sorted(context.node.image.brokers.items()) if not broker.fenced]
@@ -142,7 +143,7 @@ async def list_all_configs(request: web.Request) -> web.Response:
 
 
 async def _settings_of(request: web.Request, broker: Broker) -> Sequence[ConfigData | msgspec.Raw]:
-    """Return the settings of a broker, from it. Raises 503 if it does not answer."""
+    """Return a broker's settings, asking the broker if it is another node. Raise 503 if it does not answer."""
     node = context_of(request).node
     if broker.broker_id == node.broker_id:
         return await of_broker.settings(request, broker.broker_id)
@@ -151,7 +152,10 @@ async def _settings_of(request: web.Request, broker: Broker) -> Sequence[ConfigD
 
 
 async def _relay(request: web.Request, broker: Broker, path: str) -> bytes:
-    """Return a broker's own answer. Raises 503 if it does not answer, or if this node is not that broker either."""
+    """Send a GET for `path` to another broker, and return the body of its answer.
+
+    Raise 503 if the broker does not answer, or if the request was already forwarded here and was meant for that broker.
+    """
     check_receiver(request, broker)
     headers = {"Host": request.host}  # links must begin as in the client's request
     relayed = RelayedRequest("GET", path, headers, b"", ASK_TIMEOUT_S, is_repeatable=True)
@@ -159,7 +163,7 @@ async def _relay(request: web.Request, broker: Broker, path: str) -> bytes:
 
 
 def _fields(links: Links, path: str, entry: BrokerConfigEntry) -> dict[str, Any]:
-    """Return what `ConfigData` has."""
+    """Return the fields of `ConfigData` for one setting of a broker."""
     return {
         "metadata": links.metadata(f"{path}/{entry.name}"),
         "cluster_id": links.cluster_id,

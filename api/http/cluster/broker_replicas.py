@@ -1,4 +1,4 @@
-"""`GET C/brokers/{broker_id}/partition-replicas`: the replicas that a broker holds, in pages."""
+"""The route `GET /brokers/{broker_id}/partition-replicas`, which lists a broker's replicas in pages."""
 
 from __future__ import annotations
 

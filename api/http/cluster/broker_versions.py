@@ -1,4 +1,7 @@
-"""The release that each broker runs. Each broker knows its own: this node asks the others."""
+"""The route that lists the release that each broker runs.
+
+Each broker knows only its own, so this node asks the rest.
+"""
 
 from typing import Final
 
@@ -20,9 +23,9 @@ PATH: Final = "/brokers/-/versions"
 class BrokerVersion(Answer):
     broker_id: int
     version: str | None
-    """Of Kraft; null if the broker did not answer, or runs a release before 0.2.0."""
+    """The release of Kraft that the broker runs. Null if the broker did not answer, or runs a release before 0.2.0."""
     metadata_version_max: int
-    """The latest metadata version that it knew when it last started."""
+    """The highest metadata version that the broker supported when it last started."""
 
 
 class BrokerVersionList(Listing, tag="KraftBrokerVersionList"):

@@ -1,7 +1,7 @@
-"""Brokers: addresses, state, replica counts and lag; and the removal of a broker that will not come back.
+"""The routes that describe brokers (addresses, state, replica counts and lag), and that drain or remove a broker.
 
 Only the leader of a partition knows how far its followers lag. With `?lag=1` this node therefore asks each broker in
-service once, and each returns one figure per broker, however many partitions there are.
+service once. Each of these returns one entry for each follower broker, however many partitions there are.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from wire.errors import RefusedError
 
 class BrokerQuery(Query):
     lag: bool = False
-    """Whether to ask all leaders how far the replicas of each broker are behind."""
+    """If true, the answer also says how far each broker's replicas are behind. For that, the node asks all leaders."""
 
 
 class EndpointData(Answer):
@@ -39,31 +39,34 @@ class EndpointData(Answer):
 class BrokerData(Resource, tag="KafkaBroker"):
     broker_id: int
     host: str
-    """The address of its first Kafka listener, as is `port`; that of its HTTP API if it has none."""
+    """The host of the broker's first Kafka listener, or of its HTTP API if it has none. `port` belongs to this host."""
     port: int
     rack: str | None
     broker_epoch: int
-    """Grows with each start of the broker."""
+    """The number of the broker's registration, which grows with each start of the broker."""
     is_fenced: bool
-    """Whether it is out of service: it has stopped, or the controller does not get its heartbeats."""
+    """Whether the broker is out of service, because it has stopped or the controller does not get its heartbeats."""
     is_draining: bool
-    """Whether it is shutting down and passes on its leaderships."""
+    """Whether the broker is shutting down and is handing its leaderships to other brokers."""
     is_drained: bool
-    """Whether an operator empties it, so that the cluster gives it neither replicas nor a vote by itself."""
+    """Whether an operator has marked the broker to be emptied.
+
+    The cluster then does not give it replicas or a vote automatically.
+    """
     replicas_count: int
     leaders_count: int
     out_of_sync_replicas_count: int
     listeners: dict[str, EndpointData]
     """The advertised Kafka listeners, by name."""
     replication_listener: str | None
-    """The name of the listener that followers fetch from; null if it has no Kafka listener."""
+    """The name of the listener that followers fetch from. Null if the broker has no Kafka listener."""
     http: EndpointData
     peer: EndpointData
-    """Where the other nodes reach it for the metadata quorum."""
+    """The address at which other nodes reach the broker for the metadata quorum."""
     configs: Relationship
     partition_replicas: Relationship
     lag_offsets_max: int | UnsetType | None = UNSET
-    """With `lag`: how far its replicas are behind their leaders at most; null if no leader knows."""
+    """Only with `lag`: the largest lag of any of the broker's replicas, in offsets. Null if no leader knows a lag."""
     lag_offsets_total: int | UnsetType | None = UNSET
 
 
@@ -72,7 +75,7 @@ class BrokerDataList(Listing, tag="KafkaBrokerList"):
 
 
 class Holdings(NamedTuple):
-    """By broker id: replicas, leaderships, replicas that are not in sync."""
+    """For each broker id, the numbers of its replicas, of its leaderships, and of its replicas that are not in sync."""
 
     replicas: Counter[int]
     leaders: Counter[int]
@@ -80,7 +83,7 @@ class Holdings(NamedTuple):
 
 
 class Lag(Struct):
-    """How far a broker's replicas are behind their leaders, in offsets, over the leaders that answered."""
+    """How many offsets a broker's replicas are behind their leaders, counting only the leaders that have answered."""
 
     broker_id: int = -1
     lag_offsets_max: int | None = None
@@ -88,7 +91,7 @@ class Lag(Struct):
 
 
 class _OtherNode(Struct):
-    """What this node reads of another node's answer."""
+    """The part of another node's answer that this node needs."""
 
     data: list[Lag]
 
@@ -117,7 +120,7 @@ async def get_broker(request: web.Request) -> web.Response:
 
 
 async def delete_broker(request: web.Request) -> web.Response:
-    """Unregister a broker that is stopped and holds no replicas; the controller checks both."""
+    """Unregister a broker. The controller refuses unless the broker is stopped and holds no replicas."""
     broker = find_broker(request)
     await context_of(request).admin(UnregisterBrokerRequest(broker_id=broker.broker_id))
     return no_content()
@@ -139,7 +142,7 @@ async def list_brokers_v2(request: web.Request) -> web.Response:
 
 
 def find_broker(request: web.Request) -> Broker:
-    """Return the broker in the path; 404 if it is not registered."""
+    """Return the broker that the request's path names. Raise 404 if it is not registered."""
     context = context_of(request)
     check_cluster(context, request)
     text = request.match_info["broker_id"]
@@ -198,6 +201,10 @@ def _holdings(image: Image) -> Holdings:
 
 
 async def _lags(request: web.Request, context: Context) -> Lags:
+    """Return each broker's lag, merged from all leaders in service.
+
+    A forwarded request gets only this leader's view.
+    """
     node = context.node
     found = [_local_lags(context)]
     if not is_forwarded(request):
@@ -211,7 +218,7 @@ async def _lags(request: web.Request, context: Context) -> Lags:
 
 
 def _local_lags(context: Context) -> Lags:
-    """Return the lags of the followers of the partitions that this broker leads."""
+    """Return the lag of each broker that follows partitions which this broker leads."""
     node, lags = context.node, dict[int, Lag]()
     for topic in node.image.topics.values():
         for index, partition in enumerate(topic.partitions):

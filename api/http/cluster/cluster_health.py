@@ -1,4 +1,4 @@
-"""The cluster's health, and whether this node is alive and ready."""
+"""The routes for the cluster's health, and the probes for whether this node is alive, ready and caught up."""
 
 from typing import Annotated, Final, Literal
 
@@ -22,33 +22,36 @@ NAMED_MAX: Final = 10_000
 
 class HealthQuery(Query):
     limit: Annotated[int, Meta(ge=0, le=NAMED_MAX)] = NAMED_DEFAULT
-    """How many partitions each list names at most."""
+    """At most how many partitions each list in the answer names."""
 
 
 class StoreData(Answer):
-    """The cluster's store."""
+    """The state of the cluster's store for tiered storage."""
 
     checkpoint: int | None
-    """The number of the newest checkpoint; null before the first."""
+    """The number of the newest checkpoint. Null if none has been written yet."""
     checkpoint_age_ms: int | None
-    """What a lost cluster would lose."""
+    """The age of the newest checkpoint. If the whole cluster were lost, the changes of this time would be lost too."""
     size_bytes: int
-    """Of the records in the store."""
+    """The size of the records in the store."""
     waiting_bytes: int
-    """Of the records of stored topics that the store does not have yet."""
+    """The size of the records in stored topics that are not uploaded to the store yet."""
 
 
 class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
-    """The cluster's health. The counts are of all partitions, the lists name the first ones."""
+    """The cluster's health. Each count covers all partitions, but each list names only the first `limit` of them."""
 
     cluster_id: str
     healthy: bool
     reasons: list[str]
-    """What is wrong, and what to do about it."""
+    """Sentences that say what is wrong, and what to do about it."""
     notices: list[str]
-    """What an operator should know although nothing is wrong now, such as records that are set aside."""
+    """Sentences on what an operator should know although nothing is wrong now, such as records that are set aside."""
     keeping: list[str]
-    """What the cluster moves by itself or waits for, and why; and what it needs to outlast the loss of a node."""
+    """Sentences on the cluster's automatic upkeep of voters and replicas.
+
+    They say what the cluster is moving or waiting for and why, and what it would need to survive the loss of a node.
+    """
     brokers_count: int
     fenced_brokers: list[int]
     draining_brokers: list[int]
@@ -63,19 +66,19 @@ class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
     under_replicated_partitions: list[NamedPartition]
     under_min_isr_partitions_count: int
     under_min_isr_partitions: list[NamedPartition]
-    """Fewer replicas are in sync than writes with `acks=all` need."""
+    """The partitions with fewer in-sync replicas than writes with `acks=all` need."""
     at_min_isr_partitions_count: int
     at_min_isr_partitions: list[NamedPartition]
-    """Just as many replicas are in sync as writes with `acks=all` need."""
+    """The partitions with exactly as many in-sync replicas as writes with `acks=all` need."""
     reassigning_partitions_count: int
     reassigning_partitions: list[NamedPartition]
     offline_replicas_count: int
-    """Replicas on fenced brokers."""
+    """How many replicas are on fenced brokers."""
     one_machine_partitions_count: int
     one_machine_partitions: list[NamedPartition]
-    """All replicas are on the same machine, although brokers on others are in service."""
+    """The partitions whose replicas are all on one machine, although brokers on other machines are in service."""
     remote_storage: StoreData | None
-    """null while no topic is stored."""
+    """The state of tiered storage. Null while no topic uses the store."""
 
 
 class Liveness(Answer):
@@ -91,7 +94,10 @@ class Readiness(Answer):
 
 
 async def get_health(request: web.Request) -> web.Response:
-    """Return all counts, and the first `limit` names of each kind; `GET C/partitions?state=` lists all by page."""
+    """Answer with the cluster's health, which counts all troubled partitions and names the first `limit` of each kind.
+
+    `GET /partitions?state=` lists all of them, in pages.
+    """
     context = context_of(request)
     check_cluster(context, request)
     limit = query_of(request, HealthQuery).limit
@@ -145,7 +151,10 @@ def _store_data(remote: RemoteState, waiting_bytes: int | None, now_ms: int) -> 
 
 
 async def get_alive(_request: web.Request) -> web.Response:
-    """Answer if the event loop runs. Checks nothing else: a restart would not help a node that waits for others."""
+    """Answer 200 whenever the event loop runs, as a liveness probe.
+
+    It checks nothing else, because a restart would not help a node that waits for other nodes.
+    """
     return json_reply(Liveness())
 
 

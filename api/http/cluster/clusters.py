@@ -1,4 +1,4 @@
-"""`/`, `/v3/clusters` and the cluster."""
+"""The routes at the top of the API: `/`, the list `/v3/clusters`, and the description of this cluster."""
 
 from aiohttp import web
 
@@ -13,17 +13,17 @@ from broker.node import Node
 
 
 class ApiRoot(Answer):
-    """Where the API begins."""
+    """The answer at `/`, which links to the list of clusters."""
 
     clusters: Relationship
 
 
 class ListenerData(Answer):
-    """What a Kafka client must know of a listener, which all nodes have under the same name."""
+    """What a Kafka client needs to connect to a listener. All nodes have the listener under the same name."""
 
     name: str
     security_protocol: str
-    """`PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`, as clients call it."""
+    """The value for a client's `security.protocol`: `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`."""
     sasl_mechanisms: list[str]
     needs_certificate: bool
     """Whether a client must present a certificate."""
@@ -34,7 +34,7 @@ class ListenerData(Answer):
 
 class ClusterData(Resource, tag="KafkaCluster"):
     controller_id: int | None
-    """The node that leads the metadata quorum; null if none does now."""
+    """The id of the active controller, which is the leader of the metadata quorum. Null while there is none."""
     controller: Relationship | None
     brokers: Relationship
     topics: Relationship

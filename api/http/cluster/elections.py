@@ -1,7 +1,7 @@
-"""`POST C/partitions:elect-leaders`: elect leaders on an operator's request (KIP-460).
+"""The route `POST /partitions:elect-leaders`, which elects leaders at an operator's request (KIP-460).
 
-Refuses an unclean election, which may lose acknowledged records, unless the request accepts that. A partition that
-already has the wanted leader counts as a success.
+An unclean election may lose acknowledged records, so it is refused unless the request accepts that loss. A partition
+that already has the wanted leader counts as a success.
 """
 
 from typing import Annotated, Literal
@@ -33,9 +33,12 @@ from wire.errors import ErrorCode
 class Election(Struct, forbid_unknown_fields=True):
     election: Literal["PREFERRED", "UNCLEAN", "DESIGNATED"] = "PREFERRED"
     partitions: Annotated[list[NamedPartition], Meta(min_length=1, max_length=PARTITIONS_MAX)] | None = None
-    """Without it: all that need it (only with PREFERRED)."""
+    """The partitions to elect leaders for.
+
+    A PREFERRED election may omit it, and then covers all that need an election.
+    """
     leader_id: Annotated[int, Meta(ge=0, le=MAX_INT32)] | None = None
-    """The broker that is to lead (not with PREFERRED)."""
+    """The broker that is to become the leader. It is not allowed in a PREFERRED election."""
     accept_data_loss: bool = False
     """Must be true for an UNCLEAN election, which may lose acknowledged records."""
 
@@ -46,7 +49,7 @@ class ElectedLeader(Answer):
     leader_id: int | None
     changed: bool
     message: str | UnsetType = UNSET
-    """Why the leader has not changed."""
+    """Why the leader has not changed. Only present if `changed` is false."""
 
 
 class ElectionOutcomes(Answer):
@@ -94,7 +97,10 @@ def _check(wanted: Election) -> None:
 
 
 async def _elect_all_preferred(context: Context) -> web.Response:
-    """Elect the first replica wherever it is in sync and does not lead; return only the partitions that changed."""
+    """Elect the first replica in each partition where it is in sync but does not lead.
+
+    Answer with those that changed.
+    """
     successes = [
         _result(context, topic.name, index, None)
         for topic, index in await elect_all(context.node, context.admin, "PREFERRED")

@@ -1,6 +1,6 @@
-"""The disks of brokers: how large and full the file system of each log directory is, and whether it has failed.
+"""The routes for the brokers' log directories: their size, their free space, and whether they have failed.
 
-Each broker knows its own: this node asks the others.
+Each broker knows only its own directories, so this node asks the others.
 """
 
 from typing import Final
@@ -23,20 +23,20 @@ from metadata.image import Broker
 class LogDirectory(Answer):
     path: str
     is_offline: bool
-    """Whether it has failed; the broker goes on with its others."""
+    """Whether the directory has failed. The broker then goes on with its other directories."""
     total_bytes: int | None
-    """Of the file system; null if it cannot be read."""
+    """The size of the directory's file system. Null if it cannot be read."""
     usable_bytes: int | None
-    """What is left for records; null if it cannot be read."""
+    """The free space that is left for records. Null if it cannot be read."""
     replicas_count: int
     size_bytes: int
-    """Of the records."""
+    """The total size of the partition logs in the directory."""
 
 
 class LogDirectoriesData(Resource, tag="KraftLogDirectories"):
     broker_id: int
     log_directories: list[LogDirectory] | None
-    """Null if the broker did not answer."""
+    """The broker's log directories. Null if the broker did not answer."""
 
 
 class LogDirectoriesDataList(Listing, tag="KraftLogDirectoriesList"):

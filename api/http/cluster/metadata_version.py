@@ -1,4 +1,7 @@
-"""`C/metadata-version`: which kinds of metadata the cluster has. It rises when all nodes run a newer release."""
+"""The route `/metadata-version`, which reads and raises the cluster's metadata version.
+
+The version says which kinds of metadata the cluster may use. It can rise once all nodes run a newer release.
+"""
 
 from aiohttp import web
 from msgspec import Struct
@@ -21,9 +24,9 @@ class NewMetadataVersion(Struct, forbid_unknown_fields=True):
 class MetadataVersionData(Resource, tag="KraftMetadataVersion"):
     version: int
     latest_version: int
-    """The latest that the node which was asked knows."""
+    """The highest metadata version that the answering node supports."""
     older_broker_ids: list[int]
-    """The brokers whose release does not know the latest version."""
+    """The brokers whose release does not support `latest_version`."""
 
 
 async def get_version(request: web.Request) -> web.Response:

@@ -1,6 +1,7 @@
-"""The outcome of a request for many partitions: each has its own, as in `records:batch` (207).
+"""What the requests for many partitions share, in which each partition succeeds or fails by itself (status 207).
 
-Defines `{"topic_name","partition_id"}` in requests and `{"successes","failures"}` in answers.
+Such a request names partitions as `{"topic_name","partition_id"}`. Its answer has `successes` and `failures`, like that
+of `records:batch`.
 """
 
 from typing import Annotated, Final
@@ -44,6 +45,7 @@ def check_no_duplicates(keys: list[Key]) -> None:
 
 
 def refusal_error(image: Image, refusal: PartitionRefusal) -> ApiError:
+    """Translate the controller's refusal of one partition. An unknown topic and partition get different errors."""
     name = refusal.name or ""
     if refusal.code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID):
         topic = image.topic(name)

@@ -1,4 +1,7 @@
-"""The metadata quorum: its state, its voters, and what the cluster keeps by itself."""
+"""The routes of the metadata quorum: its state, changes of its voters, and the settings of automatic upkeep.
+
+That upkeep, in which the controller maintains the numbers of voters and replicas by itself, is called *keeping*.
+"""
 
 import contextlib
 from typing import Final, Literal
@@ -24,24 +27,25 @@ from wire.errors import ErrorCode, RefusedError
 
 LEADER_TIMEOUT_S: Final = 1.0
 CONFLICTS: Final = (ErrorCode.INVALID_REQUEST, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.UNSUPPORTED_VERSION)
+"""The controller's refusals that these routes answer with 409."""
 
 
 class VoterData(Answer):
-    """A voter. Only the quorum's leader knows its progress: otherwise that is null."""
+    """A voter of the metadata quorum. Its progress is null unless the answer comes from the quorum's leader."""
 
     node_id: int
     host: str
     port: int
     match_index: int | None
-    """The last entry of the leader's log that the voter has."""
+    """The index of the last entry of the leader's log that the voter has."""
     lag: int | None
-    """How many entries it lacks."""
+    """How many entries of the leader's log the voter lacks."""
     last_heard_ms: int | None
-    """The time since its last answer."""
+    """How many ms ago the voter last answered the leader."""
     directory_ok: bool
-    """Whether it has the metadata directory with which it became a voter."""
+    """Whether the voter still has the metadata directory with which it became a voter."""
     directory_id: str | None
-    """The id of that directory; null while a new one is being admitted."""
+    """The id of the metadata directory with which the node became a voter. Null while a new one is being admitted."""
 
 
 class ObserverData(Answer):
@@ -53,11 +57,11 @@ class ObserverData(Answer):
     last_heard_ms: int
     directory_id: str
     may_vote: bool
-    """Whether its `process.roles` allow it to become a voter."""
+    """Whether the node's `process.roles` allow it to become a voter."""
 
 
 class QuorumData(Answer, tag_field="kind", tag="KraftQuorum"):
-    """The metadata quorum, as its leader sees it, or else the node that was asked."""
+    """The state of the metadata quorum as its leader sees it, or as the asked node does if no leader answers."""
 
     cluster_id: str
     node_id: int
@@ -65,48 +69,51 @@ class QuorumData(Answer, tag_field="kind", tag="KraftQuorum"):
     term: int
     leader_id: int | None
     commit_index: int
-    """The last entry that a majority has."""
+    """The index of the last entry that a majority of the voters has."""
     last_applied: int
     log_start_index: int
     log_end_index: int
     snapshot_index: int
     voters: list[VoterData]
     observers: list[ObserverData]
-    """Only the leader knows them, from metadata version 4 on."""
+    """The nodes that keep the log without a vote. Only the leader lists them, and only from metadata version 4 on."""
     wanted_voters: int
-    """How many voters the cluster keeps by itself; 0 if they change only on request."""
+    """How many voters the cluster maintains automatically. 0 if the voters change only on an operator's request."""
     generation: int
     """How often the quorum was recovered from the loss of a majority."""
 
 
 class VoterChangeData(Answer, tag_field="kind", tag="KraftVoterChange"):
-    """The voters after a change. The cluster no longer keeps their number by itself."""
+    """The voters after a change. Such a change switches off the automatic choice of voters."""
 
     cluster_id: str
     voter_ids: list[int]
 
 
 class NewKeeping(Struct, forbid_unknown_fields=True):
-    """What is left out stays as it is."""
+    """New settings for the automatic upkeep of voters and replicas. A field that is left out stays unchanged."""
 
     wanted_voters: Literal[0, 1, 3, 5] | None = None
     replica_moves: Literal["off", "repair", "balance"] | None = None
 
 
 class KeepingData(Answer, tag_field="kind", tag="KraftKeeping"):
-    """What the cluster keeps by itself. Health says what moves or waits."""
+    """The settings for the automatic upkeep of voters and replicas. The cluster's health shows what the upkeep does."""
 
     cluster_id: str
     wanted_voters: int
-    """`controller.quorum.wanted.voters`; with 0 the voters change only on request."""
+    """How many voters the cluster maintains (`controller.quorum.wanted.voters`). With 0 they change only on request."""
     replica_moves: str
-    """`auto.replica.moves`: `off`, `repair` or `balance`."""
+    """Which moves of replicas the cluster makes by itself (`auto.replica.moves`): `off`, `repair` or `balance`."""
     lost_after_ms: int
-    """`broker.lost.after.ms`."""
+    """How long a broker must be down before the cluster may replace it (`broker.lost.after.ms`)."""
 
 
 async def get_quorum(request: web.Request) -> web.Response:
-    """Return the quorum's state from its leader, which alone knows each voter's progress, or else from this node."""
+    """Answer with the quorum's state as its leader sees it, because only the leader knows each voter's progress.
+
+    If there is no leader or it does not answer, answer with this node's own view.
+    """
     context = context_of(request)
     check_cluster(context, request)
     node = context.node

@@ -1,7 +1,8 @@
-"""`C/quotas`: the quotas of users, client ids and addresses.
+"""The routes under `/quotas`, which list and change the quotas of users, client ids and addresses.
 
-`{"entity": {"user": "alice"}, "limits": {"producer_byte_rate": 1000000}}`. A name of null is the default of all without
-a quota of their own. `POST C/quotas:alter` changes single limits, all or none; a limit of null is removed.
+A quota looks like `{"entity": {"user": "alice"}, "limits": {"producer_byte_rate": 1000000}}`. A name of null stands for
+the default, which applies to all who have no quota of their own. `POST /quotas:alter` changes single limits, all or
+none, and removes a limit that is given as null.
 """
 
 import msgspec
@@ -24,7 +25,10 @@ from metadata.requests import AlterClientQuotasRequest
 
 
 class QuotaEntityData(Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """Whom a quota limits; at least one field. null is the default of all without a quota of their own."""
+    """The user, client id or address that a quota limits. At least one field must be given.
+
+    A value of null stands for the default, which applies to all who have no quota of their own.
+    """
 
     user: str | UnsetType | None = UNSET
     client_id: str | UnsetType | None = UNSET
@@ -34,11 +38,14 @@ class QuotaEntityData(Struct, forbid_unknown_fields=True, omit_defaults=True):
 class AlteredQuota(Struct, forbid_unknown_fields=True):
     entity: QuotaEntityData
     limits: dict[str, float | None]
-    """New limits by name, as `producer_byte_rate`; null removes one. The others stay."""
+    """The new limits by name, such as `producer_byte_rate`.
+
+    null removes a limit, and limits that are not named stay.
+    """
 
 
 class AlteredQuotas(Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """Changes that take place together or not at all."""
+    """Changes of quotas, of which either all are made or none."""
 
     data: list[AlteredQuota]
     validate_only: bool = False

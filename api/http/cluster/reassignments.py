@@ -1,6 +1,6 @@
-"""Reassignments: move partitions while clients write and read them (KIP-455), watch the moves, cancel them.
+"""The routes that move partitions to other brokers while clients use them (KIP-455), and watch or cancel the moves.
 
-The leader knows the progress that `KafkaReassignment` shows. The controller checks the assignment.
+The controller checks a new assignment. The progress of a move comes from the partition's leader.
 """
 
 from typing import Annotated, Final
@@ -48,7 +48,7 @@ class NewReplicas(Struct, forbid_unknown_fields=True, omit_defaults=True):
 
     replicas: ReplicasField
     throttle_bytes_per_s: ThrottleField | None = None
-    """How fast each broker may copy replicas that it gets; it holds for all moves."""
+    """How many bytes per second each broker may fetch for the replicas that it gets. The limit applies to all moves."""
 
 
 class Reassignment(NamedPartition, forbid_unknown_fields=True, frozen=True, kw_only=True):
@@ -63,7 +63,7 @@ class Reassignments(Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 
 class ReassignmentData(Resource, tag="KafkaReassignment"):
-    """A move in progress. The partition's leader reports offsets, size and followers: they are null without it."""
+    """A move in progress. The offsets, the size and `followers` are null if the partition's leader does not answer."""
 
     topic_name: str
     partition_id: int
@@ -84,7 +84,7 @@ class ReassignmentData(Resource, tag="KafkaReassignment"):
     size_bytes: int | None
     followers: list[FollowerState] | None
     remaining_offsets: int | None
-    """How many offsets the slowest new replica lacks; null if that is unknown."""
+    """How many offsets the slowest of the new replicas still lacks. Null if that is unknown."""
     replicas: Relationship
 
 
@@ -109,7 +109,7 @@ async def get_reassignment(request: web.Request) -> web.Response:
 
 
 async def list_reassignments(request: web.Request) -> web.Response:
-    """Return those of the topic in the path, or of all topics."""
+    """Answer with a page of the moves in progress, for the topic that the path names or for all topics."""
     context = context_of(request)
     check_cluster(context, request)
     name = request.match_info.get("topic", EVERY)
@@ -119,6 +119,7 @@ async def list_reassignments(request: web.Request) -> web.Response:
     found, after = await take_page(everything, page, lambda one, index: one.partitions[index].is_reassigning)
     path = f"/topics/{name}/partitions/-/reassignment"
     state_query = StateQuery(path, dict(request.query))
+    # Another node builds the answer, and asks only for the states of the partitions that this node leads.
     if is_forwarded(request):
         return states_reply(await partition_states(context, found, state_query, may_forward=False))
     data = await _resources(request, found, state_query)
@@ -181,7 +182,7 @@ async def put_reassignment(request: web.Request) -> web.Response:
 
 
 async def delete_reassignment(request: web.Request) -> web.Response:
-    """Cancel: the partition returns to its former replicas."""
+    """Cancel the partition's move, so that the partition returns to its former replicas."""
     context = context_of(request)
     topic = await find_topic(context, request)
     index = find_partition(request, topic)
@@ -202,7 +203,7 @@ async def _reassign_one(
 
 
 async def post_reassign(request: web.Request) -> web.Response:
-    """Reassign many partitions, each with its own outcome."""
+    """Start or cancel the moves of many partitions. Each partition succeeds or fails by itself."""
     context = context_of(request)
     check_cluster(context, request)
     wanted = await json_body_of(request, Reassignments)

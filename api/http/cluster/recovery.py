@@ -1,4 +1,4 @@
-"""The recovery of a cluster that has lost a majority of its voters, or whose metadata is older than its logs."""
+"""The route that recovers a cluster that has lost a majority of its voters, or has older metadata than logs."""
 
 from typing import Annotated, Final
 
@@ -20,18 +20,21 @@ TIMEOUT_S: Final = 120.0
 
 class RecoveryRequest(Struct, forbid_unknown_fields=True):
     dry_run: bool = False
-    """Only report what the recovery would do."""
+    """If true, only report what the recovery would do."""
     lost_node_ids: Annotated[list[BrokerIdField], Meta(max_length=NAMED_MAX)] | None = None
-    """After the loss of a majority: exactly the nodes that do not answer. A dry run may leave them out."""
+    """After the loss of a majority, the ids of exactly those nodes that do not answer.
+
+    A dry run may omit this field.
+    """
 
 
 class UnknownTopicData(Answer):
-    """A topic with folders that the metadata lacks."""
+    """A topic whose folders are on the disks, but which the metadata does not have."""
 
     topic_name: str
     partitions_count: int
     size_bytes: int
-    """Of one replica of each partition."""
+    """The size of the topic's records, counting one replica of each partition."""
 
 
 class RecoveryData(Answer, tag_field="kind", tag="KraftRecovery"):
@@ -40,21 +43,21 @@ class RecoveryData(Answer, tag_field="kind", tag="KraftRecovery"):
     cluster_id: str
     dry_run: bool
     node_ids: list[int]
-    """The nodes among which the longest log of each partition leads."""
+    """The nodes that take part in the recovery. In each partition, the node with the longest log becomes the leader."""
     silent_node_ids: list[int]
     """The nodes that are down. Records that only they have are set aside when they start."""
     partitions_count: int
     partitions_without_log_count: int
-    """Partitions of which no running node has a log; they get no leader now."""
+    """How many partitions have no log on any running node. They get no leader now."""
     partitions_behind_count: int
-    """Partitions of which no running node was in sync: they may lack acknowledged records."""
+    """How many partitions had no in-sync replica on a running node. They may lack acknowledged records."""
     generation: int | None
-    """The quorum's new generation; null if it has not lost its majority."""
+    """The quorum's new generation. Null if the quorum had not lost its majority."""
     was_done: bool
-    """An earlier request has done this recovery, and the counts are no longer known."""
+    """True if an earlier request has already done this recovery. The counts are then unknown."""
     unknown_topics_count: int
     unknown_topics: list[UnknownTopicData]
-    """The first of the topics whose folders are set aside."""
+    """The first of the topics that the metadata does not have. Their folders are set aside."""
 
 
 async def recover(request: web.Request) -> web.Response:

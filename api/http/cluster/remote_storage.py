@@ -1,4 +1,7 @@
-"""The cluster's store: a checkpoint now, a confirmation, and the steps of a take-over. No request names a URL."""
+"""The routes for the cluster's store: write a checkpoint, confirm moved directories, and take a store over.
+
+No request names a URL. The node uses only the store that its own settings name.
+"""
 
 from __future__ import annotations
 
@@ -42,55 +45,64 @@ class CheckpointData(Answer, tag_field="kind", tag="KraftCheckpoint"):
     created_ms: int
     stored_topics: list[str]
     other_topics: list[str]
-    """Without `remote.storage.enable`: the checkpoint has their settings, and no records."""
+    """The topics without `remote.storage.enable`. The checkpoint has their settings but not their records."""
     groups_count: int
     size_bytes: int
     stale_partitions: list[str]
-    """Those that the checkpoint has only in part."""
+    """The partitions of which the checkpoint has only a part of the committed records."""
     has_stale_groups: bool
-    """The groups' offsets are those of an earlier checkpoint: records are lacking, or a coordinator did not answer."""
+    """True if the groups' offsets come from an earlier checkpoint.
+
+    That happens if this checkpoint lacks records, or if a coordinator did not answer.
+    """
     lacks: list[str]
-    """What the checkpoint lacks and why, in sentences; empty if it is complete."""
+    """Sentences that say what the checkpoint lacks and why. Empty if the checkpoint is complete."""
 
 
 class NewestCheckpoint(Struct, forbid_unknown_fields=True):
-    """The checkpoint to go on from, as the client has read it in the store."""
+    """The checkpoint that the cluster is to take over, with the number and token that the client read in the store."""
 
     checkpoint: NumberField
     token: UUID
     newest_checkpoint: NumberField | None = None
     """The number of the store's newest checkpoint, if `checkpoint` is an earlier one."""
     after_rehearsal: bool = False
-    """The store was this cluster's: keep its topics as they are, and give up what the last owner has written."""
+    """Set it to take back a store that this cluster has owned before.
+
+    The cluster keeps its topics as they are, and gives up what the store's last owner has written.
+    """
 
 
 class Adoption(NewestCheckpoint, forbid_unknown_fields=True):
     replication_factor: Annotated[int, Meta(ge=1, le=bounds.MAX_REPLICAS)] | None = None
-    """Of the topics that are created; null: as it was."""
+    """The replication factor of the topics that are created. Null keeps the factor that each topic had."""
     configs: Configs = {}
     """Settings for the topics that are created."""
     damaged_topics: Annotated[
         dict[bounds.TopicNameField, bounds.TopicNameField], Meta(max_length=DAMAGED_TOPICS_MAX)
     ] = {}
-    """Compacted topics that can't be copied, each with the name under which it stays in the store, read-only."""
+    """Maps each compacted topic that can't be copied to a new name, under which it stays in the store, read-only."""
     validate_only: bool = False
 
 
 class AdoptionData(Answer, tag_field="kind", tag="KraftAdoption"):
     topics: list[str]
-    """Those whose records stay in the store."""
+    """The adopted topics, whose records stay in the store."""
     is_owner: bool = False
-    """An interrupted take-over has made this cluster the owner. Only the copied topics are still to be opened."""
+    """True if an interrupted take-over has already made this cluster the store's owner.
+
+    The only step left is then to open the copied topics for writes.
+    """
 
 
 class OwnershipData(Answer, tag_field="kind", tag="KraftStoreOwnership"):
     checkpoint: int
-    """The first one with this cluster's token."""
+    """The number of the first checkpoint with this cluster's token, which makes the cluster the store's owner."""
 
 
 class ConfirmationData(Answer, tag_field="kind", tag="KraftConfirmation"):
     had_moved: bool
-    """False if the cluster needed no confirmation."""
+    """True if the cluster's directories had moved. False if the cluster needed no confirmation."""
 
 
 async def post_checkpoint(request: web.Request) -> web.Response:
@@ -104,6 +116,7 @@ async def post_checkpoint(request: web.Request) -> web.Response:
 
 
 async def post_confirmation(request: web.Request) -> web.Response:
+    """Confirm that a cluster with moved directories is not a copy, so that it uses its store again (R6)."""
     context = context_of(request)
     check_cluster(context, request)
     ownership = context.node.remote.service.ownership
@@ -114,6 +127,7 @@ async def post_confirmation(request: web.Request) -> web.Response:
 
 
 async def post_adoption(request: web.Request) -> web.Response:
+    """Run the first step of a take-over, which enters the store's topics into the metadata without copying records."""
     wanted = await json_body_of(request, Adoption)
     change = None if wanted.validate_only else {"change": "adopt stored topics", "checkpoint": wanted.checkpoint}
     with _take_over(request, wanted) as take_over, audited(change):
@@ -127,6 +141,7 @@ async def post_adoption(request: web.Request) -> web.Response:
 
 
 async def post_take_over(request: web.Request) -> web.Response:
+    """Run the last step of a take-over, which makes this cluster the owner of the store."""
     wanted = await json_body_of(request, NewestCheckpoint)
     change = {"change": "take over the store", "checkpoint": wanted.checkpoint}
     if wanted.after_rehearsal:
@@ -137,6 +152,7 @@ async def post_take_over(request: web.Request) -> web.Response:
 
 @contextmanager
 def _take_over(request: web.Request, newest: NewestCheckpoint) -> Iterator[TakeOver]:
+    """Yield the `TakeOver` for the request's checkpoint, and turn the store's errors in the block into 409 or 503."""
     from archive.store import StoreError  # noqa: PLC0415 - a cluster without a store imports nothing of it
     from broker.remote.take_over import TakeOverPlan  # noqa: PLC0415 - likewise
 

@@ -1,6 +1,6 @@
-"""`C/replication-throttle`: how many bytes per second a broker may fetch for replicas that are being added to it.
+"""The route `/replication-throttle`: how many bytes per second a broker may fetch for replicas that move to it.
 
-It never slows down assigned replicas, so a forgotten throttle does no harm.
+The throttle never slows down the replicas that a broker has already, so a forgotten throttle does no harm.
 """
 
 from typing import Annotated
@@ -20,12 +20,12 @@ from metadata.requests import SetReplicationThrottleRequest
 
 class NewReplicationThrottle(Struct, forbid_unknown_fields=True):
     bytes_per_s: Annotated[int, Meta(ge=1, le=MAX_INT64)] | None
-    """For each broker; null: no limit."""
+    """How many bytes per second each broker may fetch for replicas that move to it. Null removes the limit."""
 
 
 class ReplicationThrottleData(Resource, tag="KraftReplicationThrottle"):
     bytes_per_s: int | None
-    """For each broker; null: no limit."""
+    """How many bytes per second each broker may fetch for replicas that move to it. Null if there is no limit."""
 
 
 async def get_throttle(request: web.Request) -> web.Response:

@@ -1,6 +1,7 @@
-"""`C/users`: who may log in, with Kafka's SCRAM mechanisms, PLAIN and HTTP's Basic. No answer has a password.
+"""The routes under `/users`, which manage who may log in with Kafka's SCRAM mechanisms, PLAIN and HTTP's Basic.
 
-A new password replaces the credentials of all mechanisms at once, unless the request names one.
+No answer contains a password. A new password replaces the credentials of all mechanisms at once, unless the request
+names one mechanism.
 """
 
 from typing import Annotated, Final
@@ -35,9 +36,9 @@ PasswordField = Annotated[str, Meta(max_length=PASSWORD_CHARACTERS_MAX)]
 class NewPassword(Struct, forbid_unknown_fields=True):
     password: PasswordField
     mechanism: ScramMechanism | None = None
-    """Set the password for this mechanism only, and create the user if there is none."""
+    """If given, the password is set for this mechanism only, and the user is created if it does not exist."""
     iterations: Annotated[int, Meta(ge=MIN_ITERATIONS, le=MAX_ITERATIONS)] = MIN_ITERATIONS
-    """How often the password is hashed."""
+    """How many iterations the password's hash takes."""
 
     def __repr__(self) -> str:
         return "NewPassword()"
@@ -52,7 +53,7 @@ class NewUser(Struct, forbid_unknown_fields=True):
 
 
 class Verifier(Struct, forbid_unknown_fields=True):
-    """What a node keeps of a password (RFC 5802); bytes are in base64."""
+    """The salted hashes that a node stores instead of a password (RFC 5802). Bytes are given in base64."""
 
     salt: Annotated[bytes, Meta(min_length=1, max_length=256)]
     iterations: Annotated[int, Meta(ge=MIN_ITERATIONS, le=MAX_ITERATIONS)]
@@ -70,7 +71,7 @@ class RestoredUser(Struct, forbid_unknown_fields=True):
 
 class DeletionQuery(Query):
     mechanism: ScramMechanism | None = None
-    """Delete the password for this mechanism only; the user is deleted with the last one."""
+    """If given, only the password for this mechanism is deleted. Deleting a user's last password deletes the user."""
 
 
 class UserData(Resource, tag="KraftUser"):
@@ -78,7 +79,7 @@ class UserData(Resource, tag="KraftUser"):
     mechanisms: list[str]
     """The SASL mechanisms that the user can log in with."""
     iterations: dict[str, int]
-    """For each of them, how often the password is hashed."""
+    """For each of the user's mechanisms, how many iterations the password's hash takes."""
 
 
 class UserDataList(Listing, tag="KraftUserList"):
@@ -105,6 +106,7 @@ async def post_user(request: web.Request) -> web.Response:
 
 
 async def post_restored_user(request: web.Request) -> web.Response:
+    """Create a user from the password hashes in a backup, without knowing the password."""
     context = context_of(request)
     check_cluster(context, request)
     restored = await json_body_of(request, RestoredUser)
