@@ -1,10 +1,13 @@
 """Fetch sessions (KIP-227): the node remembers what a client fetches, so that requests and answers name only changes.
 
-Errors: an unknown id (FETCH_SESSION_ID_NOT_FOUND), an unexpected epoch (INVALID_FETCH_SESSION_EPOCH), and a change
-between topic ids and names (FETCH_SESSION_TOPIC_ID_ERROR). The client then starts again with a full fetch. Invariants:
-there are at most `slots` sessions; a follower's session is never removed for a consumer's; a session answers one
-request at a time, in the order of epochs, and only for its owner. A follower and a connection have at most one session
-each, and a session ends with the last connection that used it: it costs time at every append to its partitions.
+A request is refused if it has an unknown id (FETCH_SESSION_ID_NOT_FOUND) or an unexpected epoch
+(INVALID_FETCH_SESSION_EPOCH), or if it switches between topic ids and names (FETCH_SESSION_TOPIC_ID_ERROR). The client
+then starts again with a full fetch. Invariants:
+
+- There are at most `slots` sessions, and a follower's session is never evicted for a consumer's session.
+- A session answers one request at a time, in the order of their epochs, and only for its owner.
+- Each follower and each connection has at most one session. A session ends with the last connection that used it,
+  because it costs time at every append to its partitions.
 """
 
 from collections.abc import Callable, Iterable
@@ -20,12 +23,15 @@ FULL_EPOCH: Final = 0
 FINAL_EPOCH: Final = -1
 EPOCH_MAX: Final = 2**31 - 1
 STALE_AFTER_S: Final = 120.0
-"""As in Kafka, a session that was not used for this long may be evicted for a new one, and a consumer's session that is
-younger than this is not evicted for a larger consumer's."""
+"""The age that decides which sessions may be evicted when all slots are taken, as in Kafka.
+
+A session that was not used for this long may be evicted for a new session. A consumer's session that is younger than
+this is not evicted for another consumer's larger session.
+"""
 
 
 class FetchSession:
-    """What one client fetches, over any number of requests."""
+    """The partitions that one client fetches, which the node remembers between that client's requests."""
 
     __slots__ = ("connection", "created_s", "epoch", "fetched", "session_id", "used_s", "uses_topic_ids")
 
@@ -78,7 +84,7 @@ def note_sent(partition: FetchedPartition, answered: FetchResult) -> None:
 
 
 class FetchSessions:
-    """All sessions of a node. `new_id` returns a random id from 1 to 2^31-1; `now_s` is a monotonic clock."""
+    """All fetch sessions of a node. `new_id` returns a random id from 1 to 2^31-1, and `now_s` is a monotonic clock."""
 
     def __init__(self, *, slots: int, new_id: Callable[[], int], now_s: Callable[[], float]) -> None:
         self._slots = slots
@@ -86,15 +92,15 @@ class FetchSessions:
         self._now_s = now_s
         self._sessions: dict[int, FetchSession] = {}  # the one unused for the longest time first
         self._by_client: dict[object, FetchSession] = {}
-        """By connection, and for followers also by broker id."""
+        """Each session under its connection, and a follower's session also under the follower's broker id."""
 
     def __len__(self) -> int:
         return len(self._sessions)
 
     def open(self, fetched: FetchSet, *, uses_topic_ids: bool, connection: object) -> FetchSession | None:
-        """Create a session for a full fetch; None if there is no slot, so the client continues with full fetches.
+        """End the client's previous session, and create a new session for its full fetch.
 
-        The client's previous session ends.
+        Return None if the fetch has no partitions or no slot can be freed. The client then continues with full fetches.
         """
         now_s = self._now_s()
         for client in _clients(connection, fetched.follower):
@@ -119,7 +125,10 @@ class FetchSessions:
         connection: object,
         identity: Identity | None = None,
     ) -> FetchSession:
-        """The session of an incremental fetch; it then expects the next epoch."""
+        """Return the session that an incremental fetch names, and advance the session's epoch.
+
+        Raise RefusedError if the session is unknown or another client's, or if the request does not fit the session.
+        """
         session = self._sessions.get(named.session_id)
         if session is None or session.follower != follower or session.identity != identity:
             raise RefusedError(
@@ -142,6 +151,7 @@ class FetchSessions:
             self._move(session, connection)
         session.epoch = 1 if session.epoch == EPOCH_MAX else session.epoch + 1
         session.used_s = self._now_s()
+        # Inserting the session again keeps `_sessions` in the order of last use.
         del self._sessions[named.session_id]
         self._sessions[named.session_id] = session
         return session
@@ -150,7 +160,7 @@ class FetchSessions:
         return [session.fetched for session in self._sessions.values()]
 
     def partitions(self, session_id: int) -> Iterable[FetchedPartition]:
-        """The partitions of a session; none if it is unknown."""
+        """Return the partitions of a session, or nothing if the session is unknown."""
         session = self._sessions.get(session_id)
         return () if session is None else session.fetched
 
@@ -161,7 +171,7 @@ class FetchSessions:
             self._forget(session)
 
     def on_connection_lost(self, connection: object) -> None:
-        """Remove the session that used this connection last."""
+        """Remove the session whose latest request came over this connection."""
         self._end(connection, is_disconnected=True)
 
     def close_all(self) -> None:
@@ -186,7 +196,12 @@ class FetchSessions:
         session.fetched.end(is_disconnected=is_disconnected)
 
     def _make_space(self, fetched: FetchSet, now_s: float) -> bool:
-        """Free a slot if all are used: remove a stale session, else the smallest less important one."""
+        """Return whether a new session for `fetched` can have a slot, and evict another session if all slots are taken.
+
+        The session that was unused the longest is evicted if it is stale. Otherwise the smallest session of a consumer
+        is evicted. A consumer never evicts a follower's session, and evicts a session in use only if that session is
+        smaller than its own and at least `STALE_AFTER_S` old.
+        """
         if len(self._sessions) < self._slots:
             return True
         if not self._sessions:
@@ -207,4 +222,5 @@ class FetchSessions:
 
 
 def _clients(connection: object, follower: Follower | None) -> tuple[object, ...]:
+    """Return the keys under which `_by_client` has the session of this client."""
     return (connection,) if follower is None else (connection, follower.broker_id)

@@ -13,11 +13,17 @@ from broker.fetches.refills import Refills
 from broker.replication.replica import Fetched, Replica
 
 TopicKey = UUID | str
-"""The topic's id, or in older protocol versions its name, which is looked up at every read (S17)."""
+"""Names a topic in a fetch: by its id, or by its name in older versions of the protocol.
+
+A name is resolved to an id again whenever the partition's replica is looked up (S17).
+"""
 
 
 class FetchWait:
-    """What a set needs of the fetch that waits for it. As a `Protocol` it would make each compiled call slower."""
+    """The interface through which a `FetchSet` wakes the fetch that waits for its partitions.
+
+    It is a base class, because a `Protocol` would make each call slower in compiled code.
+    """
 
     __slots__ = ("is_idle",)
 
@@ -39,7 +45,7 @@ class FetchWait:
 
 
 class FetchedPartition:
-    """One partition of a `FetchSet`: its position, its replica, and what the client knows of it."""
+    """One partition of a `FetchSet`, with its read position, its replica, and the offsets last sent to the client."""
 
     __slots__ = (
         "_fetch_set",
@@ -61,13 +67,16 @@ class FetchedPartition:
         self.sent_log_start_offset = -1
 
     def is_behind(self, fetched: Fetched) -> bool:
-        """Whether the client has yet to be sent this high watermark or log start."""
+        """Whether `fetched` has a high watermark or log start offset that the client has not been sent yet."""
         return (
             fetched.high_watermark != self.sent_high_watermark or fetched.log_start_offset != self.sent_log_start_offset
         )
 
     def count_if_at_rest(self, follower: Follower) -> bool:
-        """Count the follower's fetch without a read, if it has all records and offsets; returns whether it has."""
+        """If the follower has all records and offsets of this partition, count its fetch without reading the log.
+
+        Return whether the fetch was counted.
+        """
         replica, position = self.replica, self.position
         if (
             replica is None
@@ -80,7 +89,7 @@ class FetchedPartition:
         return True
 
     def on_change(self) -> None:
-        """Something changed that a waiting fetch must read."""
+        """Mark this partition as unread, and wake the fetch that waits for it."""
         self._fetch_set.unread.setdefault(self)
         waiting = self._fetch_set.waiting
         if waiting is not None and waiting.is_idle:
@@ -89,7 +98,11 @@ class FetchedPartition:
             waiting.on_change()
 
     def on_quiet_change(self) -> None:
-        """Something changed that can wait for the next answer, unless that is seconds away."""
+        """Note a change that a follower can get with its next answer, such as a new high watermark.
+
+        A waiting fetch is not woken, unless it is the wait of an idle follower, whose next answer would be seconds
+        away.
+        """
         fetched, follower, replica, position = self._fetch_set, self._fetch_set.follower, self.replica, self.position
         if (
             follower is not None
@@ -104,15 +117,15 @@ class FetchedPartition:
 
 
 class FetchSet:
-    """The partitions that a client fetches repeatedly, and which of them may have changed.
+    """The partitions that a client fetches, and which of them may have changed since they were read.
 
-    Exists for one request, or as a fetch session (KIP-227) until `close`.
+    A set exists for one request, or as a fetch session (KIP-227) until `close`.
     """
 
     def __init__(
         self, purgatory: AsyncPurgatory, *, follower: Follower | None, identity: Identity | None = None
     ) -> None:
-        """`identity`: the consumer; None for a follower, which may read everything."""
+        """`identity` is the consumer whose rights are checked. It is None for a follower, which may read everything."""
         self.follower = follower
         self.identity = identity
         self.committed_only = False
@@ -141,11 +154,15 @@ class FetchSet:
 
     @property
     def is_follower_session(self) -> bool:
-        """Whether a follower keeps this set between its requests; ask before a fetch waits, which watches it too."""
+        """Whether this set is the fetch session of a follower.
+
+        Ask before the fetch begins to wait. The answer relies on the set being watched, and a waiting fetch watches a
+        set without a session too.
+        """
         return self.follower is not None and self._is_watching
 
     def add(self, topic: TopicKey, positions: Iterable[tuple[int, ReadPosition]]) -> None:
-        """Fetch these partitions, or continue them at new positions."""
+        """Add these partitions to the set, or give them new positions, and mark them as unread."""
         partitions, unread = self._topics.setdefault(topic, {}), self.unread
         for index, position in positions:
             partition = partitions.get(index)
@@ -159,7 +176,7 @@ class FetchSet:
             del self._topics[topic]
 
     def drop(self, topic: TopicKey, indexes: Iterable[int]) -> None:
-        """Stop fetching these partitions; no effect on others."""
+        """Remove these partitions from the set. A partition that is not in the set is ignored."""
         partitions = self._topics.get(topic)
         if partitions is None:
             return
@@ -174,13 +191,19 @@ class FetchSet:
             del self._topics[topic]
 
     def look_up_again(self, topic: TopicKey) -> None:
-        """Look up the partitions of a topic again at the next read, which a waiting fetch does at once."""
+        """Forget the replicas of a topic, so that the next read looks them up and checks the client's rights again.
+
+        A waiting fetch is woken for that read.
+        """
         for partition in self._topics[topic].values():
             self.set_replica(partition, None)
             partition.on_change()
 
     def end(self, *, is_disconnected: bool) -> None:
-        """The client stops fetching; `is_disconnected`: its connection has ended."""
+        """Close the set because its client has stopped fetching, and report a follower's departure to its leaders.
+
+        `is_disconnected` says that the client's connection has ended.
+        """
         for partition in self:
             self._report_departure(partition, is_disconnected=is_disconnected)
         self.close()
@@ -198,7 +221,7 @@ class FetchSet:
         self.waiting = None
 
     def set_isolation(self, *, committed_only: bool) -> None:
-        """Set how far a consumer reads; each request of a session says it again."""
+        """Set whether a consumer reads only committed records. Each request of a session states that again."""
         if committed_only != self.committed_only:
             if self.waiting is not None:
                 self.waiting.finish()
@@ -210,9 +233,10 @@ class FetchSet:
             self.unread.setdefault(partition)
 
     def begin_full_read(self, now_s: float) -> None:
-        """Have this request read all partitions, except those for which a read would only show that the follower lives.
+        """Mark all partitions as unread, so that the current request reads them.
 
-        Most partitions of a large cluster are at rest, and reading them would be most of its work.
+        The exception is a partition of which a follower already has everything. Its fetch is counted without a read,
+        because most partitions of a large cluster are at rest and reading them would be most of the work.
         """
         self.read_all_at_s, follower = now_s, self.follower
         for partition in self:
@@ -220,14 +244,18 @@ class FetchSet:
                 self.unread[partition] = None
 
     def on_read(self, partition: FetchedPartition, *, had_its_turn: bool, has_more: bool) -> None:
-        """A partition was read: without more records it is skipped until it changes."""
+        """Note that a partition was read. Unless it `has_more` records, it is skipped until it changes.
+
+        A partition that has more records moves behind the other unread partitions if it `had_its_turn`, and otherwise
+        keeps its place.
+        """
         if had_its_turn or not has_more:
             self.unread.pop(partition, None)
         if has_more:
             self.unread.setdefault(partition)  # behind the others, or where it was
 
     def watch(self) -> None:
-        """Watch the partitions, including those added later."""
+        """Watch the partitions in the purgatory, including those added later, so that changes mark them as unread."""
         if not self._is_watching:
             self._is_watching = True
             for partition in self:

@@ -14,7 +14,7 @@ class ReadPosition(NamedTuple):
     current_leader_epoch: int = -1
     last_fetched_epoch: int = -1
     log_start_offset: int = -1
-    """The follower's log start; -1 if unknown."""
+    """The follower's log start offset, or -1 if it is unknown."""
 
 
 class Follower(NamedTuple):

@@ -1,21 +1,24 @@
-"""Fetches of many partitions, for consumers (to the high watermark or last stable offset) and followers (to the end).
+"""Serves fetches of many partitions, for consumers and followers.
 
-A fetch returns what its bounds allow, at once or after one wait for `min_bytes`. A partition that can't be read has its
-own error. The caller checks who may fetch as a follower (S9); what consumers may read is checked here, since a fetch
-session or a wait outlives the ACLs that allowed it. Invariants:
-- a fetch is answered once, at its deadline at the latest (L1); an error or a diverging epoch ends the wait at once, or
-  with the follower's wait for refills (`Refills`);
-- a consumer's fetch that is empty only because the leader has not synced acknowledged records (acks=1) waits for the
-  sync;
-- a consumer learns that its offset is beyond the log only after the leader has confirmed that it still leads (S23),
-  which may outlast the deadline;
-- if a partition has more records than its answer can hold, the fetch does not wait for `min_bytes`;
-- if any partition has records, the answer has at least one batch, whatever `max_bytes` says, so clients make progress;
-- a partition is skipped only if nothing has happened since its last read. All are checked at least every
-  `read_all_s`, since some changes have no event (retention moves the log start);
-- a turn of the loop reads at most `READ_AT_ONCE` partitions of a fetch;
-- the long wait of an idle follower delays nothing. It ends at any change of a partition, with or without records, and
-  when all partitions are due to be read. So each is in a fetch as often as it is for a busy follower.
+Consumers read up to the high watermark or the last stable offset, and followers up to the log's end. A fetch returns
+what its bounds allow, at once or after one wait for `min_bytes`. A partition that can't be read gets its own error. The
+caller checks who may fetch as a follower (S9). This module checks what consumers may read, because a fetch session or a
+wait can outlive the ACLs that allowed it. Invariants:
+
+- A fetch is answered once, at its deadline at the latest (L1). An error or a diverging epoch ends the wait at once. If
+  a follower's fetch is waiting for refills (`Refills`), it is answered when that short wait ends.
+- A consumer's fetch waits for the leader's sync, if it would be empty only because acknowledged records (acks=1) are
+  not synced yet.
+- A consumer learns that its offset is beyond the log only after the leader has confirmed that it still leads (S23). The
+  confirmation may outlast the deadline.
+- If a partition has more records than its answer can hold, the fetch does not wait for `min_bytes`.
+- If any partition has records, the answer has at least one batch, whatever `max_bytes` says, so that clients make
+  progress.
+- A partition is skipped only if nothing has happened to it since its last read. All partitions are checked at least
+  every `read_all_s`, because some changes cause no event, as when retention moves the log start.
+- A turn of the loop reads at most `READ_AT_ONCE` partitions of a fetch.
+- The long wait of an idle follower delays nothing. It ends at any change of a partition, with or without records, and
+  when all partitions are due to be read. So each partition is checked as often as for a busy follower.
 """
 
 import asyncio
@@ -35,17 +38,20 @@ from wire.errors import ErrorCode, RefusedError
 T = TypeVar("T")
 READ_ALL_S: Final = 5.0
 IDLE_WAIT_S_MIN: Final = 0.1
-"""Keeps an idle follower from spinning if `replica.lag.time.max.ms` makes `read_all_s` tiny."""
+"""The shortest wait of an idle follower. It prevents a busy loop if `replica.lag.time.max.ms` is tiny."""
 READ_AT_ONCE: Final = 250
 READ_AGAIN_S: Final = 0.005
-"""Delay between reads of a fetch that waits longer than this for many bytes, since each reads all records again."""
+"""The delay between two reads of a fetch that waits for `min_bytes` above 1, and for longer than this delay.
+
+Such a fetch is not read at each append, because each read goes through all of its records again.
+"""
 
 
 Answers = dict[FetchedPartition, FetchResult]
 
 
 class PartitionFetches:
-    """Reads `FetchSet`s. All methods on the node's loop."""
+    """Answers fetches by reading their `FetchSet`s, and keeps the fetches that wait. Use it on the node's loop."""
 
     def __init__(
         self,
@@ -63,7 +69,7 @@ class PartitionFetches:
         self._read_all_s = read_all_s
         self._waiting: dict[_WaitingFetch, None] = {}
         self.full_windows = 0
-        """How often a producer has had all its requests in flight; its connection counts that (see `Refills`)."""
+        """Counts how often a producer had its maximum of requests in flight. Connections add to it (see `Refills`)."""
 
     @property
     def waiting_count(self) -> int:
@@ -89,7 +95,7 @@ class PartitionFetches:
         wait_s = bounds.max_wait_ms / 1000
         is_idle = bounds.max_wait_ms >= IDLE_WAIT_MS and bounds.min_bytes == 1 and fetched.is_follower_session
         if is_idle:
-            # Only a request shows that the follower lives, so the next one must come when the full read is due.
+            # Only a new request shows that the follower is alive, so the wait must end when the full read is due.
             wait_s = min(wait_s, max(fetched.read_all_at_s + self._read_all_s - now_s, IDLE_WAIT_S_MIN))
         waiting = _WaitingFetch(self._loop, reading, respond, self._waiting, wait_s=wait_s, is_idle=is_idle)
         if refills_s:
@@ -97,7 +103,10 @@ class PartitionFetches:
         return waiting.future
 
     def check_rights(self, sessions: Iterable[FetchSet]) -> None:
-        """Refuse what the consumers of sessions and of waiting fetches may no longer read since the latest change."""
+        """Check the consumers' rights again after a change of the ACLs, for these sessions and for all waiting fetches.
+
+        A topic that a consumer may no longer read is refused at the next read, which a waiting fetch does at once.
+        """
         waiting = [one.fetched for one in self._waiting]
         for fetched in dict.fromkeys([*sessions, *waiting]):
             if (identity := fetched.identity) is None or not self._rights.may_have_lost(identity):
@@ -122,7 +131,10 @@ class PartitionFetches:
         at_least_one: bool,
         is_read_again: bool = False,
     ) -> FetchResult:
-        """Read one partition. `is_read_again`: the request has been waiting since an earlier read."""
+        """Read one partition for a consumer or follower, and return its records or its refusal.
+
+        `is_read_again` says that the same request has read before and has been waiting since.
+        """
         follower = fetched.follower
         offset, partition_max_bytes, current_leader_epoch, last_fetched_epoch, log_start_offset = partition.position
         try:
@@ -156,7 +168,7 @@ class PartitionFetches:
         return FetchResult(found, None)
 
     def _find(self, partition: FetchedPartition, fetched: FetchSet) -> Replica:
-        """Look up the partition's replica; it is kept until it no longer leads."""
+        """Check the consumer's rights and look up the partition's replica, which the set keeps while it leads."""
         fetched.set_replica(partition, None)
         topic = partition.topic
         if fetched.identity is not None:
@@ -170,7 +182,7 @@ class PartitionFetches:
 
 
 class _Reading:
-    """Collects the answer of one fetch."""
+    """Collects the results of one fetch, over one or more reads of its partitions."""
 
     __slots__ = (
         "_fetches",
@@ -192,9 +204,12 @@ class _Reading:
         self.answers: Answers = {}
         self.must_answer = False
         self.doubts: list[tuple[FetchedPartition, Replica, asyncio.Future[bool]]] | None = None
-        """The partitions whose results hold only if their leaders are confirmed; None while there is none."""
+        """The partitions whose results are valid only if this broker confirms that it still leads them (S23).
+
+        Each entry has the future of the confirmation. The attribute is None while there is no such partition.
+        """
         self.rest: list[FetchedPartition] = []
-        """The partitions that the last `read` has left for the next one."""
+        """The partitions that the last `read` has left for the next `read`, because of `READ_AT_ONCE`."""
         self._has_read = False
         self._is_full = False
         self._size_bytes = 0
@@ -211,14 +226,14 @@ class _Reading:
         return self.fetched.refills.on_fetch(self.answers.values(), self._size_bytes, full_windows, now_s)
 
     def conclude(self, now_s: float) -> Answers:
-        """Return the results, which are sent now."""
+        """Return the results to send. For a follower, also note them for the next decision about refills."""
         if self.fetched.follower is not None:
             self.fetched.refills.on_answer(self.answers.values(), self._size_bytes, now_s)
         return self.answers
 
     @property
     def lacks_own_sync(self) -> bool:
-        """Whether there is nothing to read, and there will be after a sync of the leader's log."""
+        """Whether a consumer's fetch has no records, but will have some once the leader has synced its log."""
         if self._size_bytes or self.fetched.follower is not None:
             return False
         return any(
@@ -238,7 +253,10 @@ class _Reading:
         return False
 
     def read(self) -> None:
-        """Read the partitions that may have changed, or the next of them, and replace their earlier results."""
+        """Read the partitions that may have changed, and replace their earlier results.
+
+        One call reads at most `READ_AT_ONCE` partitions, and leaves the others in `rest`.
+        """
         fetched, answers, max_bytes = self.fetched, self.answers, self.bounds.max_bytes
         is_follower = fetched.follower is not None
         for partition in self._next_partitions():
@@ -259,6 +277,7 @@ class _Reading:
                 self.must_answer = True
                 if not is_follower:
                     self._doubt(partition, answered)
+                # The partition stays unread, so that the next request tries it again.
                 fetched.on_read(partition, had_its_turn=True, has_more=True)
                 continue
             size_bytes = len(found.slice.data)
@@ -274,7 +293,10 @@ class _Reading:
             self._add_moved()
 
     def _add_moved(self) -> None:
-        """Add the offsets of the partitions that need no read. Any other change has made a partition `unread`."""
+        """Add results without records for the partitions in `moved`, of which the follower lacks only new offsets.
+
+        These partitions need no read, because any other change would have put them into `unread`.
+        """
         moved, self.fetched.moved = self.fetched.moved, {}
         for partition in moved:
             replica = partition.replica
@@ -282,7 +304,11 @@ class _Reading:
                 self.answers[partition] = FetchResult(replica.offsets_only(partition.position.fetch_offset), None)
 
     def _doubt(self, partition: FetchedPartition, answered: FetchResult) -> None:
-        """Have the leader confirmed if the result would make a consumer give up a position beyond this log's end."""
+        """Begin to confirm the leadership if the result says that a consumer's position is not in this log (S23).
+
+        That is a diverging epoch, or an offset beyond the log's end. The consumer would give up its position, which a
+        newer leader might have.
+        """
         replica, refused = partition.replica, answered.refused
         if replica is None or not (refused is None or refused.code is ErrorCode.OFFSET_OUT_OF_RANGE):
             return
@@ -292,14 +318,14 @@ class _Reading:
             self.doubts.append((partition, replica, confirmation))
 
     def open_doubt(self) -> asyncio.Future[bool] | None:
-        """Return a confirmation that is still under way."""
+        """Return a confirmation that is still under way, or None if all have ended."""
         for _, _, confirmation in reversed(self.doubts or []):
             if not confirmation.done():
                 return confirmation
         return None
 
     def refuse_unconfirmed(self) -> None:
-        """Send the consumer to look for the leader of each partition whose confirmation has not succeeded by now."""
+        """Answer NOT_LEADER_OR_FOLLOWER for each partition whose confirmation has not succeeded yet."""
         for partition, replica, confirmation in self.doubts or []:
             if not (confirmation.done() and confirmation.result()):
                 self.answers[partition] = FetchResult(None, replica.unconfirmed_error())
@@ -317,7 +343,7 @@ class _Reading:
 
 
 class _WaitingFetch(FetchWait):
-    """A fetch that waits for more records; reads changed partitions again, once per turn of the loop."""
+    """A fetch that waits for more records. It reads changed partitions again, at most once per turn of the loop."""
 
     __slots__ = (
         "_again",
@@ -421,6 +447,7 @@ class _WaitingFetch(FetchWait):
         ):
             self._answer()
         else:
+            # The deadline has passed, and only the leader's own sync is missing. That sync gets a limited extra time.
             if self._is_over and not self._is_late:
                 self._is_late = True
                 self._timer = self._loop.call_later(LEADER_SYNC_S_MAX, self.finish)
@@ -437,7 +464,7 @@ class _WaitingFetch(FetchWait):
             self._reading.fetched.waiting = None
 
     def _on_done(self, _: "asyncio.Future[Any]") -> None:
-        """The fetch is answered or was cancelled."""
+        """Stop the timers and unregister this fetch, which was answered or cancelled."""
         self._timer.cancel()
         if self._again is not None:
             self._again.cancel()

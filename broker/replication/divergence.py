@@ -1,9 +1,11 @@
-"""Where the logs of two replicas diverge, computed from their leader epochs (pure; KIP-101, KIP-279, KIP-320).
+"""Finds the offset at which the logs of two replicas diverge, from their leader epochs (KIP-101, KIP-279, KIP-320).
 
-The leader answers where an epoch ends in its log; the follower derives where to truncate. Invariants:
-- S5: two logs that hold the same epoch hold the same records up to the smaller end of that epoch. So a follower keeps
-  all records that both logs have.
-- Each truncation is below the follower's log end, so the exchange ends.
+The leader says where an epoch ends in its log, and the follower derives from that answer where to truncate. The module
+is pure. Invariants:
+
+- S5: two logs that both have an epoch have the same records up to the smaller of their two ends of that epoch. So a
+  follower keeps all records that both logs have.
+- Each truncation makes the follower's log shorter, so the exchange between follower and leader comes to an end.
 """
 
 from typing import NamedTuple, Protocol
@@ -49,9 +51,9 @@ class ReplicaLog(Protocol):
 
 
 def last_record_epoch(log: ReplicaLog) -> int:
-    """The leader epoch of the log's last record; -1 for an empty log.
+    """Return the leader epoch of the log's last record, or -1 if the log is empty.
 
-    `leader_epochs.latest` may be higher: this broker may have led an epoch without writing a record.
+    `leader_epochs.latest` may be higher, because this broker may have led an epoch without writing a record.
     """
     if log.log_end_offset == log.log_start_offset:
         return NO_EPOCH
@@ -60,10 +62,10 @@ def last_record_epoch(log: ReplicaLog) -> int:
 
 
 def end_of_epoch(log: ReplicaLog, epoch: int, *, leader_epoch: int, epoch_start_offset: int) -> EpochEnd:
-    """The largest epoch <= `epoch` in the leader's log, and its end offset (OffsetsForLeaderEpoch).
+    """Return the largest epoch in the leader's log that is at most `epoch`, and the offset at which it ends.
 
-    The current `leader_epoch` counts from its start on, even without records. (-1, -1) if unknown: no epoch is given,
-    or one above the current.
+    This is the answer to OffsetsForLeaderEpoch. The current `leader_epoch` counts from `epoch_start_offset` on, even if
+    it has no record yet. The result is (-1, -1) if `epoch` is -1 or above the current epoch.
     """
     if epoch == NO_EPOCH or epoch > leader_epoch:
         return EpochEnd(NO_EPOCH, NO_OFFSET)
@@ -79,14 +81,19 @@ def end_of_epoch(log: ReplicaLog, epoch: int, *, leader_epoch: int, epoch_start_
 
 
 def has_diverged(end: EpochEnd, *, fetch_offset: int, last_fetched_epoch: int) -> bool:
-    """Whether the follower's last record, of `last_fetched_epoch` before `fetch_offset`, is not in the leader's log."""
+    """Whether the leader's log lacks the follower's last record, so that the follower must truncate.
+
+    That record lies just before `fetch_offset` and has `last_fetched_epoch`. `end` is the result of `end_of_epoch` for
+    that epoch in the leader's log.
+    """
     return end.epoch < last_fetched_epoch or end.end_offset < fetch_offset
 
 
 def is_older_than_history(log: ReplicaLog, *, fetch_offset: int, last_fetched_epoch: int) -> bool:
-    """Whether the leader has deleted all records that the follower holds, and so can't compare the logs.
+    """Whether the logs can't be compared, because the leader has deleted all records that the follower holds.
 
-    The follower's last record is then the one before the leader's log start, of an epoch older than any known.
+    This is the case in which the follower's log ends exactly at the start of the leader's `log`, with an epoch that is
+    older than every epoch that the leader still knows.
     """
     if fetch_offset != log.log_start_offset or last_fetched_epoch == NO_EPOCH:
         return False
@@ -95,9 +102,10 @@ def is_older_than_history(log: ReplicaLog, *, fetch_offset: int, last_fetched_ep
 
 
 def truncation_point(log: ReplicaLog, diverging: EpochEnd) -> int:
-    """The offset to which the follower truncates, given the end of the largest common epoch in the leader's log.
+    """Return the offset to which the follower must truncate its `log`.
 
-    If the follower does not have that epoch, it truncates to the end of its next smaller one and fetches again
+    `diverging` is the leader's answer: the largest epoch that the logs may share, and its end in the leader's log. If
+    the follower does not have that epoch, it truncates to the end of its own next smaller epoch and fetches again
     (KIP-279).
     """
     epoch, end_offset = log.leader_epochs.end_offset_for(diverging.epoch, log.log_end_offset)

@@ -1,9 +1,10 @@
-"""The follower's side of a fetch session (pure; KIP-227).
+"""The follower's side of a fetch session (KIP-227). The module is pure.
 
-The leader remembers the fetched partitions, so a request names only changes. If the leader keeps no session (id 0), or
-after any session error, the next request is a full one.
-Invariants: `changed` and `forgotten` of an incremental request bring the leader's partitions up to date; a full request
-names the previous session, which the leader then closes.
+The leader remembers the fetched partitions, so an incremental request names only what has changed. The next request is
+a full request if the leader keeps no session (id 0), and after any session error.
+
+Invariants: `changed` and `forgotten` of an incremental request bring the leader's list of partitions up to date. A full
+request names the previous session, so that the leader closes that session.
 """
 
 from typing import Final, NamedTuple
@@ -11,7 +12,10 @@ from typing import Final, NamedTuple
 from broker.replication.follower import FetchPosition
 
 Key = tuple[int, int]
-"""The topic's id as a number, and the partition. A round hashes it a dozen times, and a UUID does that in Python."""
+"""Identifies a partition by its topic's id, as an integer, and its number.
+
+The id is not a `UUID`, because each round hashes the key a dozen times and a `UUID` computes its hash in Python.
+"""
 
 NO_SESSION: Final = 0
 FULL_FETCH_EPOCH: Final = 0
@@ -19,7 +23,7 @@ SESSION_EPOCH_MAX: Final = 2**31 - 1
 
 
 class SessionRequest(NamedTuple):
-    """The session part of a Fetch request; with `session_epoch` 0, `changed` holds all partitions."""
+    """The part of a Fetch request that concerns the session. If `session_epoch` is 0, `changed` has all partitions."""
 
     session_id: int
     session_epoch: int
@@ -38,7 +42,10 @@ class FetchSession:
         self._epoch = FULL_FETCH_EPOCH
 
     def want(self, key: Key, position: FetchPosition) -> None:
-        """Fetch this partition from `position` on. It moves to the end of the order, so that all get their turn."""
+        """Fetch this partition from `position` on.
+
+        The partition moves to the end of the order, so that every partition gets its turn.
+        """
         self.wanted.pop(key, None)
         self.wanted[key] = position
         self._changed[key] = None
@@ -51,7 +58,7 @@ class FetchSession:
             self._forgotten[key] = None
 
     def next_request(self) -> SessionRequest:
-        """The next request; only one may be in flight."""
+        """Return the next request, and count its changes as sent. Only one request may be in flight."""
         if self._epoch == FULL_FETCH_EPOCH:
             request = SessionRequest(self._session_id, FULL_FETCH_EPOCH, dict(self.wanted), [])
         else:

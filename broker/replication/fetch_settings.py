@@ -1,4 +1,4 @@
-"""What the fetchers of a broker share."""
+"""The settings and resources that all fetchers of a broker share."""
 
 import ssl
 from collections.abc import Callable
@@ -14,12 +14,12 @@ from wire.connection import ReceiveBuffers
 RECEIVE_BYTES_KEPT_MAX: Final = 16 << 20
 
 IDLE_WAIT_MS: Final = 5_000
-"""How long a follower that has nothing to copy offers to wait. A leader takes such a fetch for an idle follower's."""
+"""The `max_wait_ms` of a follower that has nothing to copy. By this value a leader recognises an idle follower."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FetchSettings:
-    """Shared by all fetchers of a broker."""
+    """The identity, limits, callbacks and buffers that all fetchers of a broker share."""
 
     broker_id: int
     cluster_id: str
@@ -28,11 +28,17 @@ class FetchSettings:
     throttle: ReplicationThrottle
     tls: Callable[[], ssl.SSLContext | None]
     secret: Callable[[], bytes]
-    """The secret of the cluster; empty before metadata version 2."""
+    """Returns the cluster's secret, with which a fetcher logs in. It is empty before metadata version 2."""
     bounds: FetchingSettings
     has_producers: Callable[[Replica, int], bool] = lambda _replica, _leader_id: True
-    """Whether an empty tiered log knows the producers before its start; if not, the leader is asked for them (S13)."""
+    """Returns whether an empty replica of a stored topic knows the producers of the records before its start.
+
+    If it does not, the callback asks the given leader for them, and the replica is not fetched yet (S13).
+    """
     may_idle: Callable[[], bool] = lambda: False
-    """Whether all leaders end a wait of `IDLE_WAIT_MS` when they should. Those before metadata version 5 do not."""
+    """Returns whether a fetch may wait for `IDLE_WAIT_MS`.
+
+    That needs metadata version 5, because older leaders do not end such a long wait when they should.
+    """
     buffers: ReceiveBuffers = field(default_factory=lambda: ReceiveBuffers(RECEIVE_BYTES_KEPT_MAX))
     """Reusable buffers for answers. Reuse is safe, since an answer's records are on disk before the next fetch."""

@@ -9,24 +9,26 @@ from wire.record_batch import RecordBatch, iterate_batches
 
 
 class Fetched(NamedTuple):
-    """Whole record batches, and the offsets of the log."""
+    """The result of a fetch from one replica: whole record batches, and the current offsets of the log."""
 
     slice: LogSlice
     high_watermark: int
     log_start_offset: int
     log_end_offset: int
     diverging: EpochEnd | None = None
-    """Where the fetcher's log diverges from this one (KIP-320); the slice is empty then."""
+    """Set if the fetching client's log diverges from this log, and says where (KIP-320). The slice is then empty."""
     last_stable_offset: int = -1
     aborted: tuple[tuple[int, int], ...] = ()
     """(producer id, first offset) of the aborted transactions in the slice, for a fetch of committed records."""
 
 
 def visible_batches(fetched: Fetched) -> Iterator[RecordBatch]:
-    """Yield the batches of a fetch without markers and without those of `fetched.aborted` (T1).
+    """Yield the fetched batches, except transaction markers and the batches of aborted transactions (T1).
 
-    The next fetch starts at `fetched.slice.next_offset`, also if no batch is left.
+    `fetched.aborted` names the aborted transactions. The next fetch starts at `fetched.slice.next_offset`, even if this
+    function yields nothing.
     """
+    # The list is in descending order, so that `pop` gives the aborted transaction that begins next.
     ahead = sorted(fetched.aborted, key=lambda aborted: -aborted[1])
     aborting: set[int] = set()
     for batch in iterate_batches(fetched.slice.data):

@@ -1,13 +1,17 @@
 """Copies the partitions that this broker follows from one leader broker: fetch, append, sync, fetch again.
 
-One Fetch request for all partitions is in flight. Its records are appended in time slices, then all changed logs are
-synced, and the next Fetch acknowledges them. The pure core (`follower.py`) decides about each answer. Invariants:
-- S2: the fetch offset is a durable end; a partition with unsynced records is not fetched.
-- S11: only the answer to the request in flight is used; follow, unfollow and a new connection make it stale.
-- A partition with an error, or a fenced or throttled one, does not delay the others.
+One Fetch request for all these partitions is in flight at a time. The fetcher appends the answer's records in time
+slices, and waits until all changed logs are synced. The next Fetch then acknowledges the records. The pure core in
+`follower.py` decides what to do with each partition's answer. Invariants:
 
-After an empty answer the next fetch waits for seconds, because each pair of brokers repeats it for as long as the
-cluster is idle. The leader ends that wait when something changes there, and this fetcher when something changes here.
+- S2: the fetch offset is always a synced end of the log. A partition with unsynced records is not fetched.
+- S11: only the answer to the request in flight is used. `follow`, `unfollow` and a new connection make that answer
+  stale.
+- A partition that has an error, is fenced or is throttled does not delay the other partitions.
+
+After an empty answer, the next fetch is a long poll of several seconds, because each pair of brokers repeats that fetch
+for as long as the cluster is idle. The leader ends the poll when something changes on its side, and this fetcher ends
+it when something changes on this broker.
 """
 
 import asyncio
@@ -52,6 +56,7 @@ from wire.record_batch import LENGTH_END
 
 FETCH_VERSION: Final = 17
 SLICE_S: Final = 0.005
+"""How long the fetcher works on an answer before it lets the other tasks of the loop run."""
 RECONNECT_S_MAX: Final = 1.0
 PRODUCERS_POLL_S: Final = 0.05
 STALE_POLL_S: Final = 0.05
@@ -65,17 +70,19 @@ SESSION_ERRORS: Final = frozenset(
 )
 GATHER_MS: Final = 1
 GATHERED_BYTES_MAX: Final = 256 << 10
-"""A larger round is not worth waiting for, since its bytes cost more than its request and sync."""
+"""A follower does not wait to gather a larger round, because the bytes then cost more than the request and sync."""
 
 
 class RoundSize:
-    """How many bytes a follower's next fetch waits for.
+    """Decides for how many bytes a follower's next fetch waits at the leader.
 
-    Each round of replication costs a request and a sync, however few records it carries. A busy producer sends several
-    requests when a round has acknowledged its previous ones. A leader that answers the follower at the first of them
-    spreads them over two rounds. So if an answer had several batches of one partition (a backlog), the follower asks
-    the leader to wait for as many bytes again. Invariants: without a backlog no record waits, and with one a record
-    waits for `GATHER_MS` at most. The fetch itself is sent at once, so no acknowledgement waits.
+    Each round of replication costs a request and a sync, however few records it carries. When a round has acknowledged
+    a busy producer's requests, the producer sends several new requests. If the leader answered the follower as soon as
+    the first of them arrived, they would be spread over two rounds. So if an answer had several batches of one
+    partition (a backlog), the follower asks the leader to wait until it has as many bytes again.
+
+    Invariants: without a backlog no record waits, and with a backlog a record waits for `GATHER_MS` at most. The fetch
+    itself is sent at once, so no acknowledgement waits.
     """
 
     __slots__ = ("_has_backlog", "_size_bytes")
@@ -85,7 +92,7 @@ class RoundSize:
         self._has_backlog = False
 
     def on_records(self, records: Records) -> None:
-        """Count the batches of one partition in the answer."""
+        """Add one partition's records to the size of this round, and note a backlog if they are several batches."""
         self._size_bytes += len(records)
         if not self._has_backlog:
             first_bytes = LENGTH_END + int.from_bytes(records[LENGTH_END - 4 : LENGTH_END], "big")
@@ -106,8 +113,9 @@ class FollowedPartition:
     core: PartitionFollower
     is_throttled: bool
     takes_records: bool = True
-    """False if its disk was full at the last fetch; the request then says so to the leader (S19)."""
+    """False if the partition's disk was full at the last fetch. The next request then asks for 0 bytes (S19)."""
     asked: FetchPosition | None = field(default=None, repr=False)
+    """The position of the latest fetch, or None if no position could be fetched."""
 
     @property
     def key(self) -> Key:
@@ -115,7 +123,7 @@ class FollowedPartition:
 
 
 class LeaderFetcher:
-    """Fetches all partitions that one broker leads; `run` it as a task."""
+    """Fetches all partitions that this broker follows from one leader broker. Start `run` as a task."""
 
     def __init__(self, leader_id: int, settings: FetchSettings) -> None:
         self.leader_id = leader_id
@@ -125,10 +133,13 @@ class LeaderFetcher:
         self._session = FetchSession()
         self._round_size = RoundSize()
         self._due: dict[Key, None] = {}
+        """The partitions whose fetch position must be computed again before the next request."""
         self._full: dict[Key, None] = {}
         """Partitions whose disk is full."""
         self._later: list[tuple[float, int, int]] = []
+        """A heap of the partitions that pause, as (loop time at which the pause ends, topic id, partition)."""
         self._unsynced: dict[Key, int] = {}
+        """For each partition with records in this round, the offset up to which its log must still be synced."""
         self._loop = asyncio.get_running_loop()
         self._all_synced: asyncio.Future[None] | None = None
         self._soon = asyncio.Event()
@@ -148,7 +159,7 @@ class LeaderFetcher:
         return not self._followed
 
     def set_endpoint(self, endpoint: Endpoint | None) -> None:
-        """The leader registered at `endpoint`: connect there at once."""
+        """Set the address at which the leader has registered, and connect to it without waiting for a backoff."""
         if endpoint != self._endpoint and self._connection is not None:
             self._connection.close()
         self._endpoint = endpoint
@@ -162,7 +173,7 @@ class LeaderFetcher:
         self.fetch_soon(followed.key)
 
     def fetch_soon(self, key: Key) -> None:
-        """Fetch this partition with the next request, and end a long poll for it."""
+        """Include this partition in the next request, and end a long poll that would delay that request."""
         self._due[key] = None
         self._soon.set()
         self._end_long_poll()
@@ -178,8 +189,9 @@ class LeaderFetcher:
             self._mark_synced(key)
             is_polling = self._connection is not None and self._connection.is_waiting
             if is_polling and self._was_answer_empty and self._idle_poll_end is None:
-                # A leader that has lost the controller learns only from the next request that it is replaced (S7).
-                # Any other leader ends the poll by itself, so it gets the time of a usual poll for that.
+                # A leader that has lost contact with the controller learns that it was replaced only from the next
+                # request (S7), so the idle poll must not run to its end. Any other leader ends the poll by itself, and
+                # gets the time of a usual poll to do so.
                 self._idle_poll_end = self._loop.call_later(self._settings.bounds.max_wait_ms / 1000, self._reconnect)
 
     # ---- fetching
@@ -193,6 +205,7 @@ class LeaderFetcher:
             try:
                 await self._fetch_from(self._endpoint)
             except OSError as error:
+                # `_reconnect` closes the connection on purpose, which is no reason to back off.
                 if self._reconnects_at_once:
                     self._reconnects_at_once = False
                 else:
@@ -215,6 +228,7 @@ class LeaderFetcher:
                 if not self._session.wanted:
                     await self._wake(self._next_s())
                     continue
+                # This is called in each round, because the secret may become known after the connection opened.
                 await connection.log_in(settings.broker_id, settings.secret())
                 await self._round(connection)
         finally:
@@ -247,6 +261,7 @@ class LeaderFetcher:
         await self._apply(answer)
 
     async def _apply(self, answer: FetchResponse) -> None:
+        """Carry out the answer for each partition, wait until the new records are synced, and `_commit` them."""
         loop = self._loop
         until_s = loop.time() + SLICE_S
         touched: list[tuple[FollowedPartition, Append]] = []
@@ -269,7 +284,7 @@ class LeaderFetcher:
             self._commit(followed, step)
 
     def _commit(self, followed: FollowedPartition, step: Append) -> None:
-        """After the sync: take over the leader's high watermark and log start."""
+        """Adopt the leader's high watermark and log start offset, once the appended records are synced."""
         if self._followed.get(followed.key) is not followed:
             return
         log, core = followed.replica.log, followed.core
@@ -280,7 +295,8 @@ class LeaderFetcher:
                 log.delete_records_before(start_offset)
             except (RefusedError, OSError) as error:
                 self._log.warning("log start offset not advanced", log=log.name, reason=str(error))
-                # The leader sends its log start once, and again in a session in which this partition is new.
+                # The leader sends each log start offset only once in a session. A new session makes it send the offset
+                # again, so that the deletion is tried again.
                 self._session.drop(followed.key)
                 self._session.reset()
                 self._wait(followed.key, self._loop.time() + RECONNECT_S_MAX)
@@ -290,9 +306,10 @@ class LeaderFetcher:
     # ---- one partition's answer
 
     def _take_high_watermark(self, followed: FollowedPartition, data: PartitionData) -> bool:
-        """Take an answer that changes only the high watermark; returns False for any other, with nothing done.
+        """Handle an answer that changes only the high watermark. For any other answer, do nothing and return False.
 
-        One such answer follows each answer with records, and the next request need not name its partition.
+        This shortcut pays because such an answer follows each answer with records. The fetch position stays the same,
+        so the next request need not name the partition.
         """
         log, asked = followed.replica.log, followed.asked
         if (
@@ -391,7 +408,11 @@ class LeaderFetcher:
     # ---- the next request
 
     def _check_space(self) -> None:
-        """Resume partitions whose disk has space again; done in each round, since their leader may be silent (L1)."""
+        """Resume the partitions whose disk has space again.
+
+        Each round calls this method, because the leader may send nothing about these partitions that would resume them
+        (L1).
+        """
         for key in list(self._full):
             followed = self._followed.get(key)
             if followed is None or self._has_space(followed):
@@ -421,7 +442,8 @@ class LeaderFetcher:
                     continue
                 followed.asked = followed.core.fetch_position(followed.replica.log)
             except RefusedError as refused:
-                # The disk can't be read, maybe only for lack of file descriptors: the others go on (S19).
+                # The log can't be read, maybe only for lack of file descriptors. This partition is tried again later,
+                # and the other partitions go on (S19).
                 followed.asked = None
                 self._log.warning("replica fetch failed", log=followed.replica.log.name, reason=refused.message)
                 self._wait(key, now_s + RECONNECT_S_MAX)
@@ -432,6 +454,7 @@ class LeaderFetcher:
                 self._session.want(key, followed.asked)
 
     def _awaits_producers(self, followed: FollowedPartition) -> bool:
+        """Whether an empty replica of a stored topic must first get the producers' state from the leader (S13)."""
         replica, log = followed.replica, followed.replica.log
         is_empty = log.config.is_tiered and log.log_start_offset == log.log_end_offset
         if not is_empty or self._settings.has_producers(replica, self.leader_id):
@@ -453,6 +476,7 @@ class LeaderFetcher:
                 fetch_offset=position.fetch_offset,
                 last_fetched_epoch=position.last_fetched_epoch,
                 log_start_offset=position.log_start_offset,
+                # A limit of 0 bytes shows the leader that this replica's disk is full (S19).
                 partition_max_bytes=max_bytes if self._followed[key].takes_records else 0,
             )
             topics[topic_id].append(one)
@@ -488,21 +512,27 @@ class LeaderFetcher:
         return frozenset(key for key in self._session.wanted if self._followed[key].is_throttled)
 
     def _max_wait_ms(self) -> int:
-        """How long the leader may delay its answer: less if a waiting partition is due sooner."""
+        """Return how long the leader may delay its answer: the poll's time, or less if a pause ends sooner."""
         next_s = self._next_s()
         if next_s is None:
             return self._poll_ms()
         left_ms = int((next_s - self._loop.time()) * 1000) + 1
         if left_ms >= self._poll_ms():
             return self._poll_ms()
-        # The leader would not take a wait below `IDLE_WAIT_MS` for an idle one, and end it only for records (S7).
+        # The leader treats only a wait of `IDLE_WAIT_MS` as idle, and ends any shorter wait only for records. So a
+        # shorter wait must not exceed the usual poll (S7).
         return min(self._settings.bounds.max_wait_ms, max(1, left_ms))
 
     def _poll_ms(self) -> int:
-        """How long a fetch may wait for records: long only if there is nothing else to do.
+        """Return how long a fetch may wait for records: `IDLE_WAIT_MS` if the fetcher is idle, else the usual time.
 
-        An answer with records is followed by a new high watermark, which comes at the end of the next wait. A full disk
-        is looked at once in each round. And records that are fewer than `replica.fetch.min.bytes` end no wait.
+        The long wait is not used in these cases:
+
+        - The last answer was not empty. A new high watermark follows records, and comes only at the end of the next
+          wait.
+        - A disk is full, because its free space is checked only once in each round.
+        - `replica.fetch.min.bytes` is above 1, because fewer bytes than that would not end the wait.
+        - The cluster may have leaders that do not support the long wait.
         """
         bounds = self._settings.bounds
         if self._was_answer_empty and not self._full and bounds.min_bytes == 1 and self._settings.may_idle():
@@ -512,8 +542,10 @@ class LeaderFetcher:
     # ---- waiting
 
     def _end_long_poll(self) -> None:
-        """Close the connection if a partition is due during a long poll: otherwise its writers would wait until the
-        poll ends. A new request may be answered soon, so it is checked again later.
+        """Close the connection if a partition must be fetched while a long poll is in flight.
+
+        Otherwise the partition's writers would wait until the poll ends. A request that is younger than `STALE_POLL_S`
+        may be answered soon, so it is left alone and checked again later.
         """
         connection = self._connection
         if connection is None or not connection.is_waiting or not self._due or self._poll_check is not None:
@@ -525,7 +557,11 @@ class LeaderFetcher:
             self._reconnect()
 
     def _reconnect(self) -> None:
-        """End the request in flight. The leader sees no death, since the next one comes long before it gives up."""
+        """End the request in flight by closing the connection, and have `run` connect again at once.
+
+        The leader does not take this follower for dead, because the next request arrives long before the leader gives
+        up on the follower.
+        """
         if self._connection is not None and self._connection.is_waiting:
             self._reconnects_at_once = True
             self._connection.close()

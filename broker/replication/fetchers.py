@@ -1,7 +1,8 @@
-"""The partitions that this broker follows, and one fetcher for each leader broker.
+"""Keeps track of the partitions that this broker follows, and runs one fetcher for each leader broker.
 
-A partition is followed in one leader epoch; a change within the epoch updates only its throttling. The image has the
-leaders' endpoints (`replication_listener`); when one changes, its fetcher connects to the new one at once.
+A partition is followed in one leader epoch. A change of the partition within that epoch only switches its throttling on
+or off. The leaders' addresses come from the image (`replication_listener`). When a leader's address changes, its
+fetcher connects to the new address at once.
 """
 
 import asyncio
@@ -30,6 +31,7 @@ class Fetchers:
 
     def follow(self, replica: Replica, state: Partition, leader: Broker) -> None:
         """Copy this partition from `leader`, in the leader epoch of `state`."""
+        # The throttle applies only to a replica that a reassignment adds, and only until that replica is in sync.
         is_throttled = (
             self._settings.broker_id in state.adding_replicas and self._settings.broker_id not in state.in_sync_replicas
         )
@@ -54,7 +56,7 @@ class Fetchers:
             self._stop_if_unused(leader_id)
 
     def leader_of(self, key: tuple[UUID, int]) -> int | None:
-        """The broker from which this partition is copied."""
+        """Return the id of the broker from which this partition is copied, or None if it is not followed."""
         known = self._followed.get(key)
         return None if known is None else known.core.leader_id
 
@@ -91,5 +93,5 @@ class Fetchers:
 
 
 def replication_endpoint(broker: Broker) -> Endpoint | None:
-    """Where followers of `broker` connect; None if it has no replication listener."""
+    """Return the address to which the followers of `broker` connect, or None if it has no replication listener."""
     return None if broker.replication_listener is None else broker.listeners.get(broker.replication_listener)

@@ -1,11 +1,15 @@
-"""What a follower of a partition fetches, and what it does with the answer (pure: no log, no clock, no socket).
+"""Decides what a follower of a partition fetches, and what it does with the answer.
 
-A `PartitionFollower` follows one leader in one leader epoch. Invariants:
-- S2: it fetches from its durable end only, since a fetch acknowledges all records below; while a sync is outstanding it
-  does not fetch.
-- S5: it truncates its log only where the leader's epochs show a divergence, never by a high watermark.
-- S6: it appends only records that continue its log: by sending them the leader has confirmed that the logs agree.
-- S11: it uses an answer once, and only if no request, truncation or leader epoch came after the request.
+The module is pure: it changes no log, and uses no clock and no socket. A `PartitionFollower` follows one leader in one
+leader epoch. Invariants:
+
+- S2: the follower fetches only from the synced end of its log, because a fetch acknowledges all records below its
+  offset. While a sync is outstanding, the follower does not fetch.
+- S5: the follower truncates its log only where the leader epochs show a divergence, never at a high watermark.
+- S6: the follower appends only records that continue its log. By sending them, the leader has confirmed that the two
+  logs agree.
+- S11: the follower uses an answer once, and only if no other request, truncation or leader epoch came after the
+  answer's request.
 """
 
 from dataclasses import dataclass, field
@@ -17,17 +21,21 @@ from wire.identifiers import NO_OFFSET
 
 BACKOFF_MS: Final = 50
 BACKOFF_MAX_MS: Final = 1_000
-"""As Kafka's replica.fetch.backoff.ms; the first delays are shorter, since most errors end with the next image."""
+"""The longest delay before a failed fetch is repeated, as Kafka's `replica.fetch.backoff.ms`.
+
+The first delays are shorter, because most errors end with the next image.
+"""
 
 Records = bytes | bytearray | memoryview
 
 
-# What each round makes for each partition is not frozen: that takes four times as long.
+# The classes that each round creates for each partition are not frozen, because creating a frozen dataclass takes four
+# times as long.
 
 
 @dataclass(slots=True, eq=False)
 class FetchPosition:
-    """What to fetch of one partition. The answer is matched to the request by this object's identity."""
+    """The position from which one partition is fetched. The object's identity matches an answer to its request."""
 
     leader_epoch: int
     fetch_offset: int
@@ -37,7 +45,7 @@ class FetchPosition:
 
 @dataclass(slots=True, kw_only=True)
 class FetchAnswer:
-    """The leader's answer for one partition (PartitionData). Errors carry a log start offset too."""
+    """The leader's answer for one partition (Kafka's PartitionData). It has a log start offset even with an error."""
 
     error_code: int = ErrorCode.NONE
     high_watermark: int = -1
@@ -48,7 +56,10 @@ class FetchAnswer:
 
 @dataclass(slots=True)
 class Append:
-    """Append `records` (maybe none) and sync them; then take over the leader's high watermark and log start."""
+    """A step for the driver: append and sync `records`, and then adopt the leader's high watermark and log start.
+
+    `records` may be empty.
+    """
 
     records: Records = field(repr=False)
     log_start_offset: int
@@ -66,14 +77,14 @@ class TruncateTo:
 
 @dataclass(frozen=True, slots=True)
 class StartAt:
-    """Drop the whole log, whose records the leader has deleted, and start at `offset`."""
+    """A step for the driver: empty the log, because the leader has deleted its records, and restart it at `offset`."""
 
     offset: int
 
 
 @dataclass(frozen=True, slots=True)
 class BackOff:
-    """Fetch again after `delay_ms`; `error_code` NONE: no usable answer came."""
+    """A step for the driver: fetch again after `delay_ms`. If `error_code` is NONE, no usable answer came."""
 
     delay_ms: int
     error_code: int
@@ -115,9 +126,9 @@ class PartitionFollower:
         self._failed_at = NO_OFFSET
 
     def fetch_position(self, log: ReplicaLog) -> FetchPosition | None:
-        """The next position to fetch from; None if fenced, or if the log end is not durable.
+        """Return the position of the next fetch, or None if the follower is fenced or its log is not fully synced.
 
-        Makes the answer to the previous request stale.
+        The call makes the answer to the previous request stale (S11).
         """
         self._in_flight = None
         if self.is_fenced or log.durable_end_offset < log.log_end_offset:
@@ -145,15 +156,17 @@ class PartitionFollower:
             return self._back_off(answer.error_code)
         if answer.diverging is not None:
             return self._truncate(answer.diverging, log)
+        # A good answer does not reset the backoff while its records fail to be appended at the same offset.
         if asked.fetch_offset != self._failed_at:
             self._failures = 0
         self._leader_high_watermark = answer.high_watermark
         return Append(answer.records, answer.log_start_offset)
 
     def on_high_watermark(self, asked: FetchPosition, high_watermark: int) -> bool:
-        """Take an answer that has nothing but a high watermark; returns False if it is stale.
+        """Accept an answer that has only a new high watermark. Return False if the answer is stale.
 
-        The log stays as it is, so the position stays in flight: the session asks for it again without naming it.
+        The log does not change, so the position stays in flight. The fetch session asks for the same position again
+        without naming the partition.
         """
         if asked is not self._in_flight:
             return False
@@ -161,8 +174,10 @@ class PartitionFollower:
         return True
 
     def on_failure(self, asked: FetchPosition) -> BackOff | Stale:
-        """The connection failed, or the records could not be appended. The delay grows while the same offset fails, as
-        it does for as long as a disk is full.
+        """Return the backoff after the connection has failed or the fetched records could not be appended.
+
+        The delay grows while the same offset keeps failing, as it does for as long as a disk is full. The result is
+        `Stale` if a later request is already in flight.
         """
         if self._in_flight not in (asked, None):
             return Stale()
@@ -171,15 +186,15 @@ class PartitionFollower:
         return self._back_off(ErrorCode.NONE)
 
     def high_watermark(self, log: ReplicaLog) -> int:
-        """Return the follower's high watermark: the leader's, but at most the durable end of this log.
+        """Return the follower's high watermark: the leader's high watermark, but at most the synced end of `log`.
 
-        The leader's may be beyond the records that this replica has synced. This replica checkpoints its high watermark
-        and may later lead with it, so the value must still hold after a power failure (S2, S12).
+        The leader's value may lie beyond the records that this replica has synced. This replica checkpoints its high
+        watermark and may later lead with it, so the value must still be true after a power failure (S2, S12).
         """
         return max(log.high_watermark, min(self._leader_high_watermark, log.durable_end_offset))
 
     def log_start_offset(self, step: Append, log: ReplicaLog) -> int:
-        """The log start to take over from the leader, at most the high watermark."""
+        """Return the follower's new log start offset: the leader's, but at most the follower's high watermark."""
         return max(log.log_start_offset, min(step.log_start_offset, log.high_watermark))
 
     def _truncate(self, diverging: EpochEnd, log: ReplicaLog) -> Step:
@@ -189,8 +204,11 @@ class PartitionFollower:
         return TruncateTo(offset, max(0, log.high_watermark - offset))
 
     def _restart_or_back_off(self, answer: FetchAnswer, log: ReplicaLog) -> Step:
-        """Start again at the leader's log start if the leader has deleted all records that this replica holds. Above
-        the leader's log end only an empty log may move: one with records is truncated by epochs (S5), or not at all.
+        """Decide what to do after OFFSET_OUT_OF_RANGE: restart the log at the leader's log start, or back off.
+
+        The log restarts if the leader has deleted all records that this replica holds. If the fetch offset is above the
+        leader's log end, only an empty log may restart. A log with records is truncated by leader epochs (S5), or not
+        at all.
         """
         leader_start = answer.log_start_offset
         is_empty = log.log_start_offset == log.log_end_offset

@@ -1,8 +1,8 @@
-"""What a leader knows of one follower in one leader epoch (pure).
+"""What a leader knows about one follower in one leader epoch. The module is pure.
 
-As in Kafka, a follower is caught up when it fetches from the leader's log end. Under load it may never do so. So if a
-fetch reaches the log end that the leader had at the previous fetch, it counts as caught up at that earlier time.
-Nothing is kept from earlier leader epochs.
+As in Kafka, a follower is caught up when it fetches from the leader's log end. Under load a follower may never do so.
+So if a fetch reaches the log end that the leader had at the previous fetch, the follower counts as caught up at the
+time of that previous fetch. Nothing is kept from earlier leader epochs.
 """
 
 from typing import Final
@@ -11,7 +11,7 @@ UNKNOWN: Final = -1
 
 
 class FollowerProgress:
-    """A follower's last fetch, for the high watermark and the in-sync replicas."""
+    """What a follower's last fetch has shown. The high watermark and the in-sync replicas are derived from it."""
 
     __slots__ = (
         "broker_epoch",
@@ -27,30 +27,30 @@ class FollowerProgress:
     )
 
     def __init__(self, broker_id: int, *, caught_up_ms: float | None) -> None:
-        """`caught_up_ms`: the time of the election for an in-sync replica, None for others."""
+        """`caught_up_ms` is the time of the election if the follower is in sync, and None if it is not."""
         self.broker_id = broker_id
         self.broker_epoch = UNKNOWN
         self.log_end_offset = UNKNOWN
         """The follower has synced all records below this offset, and they equal the leader's."""
         self.log_start_offset = UNKNOWN
-        """The follower has deleted all records below (KIP-107)."""
+        """The follower has deleted all records below this offset (KIP-107)."""
         self.last_caught_up_ms = caught_up_ms
         self.previous_fetch_ms: float | None = None
         self.previous_leader_end_offset = UNKNOWN
         self.left_ms: float | None = None
-        """When it stopped fetching this partition; None while it fetches."""
+        """The time at which the follower stopped fetching this partition, or None while it fetches."""
         self.is_disconnected = False
-        """Whether its connection has ended."""
+        """Whether the follower's connection has ended since its last fetch."""
         self.takes_records = True
-        """Whether its disk had space at its last fetch."""
+        """Whether the follower's disk had free space at its last fetch."""
 
     @property
     def has_fetched(self) -> bool:
-        """Whether it has fetched in this leader epoch."""
+        """Whether the follower has fetched in this leader epoch."""
         return self.broker_epoch != UNKNOWN
 
     def on_left(self, now_ms: float, *, is_disconnected: bool) -> None:
-        """The follower stopped fetching this partition."""
+        """Note that the follower has stopped fetching this partition. A repeated call keeps the earlier time."""
         self.left_ms = now_ms if self.left_ms is None else self.left_ms
         self.is_disconnected = self.is_disconnected or is_disconnected
 
@@ -58,12 +58,12 @@ class FollowerProgress:
         return self.left_ms is not None and now_ms - self.left_ms >= at_least_ms
 
     def is_silent(self, *, now_ms: float, for_ms: int) -> bool:
-        """Whether its last fetch is `for_ms` old. Before its first fetch, the time counts from the election."""
+        """Whether the follower has not fetched for `for_ms`. Before its first fetch, time counts from the election."""
         fetched_ms = self.last_caught_up_ms if self.previous_fetch_ms is None else self.previous_fetch_ms
         return fetched_ms is None or now_ms - fetched_ms >= for_ms
 
     def on_fetch(self, *, broker_epoch: int, fetch_offset: int, leader_end_offset: int, now_ms: float) -> None:
-        """Record a fetch: it acknowledges all records below `fetch_offset`, which may be lower than before."""
+        """Record a fetch, which acknowledges all records below `fetch_offset`. That offset may be lower than before."""
         assert broker_epoch >= self.broker_epoch, (broker_epoch, self.broker_epoch)
         assert fetch_offset <= leader_end_offset, (fetch_offset, leader_end_offset)
         if fetch_offset >= leader_end_offset:
@@ -77,11 +77,14 @@ class FollowerProgress:
         self.previous_leader_end_offset = leader_end_offset
 
     def is_caught_up(self, *, leader_end_offset: int, now_ms: float, lag_time_max_ms: int) -> bool:
-        """Whether it is at the leader's log end, or was within `lag_time_max_ms` (replica.lag.time.max.ms)."""
+        """Whether the follower is at the leader's log end, or was caught up within the last `lag_time_max_ms`.
+
+        That limit is usually `replica.lag.time.max.ms`.
+        """
         if self.log_end_offset >= leader_end_offset:
             return True
         return self.last_caught_up_ms is not None and now_ms - self.last_caught_up_ms <= lag_time_max_ms
 
     def is_stuck(self, *, leader_end_offset: int) -> bool:
-        """Whether it lacks records and its disk is full (S19)."""
+        """Whether the follower lacks records and can't fetch them, because its disk is full (S19)."""
         return not self.takes_records and self.log_end_offset < leader_end_offset

@@ -1,8 +1,9 @@
-"""Keeps the records of a damaged replica while it copies its leader's log (S18, S21).
+"""Keeps the log of a damaged replica while the replica copies its leader's log again (S18, S21).
 
-The leader may fail before the copy is complete, and the next one may lack records. So the damaged log moves to the cut
-tails. It is deleted once the new log has its last batch, and with that all earlier ones; else it stays as other tails
-do. A log is not kept if its copy would not fit beside it.
+The leader may fail before the copy is complete, and the next leader may lack records. So the damaged log is moved to
+the folder `cut-tails/` instead of being deleted. It is deleted once the new log has its last batch, and therefore all
+earlier batches. Otherwise it stays for as long as any other cut tail. A damaged log is not kept if the new copy would
+not fit on the disk beside it.
 """
 
 import contextlib
@@ -31,10 +32,15 @@ class KeptCopies:
         self._kept: dict[Key, _Kept] = {}
 
     def start_empty(self, replica: Replica) -> None:
-        """Empty the log of a damaged follower; raises OSError, RefusedError."""
+        """Empty the log of a damaged follower, and keep its records as a cut tail if possible.
+
+        Raise OSError or RefusedError if the log can't be emptied.
+        """
         log = replica.log
         size_bytes, last_batch = log.size_bytes, _batch_at(log, log.log_end_offset - 1)
-        may_be_a_backup = log.damaged_from == log.log_end_offset  # the operator's only copy, of which nothing is broken
+        # If only the log's end is missing, as in a folder from a backup, no record is broken. The log may be the
+        # operator's only copy, so it is kept even if space is short.
+        may_be_a_backup = log.damaged_from == log.log_end_offset
         keeps = may_be_a_backup or self._has_space(log)
         if not keeps:
             logger().error("damaged replica deleted, its copy needs the space", log=log.name, size_bytes=size_bytes)
@@ -43,7 +49,7 @@ class KeptCopies:
             self._kept[replica.key] = _Kept(folder, size_bytes, last_batch)
 
     def on_in_sync(self, replica: Replica) -> None:
-        """Delete the kept log of this replica if the new one has all of its records."""
+        """Delete the kept log of a replica that is in sync again, if the new log has all records of the kept log."""
         kept = self._kept.pop(replica.key, None)
         if kept is None or kept.last_batch is None or replica.log.damaged_from is not None:
             return
@@ -52,16 +58,17 @@ class KeptCopies:
             self._directories.remove_tail(replica.key, kept.folder)
 
     def forget(self, key: Key) -> None:
-        """The replica is gone; what was kept of it stays as other tails do."""
+        """Forget a replica that was removed. Its kept log stays for as long as any other cut tail."""
         self._kept.pop(key, None)
 
     def _has_space(self, log: PartitionLog) -> bool:
-        """Whether the disk takes a copy of this log, besides the other copies that are under way."""
+        """Whether the disk has space for a second copy of this log, besides the other copies that are under way."""
         needed_bytes = log.size_bytes + sum(kept.size_bytes for kept in self._kept.values())
         return log.disk.storage.free_bytes(log.disk.path) >= needed_bytes + log.disk.reserved_bytes
 
 
 def _batch_at(log: PartitionLog, offset: int) -> BatchIdentity | None:
+    """Return `batch_at(log, offset)`, or None if the disk can't be read."""
     with contextlib.suppress(RefusedError):
         return batch_at(log, offset)
     return None

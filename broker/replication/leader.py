@@ -1,14 +1,19 @@
-"""What the leader of a partition knows and decides, in one leader epoch (pure: no log, no clock, no socket).
+"""What the leader of a partition knows and decides in one leader epoch.
 
-It tracks each follower's progress, the high watermark and the in-sync replicas. Invariants:
-- S2: the high watermark is the smallest durable end offset of the *maximal* in-sync replicas (the committed ones and
-  those that may have joined without this leader knowing). It moves only if the committed ones are enough, which also
-  decides whether acks=all writes are admitted. It never goes back.
-- S4: a new leader epoch is a new `PartitionLeader`.
-- S7: a fetch counts only in this leader epoch, and only if the follower's log is a prefix of the leader's.
-- S8: a replica joins after a fetch in this epoch from the high watermark and the epoch's start offset or beyond, and
-  after the last change of the partition: it may have lost its disk since an earlier fetch (S3).
-- S9: a change request names the epochs that this leader knows, and for joiners the broker epoch of their last fetch.
+The leader tracks each follower's progress, the high watermark and the in-sync replicas. The module is pure: it changes
+no log, and uses no clock and no socket. Invariants:
+
+- S2: the high watermark is the smallest synced end among the *maximal* in-sync replicas. These are the committed
+  in-sync replicas, and the followers that may have joined without this leader knowing. The high watermark never goes
+  back. It moves only while there are enough committed in-sync replicas, and the same condition admits writes with
+  acks=all.
+- S4: each leader epoch gets a new `PartitionLeader`.
+- S7: a fetch counts only in this leader epoch, and only if the follower's log is a prefix of the leader's log.
+- S8: a follower joins only after a fetch in this epoch whose offset has reached both the high watermark and the epoch's
+  start offset. That fetch must come after the last change of the partition, because the follower may have lost its disk
+  since an earlier fetch (S3).
+- S9: a request to change the in-sync replicas names the epochs that this leader knows. For each joining follower it
+  names the broker epoch of that follower's last fetch.
 """
 
 from collections.abc import Callable
@@ -24,21 +29,30 @@ from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH, NO_OFFSET
 
 JOINER_AWAITED_MS: Final = 500
-"""The high watermark waits for a follower that is about to join until this long after its last fetch."""
+"""For how long after its last fetch the high watermark waits for a follower that is about to be in sync."""
 
 FOLLOWER_AWAY_MS: Final = 1_000
-"""A follower that has stopped fetching for this long may have another leader, since reconnecting takes less time."""
+"""After a follower has stopped fetching for this long, the leader suspects that the follower has another leader.
+
+A follower that only reconnects is back sooner.
+"""
 FOLLOWER_GONE_MS: Final = 2_000
-"""An in-sync replica leaves this long after its connection has ended; `replica.lag.time.max.ms` is for slow ones."""
+"""A follower is removed from the in-sync replicas this long after its connection has ended.
+
+`replica.lag.time.max.ms` applies to followers that are only slow.
+"""
 FOLLOWER_SILENT_MS: Final = 6_500
-"""A follower is silent after this long: a session reads all partitions every 5 s, also that of an idle follower."""
+"""A follower counts as silent after this long without a fetch.
+
+The time is above 5 s, because a fetch session reads all its partitions every 5 s, even if the follower is idle.
+"""
 
 EpochInService = Callable[[int], int | None]
-"""The epoch of a broker that is registered and in service; None for others."""
+"""Returns the broker epoch of the given broker if it is registered and in service, and None otherwise."""
 
 
 def no_broker_in_service(_broker_id: int) -> None:
-    """An `EpochInService` for a leader that has no image yet, so that no replica may join."""
+    """Return None for every broker. A leader without an image uses this `EpochInService`, so no replica may join."""
 
 
 def no_slow_disks() -> DiskSpeeds:
@@ -56,32 +70,35 @@ class FollowerFetch:
     last_fetched_epoch: int
     """The epoch of the record before `fetch_offset`; -1 for an empty log."""
     log_start_offset: int = UNKNOWN
-    """The follower's log start; -1 if unknown."""
+    """The follower's log start offset, or -1 if it is unknown."""
     takes_records: bool = True
-    """False if the follower's disk is full: it fetches no bytes, and writers must not wait for it (S19)."""
+    """False if the follower's disk is full.
+
+    The follower then gets no records, and writers must not wait for it (S19).
+    """
     is_read_again: bool = False
-    """Whether the leader reads again for a fetch that is waiting. That shows no new progress of the follower."""
+    """Whether this is a second read for a fetch that is still waiting. Such a read shows no new progress."""
 
 
 @dataclass(slots=True)
 class Acknowledged:
-    """The fetch counts: send the records from its offset on."""
+    """The verdict on a fetch that counts as an acknowledgement. The leader sends the records from its offset on."""
 
     high_watermark_moved: bool
     wants_change: bool
-    """Whether the follower may join the in-sync replicas or must leave them: request `wanted_change` soon."""
+    """Whether the follower may join the in-sync replicas or must leave them. If so, call `wanted_change` soon."""
 
 
 @dataclass(frozen=True, slots=True)
 class Diverging:
-    """The fetch does not count: the follower must truncate its log first (KIP-320)."""
+    """The verdict on a fetch that does not count, because the follower must first truncate its log (KIP-320)."""
 
     end: EpochEnd
 
 
 @dataclass(frozen=True, slots=True)
 class OutOfRange:
-    """The fetch does not count: the leader's log does not have its offset."""
+    """The verdict on a fetch that does not count, because its offset is not in the leader's log."""
 
     log_start_offset: int
     log_end_offset: int
@@ -92,7 +109,10 @@ FetchVerdict = Acknowledged | Diverging | OutOfRange
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FollowerState:
-    """A follower's state for operators; offsets are -1 and times None before its first fetch in this leader epoch."""
+    """A follower's progress, as operators see it. Its offsets are -1 until it has fetched in this leader epoch.
+
+    `last_caught_up_ms` is None if the follower was neither in sync at the election nor caught up since.
+    """
 
     broker_id: int
     log_end_offset: int
@@ -137,7 +157,7 @@ class PartitionLeader:
         epoch_in_service: EpochInService = no_broker_in_service,
         disk_speeds: Callable[[], DiskSpeeds] = no_slow_disks,
     ) -> None:
-        """The offsets are those of the leader's log now; `log_end_offset` is where this leader epoch starts."""
+        """Begin to lead. The offsets are the current offsets of the leader's log, and the epoch starts at its end."""
         assert broker_id == state.leader, (broker_id, state)
         assert broker_id in state.in_sync_replicas, (broker_id, state)
         assert high_watermark <= durable_end_offset <= log_end_offset, (high_watermark, durable_end_offset)
@@ -156,6 +176,7 @@ class PartitionLeader:
             if follower != broker_id
         }
         self._waited_for: dict[int, float] = {}
+        """The followers that are about to join, each with the time until which the high watermark waits for it."""
         self._take_state(state, min_in_sync_replicas)
         self._take_membership()
         self._advance()
@@ -166,7 +187,7 @@ class PartitionLeader:
 
     @property
     def in_sync_replicas(self) -> tuple[int, ...]:
-        """The committed in-sync replicas, by the latest image."""
+        """The in-sync replicas that the latest image names, without the followers that are only asked to join."""
         return self._state.in_sync_replicas
 
     @property
@@ -175,7 +196,7 @@ class PartitionLeader:
         return self._epoch_start_offset
 
     def is_deserted(self, now_ms: float) -> bool:
-        """Whether some electable replica has stopped fetching: it is down, disconnected, or has another leader."""
+        """Whether an electable replica has stopped fetching: it is down, disconnected or has another leader."""
         return any(
             one.has_left_for(FOLLOWER_AWAY_MS, now_ms=now_ms) or one.is_silent(now_ms=now_ms, for_ms=FOLLOWER_SILENT_MS)
             for one in self._followers.values()
@@ -183,12 +204,15 @@ class PartitionLeader:
         )
 
     def on_follower_left(self, broker_id: int, *, is_disconnected: bool, now_ms: float) -> None:
-        """A follower stopped fetching this partition; `is_disconnected`: its connection has ended."""
+        """Note that a follower has stopped fetching this partition.
+
+        `is_disconnected` says that its connection ended.
+        """
         if (follower := self._followers.get(broker_id)) is not None:
             follower.on_left(now_ms, is_disconnected=is_disconnected)
 
     def has_counted(self, broker_id: int, fetch_offset: int) -> bool:
-        """Whether this follower is in sync, and the last of its fetches that counted was from this offset."""
+        """Whether this follower is in sync, and its last counted fetch was from `fetch_offset`."""
         follower = self._followers.get(broker_id)
         return (
             follower is not None
@@ -197,7 +221,10 @@ class PartitionLeader:
         )
 
     def on_fetch_repeated(self, broker_id: int, *, now_ms: float) -> None:
-        """This follower has repeated its last fetch that counted, and the leader's log still ends at that offset."""
+        """Note that a follower is still caught up, because it has repeated its last counted fetch.
+
+        The caller has checked that the leader's log still ends at the offset of that fetch.
+        """
         follower = self._followers[broker_id]
         end_offset = follower.log_end_offset
         follower.on_fetch(
@@ -205,7 +232,7 @@ class PartitionLeader:
         )
 
     def follower_states(self) -> tuple[FollowerState, ...]:
-        """The followers in the order of their assignment."""
+        """Return the state of each follower, in the order of the partition's replicas."""
         return tuple(
             FollowerState(
                 broker_id=one.broker_id,
@@ -220,7 +247,7 @@ class PartitionLeader:
     # ---- progress of the replicas
 
     def on_synced(self, end_offset: int, *, now_ms: float) -> bool:
-        """The leader's log is durable up to `end_offset`; returns whether the high watermark moved."""
+        """Note that the leader's own log is synced up to `end_offset`, and return whether the high watermark moved."""
         if end_offset <= self._own_durable_end_offset:
             return False
         self._own_durable_end_offset = end_offset
@@ -243,8 +270,8 @@ class PartitionLeader:
     def on_fetch(self, fetch: FollowerFetch, log: ReplicaLog, *, now_ms: float) -> FetchVerdict:
         """Check and count a follower's fetch, which acknowledges all records below its offset (S2).
 
-        Raises RefusedError without counting: as `check_leader_epoch`, NOT_LEADER_OR_FOLLOWER for a broker without a
-        replica, STALE_BROKER_EPOCH for an older process of the broker (S9).
+        Raise RefusedError without counting the fetch: the errors of `check_leader_epoch`, NOT_LEADER_OR_FOLLOWER if the
+        broker has no replica, or STALE_BROKER_EPOCH if the fetch comes from an earlier start of the broker (S9).
         """
         self.check_leader_epoch(fetch.leader_epoch)
         follower = self._followers.get(fetch.broker_id)
@@ -264,6 +291,7 @@ class PartitionLeader:
         return self._judge(follower, fetch, log, now_ms)
 
     def _judge(self, follower: FollowerProgress, fetch: FollowerFetch, log: ReplicaLog, now_ms: float) -> FetchVerdict:
+        """Count the fetch if the follower's log is a prefix of the leader's log. Otherwise return why it is not."""
         offset, epoch = fetch.fetch_offset, fetch.last_fetched_epoch
         if offset < log.log_start_offset or is_older_than_history(log, fetch_offset=offset, last_fetched_epoch=epoch):
             return OutOfRange(log.log_start_offset, log.log_end_offset)
@@ -287,10 +315,14 @@ class PartitionLeader:
         return self._count(follower, log.log_end_offset, now_ms)
 
     def end_of_epoch(self, log: ReplicaLog, epoch: int) -> EpochEnd:
-        """The largest epoch <= `epoch` and its end offset in this log (OffsetsForLeaderEpoch); (-1, -1) if unknown."""
+        """Return the largest epoch in `log` that is at most `epoch`, and its end offset (OffsetsForLeaderEpoch).
+
+        The result is (-1, -1) if `epoch` is -1 or above this leader's epoch.
+        """
         return end_of_epoch(log, epoch, leader_epoch=self.leader_epoch, epoch_start_offset=self._epoch_start_offset)
 
     def _count(self, follower: FollowerProgress, leader_end_offset: int, now_ms: float) -> Acknowledged:
+        """Move the high watermark after a valid fetch, and find out whether the follower should join or leave."""
         self._wait_no_longer(now_ms)
         if follower.broker_id in self.maximal_in_sync_replicas:
             must_leave = follower.is_stuck(leader_end_offset=leader_end_offset) and not self._changes.is_pending
@@ -301,7 +333,10 @@ class PartitionLeader:
         return Acknowledged(high_watermark_moved=self._advance(), wants_change=wants_change)
 
     def _wait_for(self, follower: FollowerProgress, leader_end_offset: int, now_ms: float) -> None:
-        """Hold the high watermark back briefly for a follower that is close, which could never reach it under load."""
+        """Hold the high watermark back for a short time if a follower that is not in sync has almost caught up.
+
+        Under load the high watermark moves with every fetch, so the follower could otherwise never reach it and join.
+        """
         is_close = follower.is_caught_up(
             leader_end_offset=leader_end_offset, now_ms=now_ms, lag_time_max_ms=JOINER_AWAITED_MS
         )
@@ -317,7 +352,7 @@ class PartitionLeader:
             del self._waited_for[broker_id]
 
     def _is_in_service(self, follower: FollowerProgress) -> bool:
-        """Whether it is in service in the broker epoch of its last fetch (S9)."""
+        """Whether the follower's broker is in service, with the same broker epoch as in its last fetch (S9)."""
         return follower.has_fetched and self._epoch_in_service(follower.broker_id) == follower.broker_epoch
 
     def _is_welcome(self, follower: FollowerProgress) -> bool:
@@ -329,9 +364,10 @@ class PartitionLeader:
         )
 
     def _is_too_slow(self, broker_id: int, staying: tuple[int, ...]) -> bool:
-        """Whether the follower's disk is slow, and enough of the replicas that are `staying` in sync are much faster.
+        """Whether the follower's disk is so slow that the follower should not be in sync (L4).
 
-        Replicas that are only about to join, or that a reassignment will remove, do not count (L4).
+        That is so if enough of the replicas in `staying` are much faster. Replicas that are only about to join, or that
+        a reassignment will remove, do not count.
         """
         speeds, state = self._disk_speeds(), self._state
         if broker_id not in speeds.slow_ids:
@@ -374,11 +410,11 @@ class PartitionLeader:
     # ---- in-sync replicas
 
     def wanted_change(self, *, log_end_offset: int, now_ms: float) -> ChangeInSyncReplicas | None:
-        """The due change of the in-sync replicas; None if there is none. It counts as requested from now on (S2, S9).
+        """Return the change of the in-sync replicas that is due, or None. The change counts as requested (S2, S9).
 
-        Call it after a fetch with `wants_change`, after a refused or unanswered request, and every half
-        `replica.lag.time.max.ms`, to notice silent followers. The high watermark may move. `log_end_offset`: of the
-        leader's log now.
+        Call this method after a fetch with `wants_change`, and after a request that was refused or not answered. Also
+        call it every half `replica.lag.time.max.ms`, so that silent followers are noticed. The call may move the high
+        watermark. `log_end_offset` is the current end of the leader's log.
         """
         self._wait_no_longer(now_ms)
         self._advance()
@@ -392,6 +428,8 @@ class PartitionLeader:
         wanted = tuple(
             broker_id for broker_id in able if broker_id == self.broker_id or not self._is_too_slow(broker_id, able)
         )
+        # While an unanswered request may still take effect, even the unchanged set is requested, because only a newer
+        # partition epoch ends that doubt.
         if wanted == self._in_sync_order(self._state.in_sync_replicas) and not self._changes.has_unknown:
             return None
         for joiner in set(wanted).difference(self._state.in_sync_replicas):
@@ -408,21 +446,21 @@ class PartitionLeader:
         return change
 
     def on_change_refused(self, code: ErrorCode, *, partition_epoch: int) -> None:
-        """Stop counting the joiners of a change that the controller refused; the high watermark may move.
+        """Stop waiting for the joining followers of a change that the controller refused. The high watermark may move.
 
-        They still count if the refusal may mean that the partition has changed meanwhile, or if an earlier request that
-        named them may still take effect (KIP-497).
+        The leader keeps waiting for these followers if the refusal may mean that the partition has changed meanwhile,
+        or if an earlier request that named them may still take effect (KIP-497).
         """
         self._changes.on_refused(code, partition_epoch=partition_epoch)
         self._take_membership()
         self._advance()
 
     def on_change_unknown(self, *, partition_epoch: int) -> None:
-        """The answer was lost: the joiners count until the image shows the outcome."""
+        """Note that the answer to a change was lost. Its joining followers count until an image shows the outcome."""
         self._changes.on_unknown(partition_epoch=partition_epoch)
 
     def on_partition_change(self, state: Partition, *, min_in_sync_replicas: int) -> bool:
-        """Take over the state from an image, unless it is older; returns whether the high watermark moved."""
+        """Adopt the partition's state from an image, unless it is older. Return whether the high watermark moved."""
         if state.partition_epoch < self.partition_epoch or state.leader_epoch < self.leader_epoch:
             return False
         assert state.leader_epoch == self.leader_epoch, "S4: another leader epoch is another PartitionLeader"
@@ -455,16 +493,21 @@ class PartitionLeader:
         self._state = state
         self._min_in_sync_replicas = min_in_sync_replicas
         self.has_enough_in_sync = len(state.in_sync_replicas) >= state.in_sync_replicas_needed(min_in_sync_replicas)
-        """Whether acks=all writes are admitted and the high watermark moves; otherwise NOT_ENOUGH_REPLICAS (S2)."""
+        """Whether enough replicas are in sync for the high watermark to move (S2).
+
+        If not, writes with acks=all are refused with NOT_ENOUGH_REPLICAS.
+        """
         self.electable_replicas = {*state.in_sync_replicas, *state.eligible_leader_replicas} - {self.broker_id}
         """The other replicas that may be elected."""
 
     def _take_membership(self) -> None:
+        """Compute the maximal in-sync replicas, and keep in `_waited_for` only the followers outside that set."""
         self.maximal_in_sync_replicas = frozenset(self._state.in_sync_replicas) | self._changes.broker_ids
         for broker_id in self._waited_for.keys() - (self._followers.keys() - self.maximal_in_sync_replicas):
             del self._waited_for[broker_id]
 
     def _belongs(self, follower: FollowerProgress, leader_end_offset: int, now_ms: float) -> bool:
+        """Whether the follower should stay in the in-sync replicas or, if it is not in sync, may join them."""
         if follower.broker_id not in self._state.in_sync_replicas:
             return self._may_join(follower)
         if follower.is_disconnected and follower.has_left_for(FOLLOWER_GONE_MS, now_ms=now_ms):
@@ -474,7 +517,10 @@ class PartitionLeader:
         )
 
     def _in_sync_order(self, of: tuple[int, ...] | None = None) -> tuple[int, ...]:
-        """Replicas in the order of their assignment; unassigned ones never join."""
+        """Return the assigned replicas in the order of their assignment. With `of`, return only those that are in it.
+
+        A broker that is not assigned is left out, so it never joins the in-sync replicas.
+        """
         assigned = (broker_id for broker_id in self._state.replicas)
         return tuple(broker_id for broker_id in assigned if of is None or broker_id in of)
 

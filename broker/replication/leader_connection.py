@@ -1,7 +1,8 @@
 """A connection to the replication listener of another broker.
 
-Only the answer to the request in flight is used (S11); bytes that don't parse close the connection. Network errors are
-OSErrors (`ConnectionError`, `TimeoutError`). In a cluster with a secret the connection proves which broker this is.
+Only the answer to the request in flight is used (S11). Bytes that can't be parsed close the connection. Network errors
+are raised as OSError (`ConnectionError`, `TimeoutError`). If the cluster has a secret, this broker logs in with it to
+prove its id.
 """
 
 import asyncio
@@ -27,7 +28,7 @@ LOGIN_RETRY_S: Final = 0.5
 
 
 class LeaderConnection(asyncio.BufferedProtocol):
-    """Created by `open_connection`; one request in flight at a time."""
+    """A connection that sends one Kafka request at a time to another broker. `open_connection` creates it."""
 
     def __init__(self, client_id: str, buffers: ReceiveBuffers) -> None:
         self._wire = ClientConnection(client_id, buffers=buffers)
@@ -37,13 +38,16 @@ class LeaderConnection(asyncio.BufferedProtocol):
         self._sent_s = 0.0
         self._timeout_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
-        """One timer serves many requests, since a new timer for each would cost as much as encoding the request."""
+        """The timer for the timeout of requests.
+
+        One timer serves many requests, because a new timer for each would cost as much as encoding the request.
+        """
         self._login_due_s: float | None = 0.0
-        """When to try the next login; None once this connection has logged in."""
+        """The loop time of the next attempt to log in, or None once this connection has logged in."""
 
     @property
     def is_waiting(self) -> bool:
-        """Whether a request is in flight. `waiting_s` can't say so: it is 0 until the loop's clock ticks."""
+        """Whether a request is in flight. `waiting_s` can't show that, because it is 0 until the loop's clock ticks."""
         return self._in_flight is not None
 
     @property
@@ -78,7 +82,7 @@ class LeaderConnection(asyncio.BufferedProtocol):
         self._timer = self._loop.call_at(self._sent_s + self._timeout_s, self._on_timer, self._sent_s)
 
     def _on_timer(self, sent_s: float) -> None:
-        """Handle the timeout of the request sent at `sent_s`. By now a later request may be in flight instead."""
+        """Fail the request that was sent at `sent_s`. If a later request is in flight instead, set the timer for it."""
         self._timer = None
         if self._in_flight is None:
             return
@@ -89,7 +93,11 @@ class LeaderConnection(asyncio.BufferedProtocol):
             self.close()
 
     async def log_in(self, node_id: int, secret: bytes) -> None:
-        """Prove this node's id to the leader, once the cluster has a secret and the leader knows it. Raises OSError."""
+        """Prove this node's id to the leader with the cluster's secret, and check that the leader knows the secret too.
+
+        Do nothing if the connection has logged in or there is no secret. If the leader does not accept logins yet,
+        return without one, and try again at a call after `LOGIN_RETRY_S`. Raise OSError if the login fails.
+        """
         if self._login_due_s is None or not secret:
             return
         now_s = self._loop.time()
@@ -110,7 +118,10 @@ class LeaderConnection(asyncio.BufferedProtocol):
         self._login_due_s = None
 
     async def switch_to(self, mechanism: str) -> asyncio.Transport:
-        """Agree on another protocol after the login, and give up the transport for it. Raises OSError."""
+        """Switch this logged-in connection to the protocol that `mechanism` names, and return its transport.
+
+        The caller owns the transport from then on. Raise OSError if there was no login or the other broker refuses.
+        """
         if self._login_due_s is not None:
             raise ConnectionRefusedError("the login is not possible yet")
         answer = await self._ask_latest(ApiKey.SASL_HANDSHAKE, SaslHandshakeRequest(mechanism))
@@ -162,9 +173,10 @@ class LeaderConnection(asyncio.BufferedProtocol):
 async def open_connection(
     at: Endpoint, *, client_id: str, leader_id: int, tls: ssl.SSLContext | None, buffers: ReceiveBuffers | None = None
 ) -> LeaderConnection:
-    """Connect; raises OSError, which includes `ssl.SSLError` and TimeoutError. Answers are received into `buffers`.
+    """Connect to the replication listener of broker `leader_id`. Answers are received into `buffers`.
 
-    With TLS the peer must have the certificate of broker `leader_id`, or one for its host that names no broker.
+    With TLS, the peer must have the certificate of that broker, or a certificate for its host that names no broker.
+    Raise OSError, which includes `ssl.SSLError` and TimeoutError.
     """
     try:
         transport, connection = await connect(

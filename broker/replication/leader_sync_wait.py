@@ -15,7 +15,7 @@ from broker.errors import OutcomeUnknownError
 from broker.replication.replica import Replica
 
 LEADER_SYNC_S_MAX: Final = 5.0
-"""A disk that takes longer is about to fail; the answer then has only synced records."""
+"""The longest wait for the leader's sync. A slower disk is about to fail, and the answer has only synced records."""
 
 
 async def wait_for_leader_syncs(

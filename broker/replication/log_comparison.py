@@ -1,8 +1,9 @@
-"""Compares a log with its leader's by content before it follows, if it may come from a restored backup (S6, S22).
+"""Compares a replica's log with its leader's log by content, if the log may come from a restored backup (S6, S22).
 
-Leader epochs do not find such a divergence: after a restore, the cluster may have given the same epoch to another
-leader. Two logs that have one identical batch are equal up to it, so a binary search finds the last such batch. All
-later records are set aside (S21). Compaction can make equal batches differ, and then more is set aside than needed.
+The replica follows only after the comparison. Leader epochs can't find such a divergence, because after a restore the
+cluster may have given the same epoch to another leader. Two logs that share an identical batch are equal up to that
+batch, so a binary search finds the last shared batch. All later records are set aside (S21). Compaction can make equal
+batches differ, and then more records are set aside than necessary.
 """
 
 import asyncio
@@ -27,7 +28,10 @@ Key = tuple[UUID, int]
 
 
 def batch_at(log: PartitionLog, offset: int) -> BatchIdentity | None:
-    """The batch at or after an offset; None if there is none, or if it is damaged."""
+    """Return the identity of the batch at or after `offset`, or None if there is no such batch or it is damaged.
+
+    Raise KAFKA_STORAGE_ERROR if the disk can't be read.
+    """
     try:
         found = log.read(offset, max_bytes=1, upper_offset=log.log_end_offset)
     except RefusedError as refused:
@@ -46,22 +50,22 @@ def batch_at(log: PartitionLog, offset: int) -> BatchIdentity | None:
 
 
 class LogComparisons:
-    """Compares one log at a time; `run` it as a task."""
+    """Compares replicas' logs with their leaders' logs, one log at a time. Start `run` as a task."""
 
     def __init__(self, quorum: MetadataQuorum, *, on_compared: Callable[[Key, int], None]) -> None:
-        """`on_compared` gets the partition, and the leader epoch in which it was compared."""
+        """`on_compared` is called after each comparison, with the partition and the comparison's leader epoch."""
         self._quorum = quorum
         self._on_compared = on_compared
         self._wanted: dict[Key, tuple[Replica, Partition]] = {}
         self._has_work = asyncio.Event()
 
     def begin(self, replica: Replica, state: Partition) -> None:
-        """Compare this replica, which does not follow meanwhile, with its leader."""
+        """Schedule the comparison of this replica with its leader. The replica must not follow until that has ended."""
         self._wanted[replica.key] = replica, state
         self._has_work.set()
 
     def cancel(self, key: Key) -> None:
-        """Leave the replica as it is, since its role has changed."""
+        """Drop the comparison of a replica whose role has changed, and leave its log as it is."""
         self._wanted.pop(key, None)
 
     async def run(self) -> None:
@@ -85,6 +89,7 @@ class LogComparisons:
                 return
             if end_offset < replica.log.log_end_offset:
                 replica.truncate_to(end_offset, may_be_committed=True)
+        # The replica stays in `_wanted`, so `run` tries again.
         except (QuorumError, OSError):
             return
         except RefusedError as refused:
@@ -95,10 +100,11 @@ class LogComparisons:
         self._on_compared(key, state.leader_epoch)
 
     async def _common_end(self, key: Key, wanted: tuple[Replica, Partition]) -> int:
-        """The end of the last batch that the leader has too, else the log's start."""
+        """Return the end offset of the last batch that the leader has too, or the log's start if there is none."""
         log, leader_id = wanted[0].log, wanted[1].leader
         common_end = low = log.log_start_offset
         high = log.log_end_offset
+        # The search begins with the last batch, so a log that has not diverged needs only one question.
         offset = high - 1
         while low < high and self._wanted.get(key) is wanted:
             own = batch_at(log, offset)

@@ -1,13 +1,15 @@
-"""A partition's replica on this broker: the appends and fetches of clients, coordinators and followers.
+"""A partition's replica on this broker, with the appends and fetches of clients, coordinators and followers.
 
 Appends and fetches are refused unless this broker leads the partition. An append is checked, stamped, written and
-synced, and answered when the high watermark passes it. Invariants:
-- S2/S12: clients read only below the high watermark; T1: with `committed_only`, below the last stable offset.
-- S4/S7: a batch carries the leader epoch of its append. If the leadership ends before the batch is committed, the
-  append still succeeds if the next leader has the batch and commits it. Otherwise its outcome is unknown, not failed
-  (S15).
-- S23: the coroutines confirm the leadership before they refuse by the log's end; callers of `append_now` and
-  `fetch_now` must do that themselves.
+synced, and is answered when the high watermark passes it. Invariants:
+
+- S2, S12: clients read only below the high watermark.
+- T1: with `committed_only`, clients read only below the last stable offset.
+- S4, S7: a batch carries the leader epoch of its append. If the leadership ends before the batch is committed, the
+  append still succeeds if the next leader has the batch and commits it. Otherwise the append's outcome is unknown, and
+  is not reported as a failure (S15).
+- S23: before the coroutines give a refusal that depends on the log's end, they confirm that this broker still leads.
+  Callers of `append_now` and `fetch_now` must do that themselves.
 - R4: below the start of a tiered log, a read waits for the store or fails with a retriable error.
 """
 
@@ -43,7 +45,7 @@ ACKS_NONE: Final = 0
 ACKS_LEADER: Final = 1
 ACKS_ALL: Final = -1
 STORE_WAIT_MS: Final = 8_000
-"""How long a read waits for the store. A download goes on after that, so that the next read finds it."""
+"""How long a read waits for the store. The download goes on after that, so that the next read finds the records."""
 STORE_POLL_S: Final = 0.5
 
 
@@ -64,10 +66,13 @@ class Replica(ReplicaRole):
         checked: CheckedBatches | None = None,
         in_transaction: bool = False,
     ) -> AppendResult:
-        """Append whole record batches; with acks=-1, return when they are committed.
+        """Append whole record batches. With `acks=-1`, return only when they are committed.
 
-        `in_transaction`: the caller has verified the transaction; otherwise transactional batches are refused.
-        Raises RefusedError (nothing was written), or OutcomeUnknownError with acks=-1 (written, not yet committed).
+        `in_transaction` says that the caller has verified the transaction. Without it, transactional batches are
+        refused. `checked` is the result of `check_append`, if the caller already has it.
+
+        Raise RefusedError if nothing was written. Raise OutcomeUnknownError if the disk failed, or if the batches were
+        written with `acks=-1` but not committed in time.
         """
         try:
             appended = self.append_now(
@@ -81,7 +86,8 @@ class Replica(ReplicaRole):
             if acks == ACKS_ALL and self.log.high_watermark <= appended.last_offset:
                 await self._wait_until_committed(appended, timeout_ms)
             return appended
-        # Not in the handler above: compiled code shares the exception that is being handled with all other tasks.
+        # The confirmation (S23) is awaited outside the `except` block, because compiled code shares the exception that
+        # is being handled with all other tasks.
         await self.confirm()
         raise final.pop()
 
@@ -94,9 +100,10 @@ class Replica(ReplicaRole):
         checked: CheckedBatches | None = None,
         in_transaction: bool = False,
     ) -> AppendResult:
-        """`append` without the wait: with acks=-1 the answer is due when `safe_key` passes the last offset.
+        """Append as `append` does, but without waiting for the commit.
 
-        Raises as `append`, and OutcomeUnknownError if the disk fails while writing.
+        With `acks=-1` the caller must wait until the purgatory's `safe_key` passes the last offset. Raise RefusedError
+        if nothing was written, and OutcomeUnknownError if the disk fails during the write.
         """
         log = self.log
         needs_all = acks == ACKS_ALL
@@ -120,6 +127,7 @@ class Replica(ReplicaRole):
         if expected_offset is not None and expected_offset != log.log_end_offset:
             fault = fault or ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=log.log_end_offset)
         try:
+            # A retry of a batch that is already in the log gets its first offsets, even if it has a fault by now.
             if fault is not None and not log.duplicate_of(batches):
                 raise fault
             appended = log.append(buffer, batches, leader_epoch=leader.leader_epoch, now_ms=now_ms)
@@ -132,7 +140,10 @@ class Replica(ReplicaRole):
         return self._announce(appended)
 
     def _note_refused(self, buffer: bytearray | memoryview, refused: RefusedError) -> None:
-        """Remember a refused batch, so that its producer's next batches in flight cannot overtake its retry (S1)."""
+        """Note a refused write for health (H2) and for the state of the log's producers.
+
+        The log remembers the batch, so that its producer's next batches in flight can't overtake the retry (S1).
+        """
         if self.is_leader and not isinstance(refused, MirrorStateError):
             self._context.unserved.on_refusal(self.name, refused.message, now_ms=self._now_ms())
         with suppress(RefusedError):
@@ -141,15 +152,20 @@ class Replica(ReplicaRole):
                 self.log.known_producers().note_refused(batch)
 
     def append_offsets(self, buffer: bytearray | memoryview) -> AppendResult:
-        """`append_now` with acks=all for a group coordinator's transactional batches, which have no sequences."""
+        """Append a group coordinator's transactional batches, which have no sequences.
+
+        It is `append_now` with acks=all.
+        """
         batches = check_batches(buffer, max_batch_bytes=self.log.config.max_message_bytes, has_sequences=False)
         assert all(batch.is_transactional and batch.base_sequence < 0 for batch in batches)
         return self.append_now(buffer, acks=ACKS_ALL, checked=CheckedBatches(batches, None), in_transaction=True)
 
     def append_marker(self, marker: Marker, *, bumps_epoch: bool = False) -> AppendResult:
-        """`append_now` with acks=all for a marker; also raises INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED.
+        """Append a transaction's marker, as `append_now` does with acks=all.
 
-        `bumps_epoch`: the marker has a higher epoch than its transaction, so it must not end one of its own epoch.
+        `bumps_epoch` says that the marker has a higher producer epoch than its transaction, so it must not end a
+        transaction of its own epoch. Raise as `append_now`, and also INVALID_PRODUCER_EPOCH or
+        TRANSACTION_COORDINATOR_FENCED.
         """
         leader = self._require_leader()
         check_write(leader, self._context, self.log, needs_all=True, is_handing_over=self._holds_writes)
@@ -164,9 +180,10 @@ class Replica(ReplicaRole):
     async def append_copied(
         self, buffer: bytearray, batches: list[RecordBatch], *, expected_offset: int, timeout_ms: int
     ) -> int:
-        """Append checked batches, maybe none, at their own offsets; returns the log's end when it is committed.
+        """Append checked batches at the offsets that they already have, and return the log's end once it is committed.
 
-        Raises as `append`, and MirrorStateError unless the topic has `mirror.source`.
+        A mirror or a restore writes this way, and `batches` may be empty. Raise as `append`, and MirrorStateError
+        unless the topic has `mirror.source`.
         """
         log, leader = self.log, self._require_leader()
         if not log.config.mirror_source:
@@ -216,12 +233,13 @@ class Replica(ReplicaRole):
         try:
             reached = await self._context.purgatory.wait_for(self.safe_key, threshold, timeout_ms=timeout_ms)
         except OutcomeUnknownError as lost:
+            # All waiters of the key get the same exception object, so each raises a copy.
             raise OutcomeUnknownError(lost.code, lost.message) from None
         if not reached:
             raise self.commit_timeout_error(appended, timeout_ms=timeout_ms)
 
     def commit_timeout_error(self, appended: AppendResult, *, timeout_ms: int) -> OutcomeUnknownError:
-        """The error for a writer with acks=all at its timeout: the records may be kept or not (S15)."""
+        """Return the error for a write with acks=all that has timed out. Its records may or may not be kept (S15)."""
         self.note_uncommitted(appended.last_offset, waited_ms=timeout_ms)
         enough = self.has_enough_in_sync
         return OutcomeUnknownError(
@@ -232,7 +250,7 @@ class Replica(ReplicaRole):
         )
 
     def note_uncommitted(self, offset: int, *, waited_ms: float) -> None:
-        """Note that a writer has waited for this offset until its timeout, so that health can say it (H2)."""
+        """Note that a writer timed out waiting for the commit of `offset`, so that health can report it (H2)."""
         leader_epoch = self.leader_epoch
 
         def is_ongoing() -> bool:
@@ -253,11 +271,14 @@ class Replica(ReplicaRole):
         committed_only: bool = False,
         max_offsets: int = ALL_OFFSETS,
     ) -> Fetched:
-        """Whole batches, starting with the one that holds `offset`; at least one if there is one.
+        """Return whole batches, starting with the batch that holds `offset`. Return at least one if there is any.
 
-        Waits up to `timeout_ms` for `min_bytes`, unless a maximum or the end of a segment limits the answer.
-        Raises RefusedError: OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`, with both bounds), NOT_LEADER_OR_FOLLOWER,
-        or `StoreUnavailableError`: it also waits for the store, since an empty answer would mean the end.
+        Wait up to `timeout_ms` for `min_bytes`, unless a maximum or the end of a segment limits the answer. Records
+        that are only in the store are waited for even without a timeout, because an empty answer would look like the
+        end of the partition.
+
+        Raise RefusedError: OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`, with both bounds), NOT_LEADER_OR_FOLLOWER, or
+        `StoreUnavailableError`.
         """
         if offset > self.log.log_end_offset and self.is_leader:
             await self.confirm()
@@ -270,6 +291,7 @@ class Replica(ReplicaRole):
             )
         deadline_ms = began_ms + timeout_ms
         while len(fetched.slice.data) < min(min_bytes, max_bytes):
+            # The log has more readable records than the answer could take, so waiting would add nothing.
             if fetched.slice.next_offset < (fetched.last_stable_offset if committed_only else fetched.high_watermark):
                 break
             left_ms = deadline_ms - self._context.clock.monotonic_ms()
@@ -312,12 +334,13 @@ class Replica(ReplicaRole):
         committed_only: bool = False,
         max_offsets: int = ALL_OFFSETS,
     ) -> Fetched:
-        """The records from `offset` up to the high watermark, without waiting; an epoch of -1 is not checked.
+        """Return the records from `offset` up to the high watermark, without waiting. An epoch of -1 is not checked.
 
-        `committed_only`: up to the last stable offset, with the aborted transactions (see `visible_batches`).
-        `max_offsets`: end with the batch that reaches so far beyond `offset`. Records that are only in the store come
-        with a later call, after `high_watermark_key` has changed.
-        Raises RefusedError as `fetch`, and FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH.
+        With `committed_only`, read up to the last stable offset and list the aborted transactions (see
+        `visible_batches`). The answer ends with the batch that reaches `max_offsets` beyond `offset`. Records that are
+        only in the store and not downloaded yet come with a later call, after `high_watermark_key` has changed.
+
+        Raise RefusedError as `fetch` does, and also FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH.
         """
         leader = self._require_leader(current_leader_epoch)
         log = self.log
@@ -369,12 +392,15 @@ class Replica(ReplicaRole):
         takes_records: bool = True,
         is_read_again: bool = False,
     ) -> Fetched:
-        """Record that broker `broker_id` holds all records below `fetch_offset` durably (S2), and return the next ones.
+        """Note that a follower has synced all records below `fetch_offset` (S2), and return the next records.
 
-        The caller has checked that the request comes from that broker in its registered epoch (S9). Never waits: for
-        more records, wait until `log_end_key` reaches `fetch_offset + 1` and pass `is_read_again`. Raises RefusedError:
-        NOT_LEADER_OR_FOLLOWER (also for a broker without a replica), FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH,
-        STALE_BROKER_EPOCH, OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`), KAFKA_STORAGE_ERROR, CORRUPT_MESSAGE.
+        The caller has checked that the request comes from that broker in its registered epoch (S9). This method never
+        waits. For more records, wait until `log_end_key` reaches `fetch_offset + 1`, and call again with
+        `is_read_again`.
+
+        Raise RefusedError: NOT_LEADER_OR_FOLLOWER (also for a broker without a replica), FENCED_LEADER_EPOCH,
+        UNKNOWN_LEADER_EPOCH, STALE_BROKER_EPOCH, OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`), KAFKA_STORAGE_ERROR or
+        CORRUPT_MESSAGE.
         """
         leader = self._require_leader(current_leader_epoch)
         log = self.log
@@ -423,34 +449,40 @@ class Replica(ReplicaRole):
         )
 
     def on_fetch_repeated(self, broker_id: int) -> None:
-        """A follower that `is_up_to_end` has fetched again, which shows only that it still follows (S7)."""
+        """Note that a follower has fetched again, and so still follows this leader (S7).
+
+        Call it only if `is_up_to_end` is true for that fetch.
+        """
         self._require_leader().on_fetch_repeated(broker_id, now_ms=self._now_ms())
 
     def end_offset_for_epoch(self, leader_epoch: int, *, current_leader_epoch: int = NO_EPOCH) -> EpochEnd:
-        """The end of `leader_epoch` in this log, (-1, -1) if unknown (OffsetsForLeaderEpoch, KIP-101).
+        """Return where `leader_epoch` ends in this log, or (-1, -1) if unknown (OffsetsForLeaderEpoch, KIP-101).
 
-        Raises RefusedError: NOT_LEADER_OR_FOLLOWER, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
+        Raise RefusedError: NOT_LEADER_OR_FOLLOWER, FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH.
         """
         return self._require_leader(current_leader_epoch).end_of_epoch(self.log, leader_epoch)
 
     def offset_for_timestamp(self, timestamp_ms: int, *, committed_only: bool = False) -> TimestampOffset | None:
-        """The first readable record of the log at or after `timestamp_ms`; None if there is none.
+        """Return the first readable record of the local log at or after `timestamp_ms`, or None if there is none.
 
-        The store is left out: see `find_timestamp`.
+        `find_timestamp` searches the store too.
         """
         self._require_leader()
         upper_offset = self.log.readable_end_offset(committed_only=committed_only)
         return self.log.offset_for_timestamp(timestamp_ms, upper_offset=upper_offset)
 
     def may_be_in_store(self, timestamp_ms: int) -> bool:
-        """Whether a record at or after this time may be below the log's start."""
+        """Whether the store may have a record at or after `timestamp_ms` that is no longer in the local log."""
         if self.awaits_store or not self.log.config.is_tiered:
             return self.awaits_store
         newest_ms = freed_newest_ms(self.log, self.store.stored(self.log))
         return newest_ms is None or newest_ms >= max(timestamp_ms, 0)
 
     async def find_timestamp(self, timestamp_ms: int, *, committed_only: bool = False) -> TimestampOffset | None:
-        """The partition's first readable record at or after `timestamp_ms` (ListOffsets); raises as `fetch`."""
+        """Return the partition's first readable record at or after `timestamp_ms`, in the store or the log, or None.
+
+        This is the search of ListOffsets. Raise as `fetch` does.
+        """
         searched_to = 0
         while searched_to < self.log.log_start_offset and self.may_be_in_store(timestamp_ms):
             self._require_leader()

@@ -1,8 +1,8 @@
-"""What all replicas of a broker share, and the errors for clients of a leader that may have been replaced.
+"""What all replicas of a broker share, and the errors for the clients of a leader that may have been replaced.
 
-Such a leader cannot commit a write (S2, S7), but it could refuse one wrongly: its own log end may be out of date, and
-the new leader might accept the request. So it sends the client to look for the leader instead: at once if its session
-has ended, and otherwise if it can't confirm that it still leads (S23).
+A replaced leader can't commit a write (S2, S7), but it could wrongly refuse a request, because its log end may be out
+of date and the new leader might accept that request. So it sends the client to look for the leader instead. It does so
+at once if its session has ended, and otherwise if it can't confirm that it still leads (S23).
 """
 
 import asyncio
@@ -25,7 +25,10 @@ from metadata.requests import InSyncReplicasChange
 from wire.errors import ErrorCode, RefusedError
 
 BY_THE_LOG_END: Final = frozenset({ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.OFFSET_OUT_OF_RANGE})
-"""Refusals that depend on the leader's log end and that clients take as final, like that of an `expected_offset`."""
+"""The error codes that depend on the leader's log end and that clients take as final.
+
+A mismatch of `expected_offset` is such a refusal too, but is recognised by its class.
+"""
 _FINAL_FOR_WRITERS: Final = BY_THE_LOG_END | {ErrorCode.DUPLICATE_SEQUENCE_NUMBER, ErrorCode.INVALID_TXN_STATE}
 
 
@@ -44,7 +47,7 @@ class Leadership(NamedTuple):
 
 
 class LeadingReplica(Protocol):
-    """A `Replica`, as its callbacks use it."""
+    """The part of a `Replica` that the callbacks of `ReplicaContext` use."""
 
     log: PartitionLog
 
@@ -58,7 +61,7 @@ class LeadingReplica(Protocol):
     def is_leader(self) -> bool: ...
 
     def wanted_in_sync_change(self) -> InSyncReplicasChange | None:
-        """The due change; it counts as requested from now on."""
+        """Return the change of the in-sync replicas that is due, or None. It counts as requested from this call on."""
 
     def on_in_sync_change_refused(self, change: InSyncReplicasChange, code: ErrorCode) -> None: ...
 
@@ -67,38 +70,48 @@ class LeadingReplica(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaContext:
-    """The same for all replicas of a broker."""
+    """The settings, services and callbacks that all replicas of a broker share."""
 
     broker_id: int
     clock: Clock
     purgatory: AsyncPurgatory
     lag_time_max_ms: int
     epoch_in_service: EpochInService
-    """From the latest image: which brokers may join in-sync replicas, and in which broker epoch."""
+    """Returns a broker's epoch if the latest image has it in service. Only such a broker may become in sync."""
     on_in_sync_change_wanted: Callable[[LeadingReplica], None]
-    """The leader's in-sync replicas may have to change: request `wanted_in_sync_change` soon."""
+    """Called when a leader's in-sync replicas may have to change. The callee asks `wanted_in_sync_change` soon."""
     on_follower_disconnected: Callable[[LeadingReplica], None]
-    """As `on_in_sync_change_wanted`, but only if the follower does not return within `FOLLOWER_GONE_MS`."""
+    """Called when a follower's connection has ended.
+
+    The callee acts as for `on_in_sync_change_wanted`, but first gives the follower `FOLLOWER_GONE_MS` to return.
+    """
     on_damage: Callable[[LeadingReplica], object]
-    """The replica's log is damaged (S18)."""
+    """Called when damage is found in a replica's log (S18)."""
     is_up_to_date: Callable[[], bool]
     """Whether this broker's image is recent enough to know all its leaderships (`ControllerSession.is_up_to_date`)."""
     has_live_session: Callable[[], bool]
     """Whether the controller can't have fenced this broker for its silence (`ControllerSession.is_live`)."""
     confirm: Callable[[Leadership], asyncio.Future[bool] | None] = lambda _: None
-    """See `LeaderConfirmations.confirm`."""
+    """Begins to confirm that this broker still has a leadership (see `LeaderConfirmations.confirm`)."""
     on_set_aside: Callable[[], None] = lambda: None
-    """Records were set aside for good (S21)."""
+    """Called when a replica has moved records to `set-aside/`, where only an operator deletes them (S21)."""
     dating_ms: Callable[[], int] | None = None
-    """The date for cut tails and `LogAppendTime`, by which they expire (`ClockCheck.dating_ms`); None: wall time."""
+    """Returns the time with which cut tails and `LogAppendTime` records are dated, and by which they expire.
+
+    A node passes `ClockCheck.dating_ms`. With None, the wall clock is used.
+    """
     disk_speeds: Callable[[], DiskSpeeds] = no_slow_disks
     store: StoredRecords | None = None
-    """Needed for the replicas of tiered logs."""
+    """Gives the replicas of stored topics access to their records in the store."""
     counts: BrokerCounts = field(default_factory=BrokerCounts)
     unserved: UnservedClients = field(default_factory=UnservedClients)
 
     def as_client_error(self, refused: RefusedError, name: str) -> RefusedError:
-        """The error for the client: NOT_LEADER_OR_FOLLOWER if `refused` depends on an outdated log end (S12, S15)."""
+        """Return the error that the client gets for `refused`, which is usually `refused` itself.
+
+        It is NOT_LEADER_OR_FOLLOWER instead if the refusal depends on the log's end and this broker may have been
+        replaced without knowing it (S12, S15).
+        """
         if self.is_up_to_date() or not (refused.code in BY_THE_LOG_END or isinstance(refused, ExpectedOffsetError)):
             return refused
         return RefusedError(
@@ -108,14 +121,18 @@ class ReplicaContext:
         )
 
     def lost_leadership_error(self, name: str) -> OutcomeUnknownError:
-        """The error for a writer whose leader resigned (S15)."""
+        """Return the error for waiting requests when this broker loses the leadership or their records (S15)."""
         return OutcomeUnknownError(
             ErrorCode.NOT_LEADER_OR_FOLLOWER,
             f"broker {self.broker_id} no longer leads {name}: what was being written may or may not be kept",
         )
 
     def as_client_damage_error(self, refused: RefusedError, name: str, in_sync_replicas: Sequence[int]) -> RefusedError:
-        """Return the error for damaged records that another replica has: a reader must not skip them (S1, S18)."""
+        """Return the error that a reader gets for `refused`, which is usually `refused` itself.
+
+        Damage is reported as NOT_LEADER_OR_FOLLOWER if another replica is in sync. That replica has the records, so the
+        reader must get them there and not skip them (S1, S18).
+        """
         if not isinstance(refused, DamagedRangeError) or len(in_sync_replicas) < 2:
             return refused
         return RefusedError(

@@ -1,8 +1,11 @@
-"""The role of a replica by the committed metadata: leader or follower, in-sync replicas, and the high watermark.
+"""A replica's role as leader or follower, with its in-sync replicas and its high watermark.
 
-It drives the leader's core and wakes the requests that wait for the high watermark; `Replica` adds appends and fetches.
+The committed metadata decides the role. `ReplicaRole` drives the leader's core and wakes the requests that wait for the
+high watermark, and `Replica` adds appends and fetches.
+
 Invariants: the high watermark moves only as the leader says (S2), and a request for another leader epoch is refused
-(S7). The last stable offset passes records only when the high watermark moves, so its readers wait for the same key.
+(S7). The last stable offset passes records only when the high watermark moves, so readers of committed records wait
+under the same purgatory key as other readers.
 """
 
 import asyncio
@@ -27,11 +30,12 @@ if TYPE_CHECKING:
 
 
 class DiskSuspicion:
-    """Decides which records a leader checks (CRC) before it sends them to a follower (S18).
+    """Decides for which records a leader checks the CRC before it sends them to a follower (S18).
 
-    The check costs as much as the rest of a fetch, and the follower repeats it. Records of the current leader epoch
-    were checked at their append and are still in memory; older ones come from the disk. A follower that fetches the
-    same offset twice may have received broken records, so the leader checks them, and its log finds the damage.
+    The check costs as much as the rest of a fetch, and the follower repeats it anyway. So the leader skips it for
+    records of the current leader epoch, which were checked at their append and are still in memory. It checks older
+    records, because they come from the disk. It also checks when a follower fetches the same offset twice, because that
+    follower may have received broken records. The check then lets the leader's log find the damage.
     """
 
     __slots__ = ("_given",)
@@ -70,16 +74,18 @@ class ReplicaRole:
     def __init__(self, log: PartitionLog, context: ReplicaContext) -> None:
         self.log = log
         self.high_watermark_key = object()  # its hash costs nothing, that of a topic id does
-        """Purgatory key: readers, who wait for this leader's high watermark."""
+        """The purgatory key under which readers wait for this leader's high watermark."""
         self.safe_key = f"{log.topic_id}-{log.partition} safe"  # the same for each `Replica` of this partition
-        """Purgatory key: writers with acks=all, who wait until their last offset is committed, also after a change of
-        the leader, as long as this log has their records."""
+        """The purgatory key under which writers with acks=all wait until their last offset is committed.
+
+        They go on waiting after a change of the leader, for as long as this log has their records.
+        """
         self.log_end_key = object()
-        """Purgatory key: followers, who wait for the log end."""
+        """The purgatory key under which followers wait for new records at the log's end."""
         self.on_durable: Callable[[ReplicaRole], None] | None = None
         """Called when a follower's log has been synced."""
         self.awaits_store = False
-        """Whether the records before this leader's log may be in the store without the metadata knowing it (R4)."""
+        """Whether the store may have records before this leader's log that the metadata has forgotten (R4)."""
         self._context = context
         self.counts = context.counts.topic(log.topic_name)
         self._leader: PartitionLeader | None = None
@@ -114,7 +120,7 @@ class ReplicaRole:
 
     @property
     def leader_epoch(self) -> int:
-        """The epoch in which this broker leads; -1 if it does not."""
+        """The leader epoch in which this broker leads the partition, or -1 if it does not lead."""
         return -1 if self._leader is None else self._leader.leader_epoch
 
     @property
@@ -127,7 +133,7 @@ class ReplicaRole:
 
     @property
     def earliest_offset(self) -> int:
-        """The start that clients see, which for a tiered log may be in the store."""
+        """The partition's first offset as clients see it. For a stored topic it may be below the local log's start."""
         log = self.log
         if self.awaits_store and (start_offset := self.store.stored(log).start_offset) < log.log_start_offset:
             return start_offset
@@ -141,7 +147,7 @@ class ReplicaRole:
 
     @property
     def end_once_synced(self) -> int:
-        """The high watermark after a sync of the leader's log (see `wait_for_leader_syncs`)."""
+        """The value that the high watermark will have once the leader has synced its log (`wait_for_leader_syncs`)."""
         leader, log = self._leader, self.log
         if leader is None or log.durable_end_offset == log.log_end_offset:
             return log.high_watermark
@@ -149,14 +155,17 @@ class ReplicaRole:
 
     @property
     def knows_high_watermark(self) -> bool:
-        """Whether this leader knows how far its predecessor committed: its watermark is at its epoch's start."""
+        """Whether this leader's high watermark has reached the start of its epoch.
+
+        Only then is it certain to include everything that the previous leader committed.
+        """
         return self._leader is not None and self.log.high_watermark >= self._leader.epoch_start_offset
 
     def latest_offset(self, *, committed_only: bool) -> int:
-        """Return the next offset that will be readable; raises OFFSET_NOT_AVAILABLE just after an election (KIP-207).
+        """Return the offset after the last readable record. Just after an election, raise OFFSET_NOT_AVAILABLE.
 
-        The high watermark of a new leader may be below that of its predecessor; a client that took it for the latest
-        offset would go back.
+        The high watermark of a new leader may be below that of its predecessor, so a client would see the latest offset
+        go back (KIP-207).
         """
         if self.knows_high_watermark:
             return self.log.readable_end_offset(committed_only=committed_only)
@@ -172,7 +181,7 @@ class ReplicaRole:
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether another broker may lead by now (see `write_admission`); reads go on."""
+        """Whether this leader refuses writes because it may have been replaced (`write_admission.py`). Reads go on."""
         return self._leader is not None and is_cut_off(self._leader, self._context)
 
     @property
@@ -185,10 +194,11 @@ class ReplicaRole:
         return self._leader is not None and bool(self._leader.electable_replicas) and not self._context.is_up_to_date()
 
     def confirmation(self) -> asyncio.Future[bool] | None:
-        """Begin to confirm that no other broker has led before this call; None if there is no doubt of that (S23).
+        """Begin to confirm that no other broker had become the leader before this call (S23).
 
-        Call it before an answer that clients take as final and that no committed write proves. If the future is true,
-        what this replica knew at the call, or learns later in this epoch, includes all that was acknowledged before.
+        Return a future of the result, or None if no confirmation is needed. Call this method before an answer that
+        clients take as final and that no committed write proves. If the result is true, everything that was
+        acknowledged before the call is part of what this replica knew at the call or learns later in this epoch.
         """
         leader = self._leader
         if leader is None:
@@ -200,12 +210,12 @@ class ReplicaRole:
         return self._context.confirm(Leadership(self.key, leader.leader_epoch, successors)) if successors else None
 
     async def is_confirmed(self) -> bool:
-        """Wait for the result of a new `confirmation`, which takes about a millisecond in a healthy cluster."""
+        """Return whether a new `confirmation` succeeds. In a healthy cluster that takes about a millisecond."""
         confirmation = self.confirmation()
         return confirmation is None or await confirmation
 
     async def confirm(self) -> None:
-        """Raise NOT_LEADER_OR_FOLLOWER unless `is_confirmed`."""
+        """Confirm that this broker still leads the partition, and raise NOT_LEADER_OR_FOLLOWER if that fails (S23)."""
         if not await self.is_confirmed():
             raise self.unconfirmed_error()
 
@@ -217,13 +227,16 @@ class ReplicaRole:
         )
 
     def follower_states(self) -> tuple[FollowerState, ...]:
-        """The leader's view of its followers; empty on followers."""
+        """Return the progress of each follower as this leader sees it, or nothing if this broker does not lead."""
         return () if self._leader is None else self._leader.follower_states()
 
     # ---- roles
 
     def lead(self, state: Partition, *, min_in_sync_replicas: int) -> None:
-        """Lead by this state; within the same leader epoch only the in-sync replicas change (S4)."""
+        """Become the leader with this partition state.
+
+        In the same leader epoch, only update the leader's state (S4).
+        """
         leader = self._leader
         if leader is not None and leader.leader_epoch == state.leader_epoch:
             self._context.counts.on_in_sync_replicas(len(leader.in_sync_replicas), len(state.in_sync_replicas))
@@ -264,7 +277,7 @@ class ReplicaRole:
         self._context.purgatory.fail(self.log_end_key, lost)
 
     def abandon(self) -> None:
-        """Neither lead nor follow; the outcome for waiting writers is unknown (S15)."""
+        """Stop leading, and answer the waiting writers with an unknown outcome (S15)."""
         self.resign()
         self.fail_writers()
 
@@ -273,7 +286,10 @@ class ReplicaRole:
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
 
     def _require_leader(self, current_leader_epoch: int = NO_EPOCH) -> PartitionLeader:
-        """The leader's core; refuses a request for another leader epoch (S7; -1: any)."""
+        """Return the leader's core, or raise NOT_LEADER_OR_FOLLOWER if this broker does not lead.
+
+        Also refuse a `current_leader_epoch` that is not this leader's epoch, unless it is -1 (S7).
+        """
         leader = self._leader
         if leader is None:
             raise RefusedError(
@@ -287,16 +303,20 @@ class ReplicaRole:
     # ---- following
 
     def advance_high_watermark(self, high_watermark: int) -> None:
-        """Take over the leader's high watermark, as a follower whose log is a prefix of the leader's."""
+        """Raise a follower's high watermark, and answer the writers that still wait from this broker's leadership.
+
+        The follower's log must be a prefix of the leader's log.
+        """
         assert self._leader is None, self
         if self.log.advance_high_watermark(high_watermark):
             self._context.purgatory.advance(self.safe_key, self.log.high_watermark)
 
     def truncate_to(self, offset: int, *, may_be_committed: bool = False) -> None:
-        """As a follower: remove records that the leader does not have; the outcome for their writers is unknown.
+        """Remove a follower's records from `offset` on, because the leader lacks them.
 
-        They are set aside if they are below the high watermark or `may_be_committed` (S21). Others are kept for some
-        days: a follower learns the high watermark a round late, and stores it only once a minute.
+        Waiting writers get an unknown outcome. The records are set aside if `offset` is below the high watermark or if
+        they `may_be_committed` (S21). Otherwise they are kept for some days as a cut tail. They might have been
+        committed after all, because a follower learns the high watermark a round late and stores it only once a minute.
         """
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
         log, now_ms = self.log, self._dating_ms()
@@ -309,16 +329,21 @@ class ReplicaRole:
         self._context.on_set_aside()
 
     def truncate_fully_and_start_at(self, offset: int, *, keeps_as_tail: bool = False) -> str | None:
-        """As a follower: remove all records, which are damaged or beyond retention, and start at `offset`.
+        """Remove all records of a follower, because they are damaged or beyond retention, and start at `offset`.
 
-        Returns the folder in the cut tails that keeps them, if any.
+        With `keeps_as_tail` the records move to a folder in `cut-tails/`. Return that folder, or None if nothing was
+        kept.
         """
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
         place = tail_place(self._dating_ms()) if keeps_as_tail else None
         return self.log.truncate_fully_and_start_at(offset, place=place)
 
     def start_at_stored_end(self, offset: int, *, start_offset: int) -> None:
-        """Give up a log that does not continue the store's records, and set aside what retention would keep (S21)."""
+        """Give up a log that does not continue the records in the store, and start an empty log at `offset`.
+
+        The old log is set aside if it reaches beyond the partition's `start_offset`, because retention would have kept
+        those records (S21).
+        """
         self.abandon()
         log, end_offset = self.log, self.log.log_end_offset
         place = permanent_place("cut", self._context.clock.wall_ms()) if end_offset > start_offset else None
@@ -327,7 +352,7 @@ class ReplicaRole:
             self._context.on_set_aside()
 
     def announce_change(self) -> None:
-        """Have waiting fetches read again, since the start has moved or a download has ended."""
+        """Make the waiting fetches read again, as when the log's start has moved or a download has ended."""
         self._context.purgatory.advance(self.high_watermark_key, self.log.high_watermark)
 
     def hold_writes(self) -> None:
@@ -341,14 +366,17 @@ class ReplicaRole:
     # ---- in-sync replicas
 
     def on_follower_left(self, broker_id: int, *, is_disconnected: bool) -> None:
-        """See `PartitionLeader.on_follower_left`."""
+        """Note that a follower has stopped fetching this partition. If it is disconnected, schedule a check of it."""
         if self._leader is not None:
             self._leader.on_follower_left(broker_id, is_disconnected=is_disconnected, now_ms=self._now_ms())
             if is_disconnected:
                 self._context.on_follower_disconnected(self)
 
     def wanted_in_sync_change(self) -> InSyncReplicasChange | None:
-        """The leader's due change; it counts as requested until it is answered (S2)."""
+        """Return the change of the in-sync replicas that is due, or None.
+
+        It counts as requested until answered (S2).
+        """
         leader = self._leader
         if leader is None:
             return None
@@ -357,13 +385,13 @@ class ReplicaRole:
         return None if change is None else change.as_request(*self.key)
 
     def on_in_sync_change_refused(self, change: InSyncReplicasChange, code: ErrorCode) -> None:
-        """The controller refused the change with this code."""
+        """Note that the controller has refused a requested change of the in-sync replicas with this error code."""
         if (leader := self._leader) is not None and leader.leader_epoch == change.leader_epoch:
             leader.on_change_refused(code, partition_epoch=change.partition_epoch)
             self._show_high_watermark(leader)
 
     def on_in_sync_change_unknown(self, change: InSyncReplicasChange) -> None:
-        """The answer to the change was lost."""
+        """Note that the answer to a requested change of the in-sync replicas was lost, so its outcome is unknown."""
         if (leader := self._leader) is not None and leader.leader_epoch == change.leader_epoch:
             leader.on_change_unknown(partition_epoch=change.partition_epoch)
 
@@ -381,6 +409,7 @@ class ReplicaRole:
             self._show_high_watermark(leader)
 
     def _show_high_watermark(self, leader: PartitionLeader) -> None:
+        """Copy the core's high watermark to the log, and wake the writers and readers that wait for it."""
         if self.log.advance_high_watermark(leader.high_watermark):
             purgatory, high_watermark = self._context.purgatory, self.log.high_watermark
             purgatory.advance(self.safe_key, high_watermark)

@@ -1,7 +1,10 @@
-"""A partition's records in the cluster's store, as its replica sees them; `broker/remote/` has the implementation.
+"""The interface through which a replica reaches its partition's records in the store, and checks of that copy.
 
-The log's start is the local one, so followers never ask the store. Invariant (R2): a leader's log continues what the
-store has. If it does not, after an unclean election or a restore, the store wins.
+`broker/remote/` has the implementation. A log's start offset is the start of the records on its disk, so followers
+never ask the store.
+
+Invariant (R2): a leader's log continues the records that the store has. If it does not, as after an unclean election or
+a restore, the leader gives up its log and the store's records stay.
 """
 
 from collections.abc import Callable
@@ -16,7 +19,7 @@ from wire.record_filter import delete_horizon_ms
 
 
 class CopyEnd(NamedTuple):
-    """Where the copy of a partition ends, in the cluster's store or in a backup, and with which batch."""
+    """The end offset of a partition's copy in a store or backup, with the leader epoch and CRC of its last batch."""
 
     offset: int
     leader_epoch: int
@@ -24,7 +27,7 @@ class CopyEnd(NamedTuple):
 
 
 class StoredRead(NamedTuple):
-    """A read below the log's start; the limits are those of `PartitionLog.read`."""
+    """A request to read records below the local log's start. Its limits are those of `PartitionLog.read`."""
 
     log: PartitionLog
     leader_epoch: int
@@ -38,51 +41,62 @@ class StoredRead(NamedTuple):
 
 
 class StoredSlice(NamedTuple):
-    """Without data the records are not downloaded yet, or the log has the next ones if `next_offset` has moved."""
+    """The result of a read from the store.
+
+    If the slice has no data, the records are not downloaded yet. But if its `next_offset` has moved, the read goes on
+    from there, which may be in the local log.
+    """
 
     slice: LogSlice
     aborted: tuple[tuple[int, int], ...] = ()
 
 
 class StoredRecords(Protocol):
-    """All methods but the first two raise StoreUnavailableError (R4)."""
+    """What a replica can ask of the store.
+
+    All methods except `stored` and `may_have_forgotten` raise StoreUnavailableError if the store fails (R4).
+    """
 
     def stored(self, log: PartitionLog) -> StoredPartition:
-        """What the latest image says."""
+        """Return what the latest image says about this partition's records in the store."""
 
     def may_have_forgotten(self, log: PartitionLog, leader_epoch: int) -> bool:
         """Whether the store may have records before a new leader's log that recovered metadata does not know.
 
-        If so, the store's side finds out, and clears the replica's `awaits_store` when no reader can skip a record.
+        If so, the implementation looks for these records, and clears the replica's `awaits_store` when no reader can
+        skip a record any more.
         """
 
     def read(self, wanted: StoredRead) -> StoredSlice:
-        """Read from the cache, or start the download."""
+        """Return the wanted records from the cache. If they are not cached, start their download and return no data."""
 
     async def find_timestamp(self, log: PartitionLog, timestamp_ms: int) -> TimestampOffset | None:
-        """The first record at or after a time, if it is below the log's start."""
+        """Return the first record at or after `timestamp_ms` if it is below the local log's start, and else None."""
 
     async def newest_ms(self, log: PartitionLog) -> int:
-        """The greatest timestamp of the objects below the log's start."""
+        """Return the greatest timestamp in the partition's stored objects, or -1 if there is no object."""
 
     async def trim(self, log: PartitionLog, leader_epoch: int, offset: int, *, timeout_s: float) -> None:
-        """Have the quorum move the partition's start; raises as `Node.admin`."""
+        """Have the quorum move the partition's start to `offset`. Raise as `Node.admin` does."""
 
 
 def earliest_offset(log: PartitionLog, stored: StoredPartition) -> int:
-    """The start that clients see."""
+    """Return the partition's first offset as clients see it, which is in the store if the store has records."""
     return stored.start_offset if stored.has_records else max(stored.start_offset, log.log_start_offset)
 
 
 def freed_newest_ms(log: PartitionLog, stored: StoredPartition) -> int | None:
-    """A time that no record below the log's start is newer than: -1 without such records, None if none is known."""
+    """Return an upper bound for the timestamps of the records that are only in the store.
+
+    The result is -1 if there are no such records, and None if no bound is known.
+    """
     if earliest_offset(log, stored) >= log.log_start_offset:
         return -1
     return stored.freed_newest_ms if log.log_start_offset <= stored.local_start_offset else None
 
 
 def stored_end(remote: RemoteState, log: PartitionLog) -> CopyEnd:
-    """The end of the log's copy by the metadata; its leader epoch is -1 if the store has none of its records."""
+    """Return where the metadata says that the log's copy in the store ends. Without records, its epoch is -1."""
     stored = remote.partition(*log.key)
     if not stored.has_records:
         return CopyEnd(stored.next_offset, -1, UNKNOWN_CRC)
@@ -90,28 +104,33 @@ def stored_end(remote: RemoteState, log: PartitionLog) -> CopyEnd:
 
 
 def is_same_batch(batch: RecordBatch, end: CopyEnd) -> bool:
-    """Whether a batch of the log is the last one of a copy. If it is, the two are equal up to there.
+    """Whether this batch of a log is the last batch of a copy, so that log and copy are equal up to there.
 
-    The leader epoch alone does not show that, because a cluster whose directories were put back uses its epochs again.
+    The CRC is compared too, because a cluster whose directories were put back from a backup uses its leader epochs
+    again.
     """
     return (batch.next_offset, batch.partition_leader_epoch, batch.crc) == end
 
 
 def last_batch(log: PartitionLog, end_offset: int) -> RecordBatch | None:
-    """The batch with the offset before `end_offset`; None if compaction has removed it. Raises as `log.read`."""
+    """Return the batch that holds the offset before `end_offset`, or None if compaction has removed that batch.
+
+    Raise as `log.read` does.
+    """
     batch = next(iterate_batches(log.read(end_offset - 1, max_bytes=1, upper_offset=log.log_end_offset).data), None)
     return batch if batch is not None and batch.base_offset < end_offset else None
 
 
 def is_as_written(batch: RecordBatch) -> bool:
-    """Whether the cleaner has not changed the batch. Only then does it have the same CRC on all replicas."""
+    """Whether compaction has left the batch unchanged. Only then does the batch have the same CRC on all replicas."""
     return batch.record_count == batch.last_offset_delta + 1 and delete_horizon_ms(batch) is None
 
 
 def continues(log: PartitionLog, end: CopyEnd) -> bool:
-    """Whether the log goes on from the stored records; a log that starts at their end or later counts as such.
+    """Whether the log has the same history as the copy that ends at `end`, so that it can continue the copy.
 
-    Raises KAFKA_STORAGE_ERROR.
+    A log that starts at the copy's end or later can't be compared, and counts as continuing it. Raise
+    KAFKA_STORAGE_ERROR if the disk can't be read.
     """
     if log.log_end_offset < end.offset:
         return False
@@ -125,13 +144,17 @@ def continues(log: PartitionLog, end: CopyEnd) -> bool:
         if refused.code is ErrorCode.KAFKA_STORAGE_ERROR:
             raise
         return True  # the batch is damaged, and the replica reports that itself (S18)
-    # A batch that the cleaner has changed or removed proves nothing. A compacted log may answer "no" in that doubt,
-    # since it is only copied again. A tiered log that was compacted earlier must not, since it would be set aside.
+    # A batch that compaction has changed or removed proves nothing. For a compacted log the answer may then be False,
+    # because such a log is only copied again. For a tiered log that was compacted earlier it must not be, because that
+    # log would be set aside.
     if end.crc != UNKNOWN_CRC and (log.config.compacts or (batch is not None and is_as_written(batch))):
         return batch is not None and is_same_batch(batch, end)
     return batch is None or batch.partition_leader_epoch == end.leader_epoch
 
 
 def is_overruled(log: PartitionLog, remote: RemoteState) -> bool:
-    """Whether a new leader must give up its log, and start at the store's end. A damaged log stays as it is."""
+    """Whether a new leader must give up its log and start at the store's end, because the two do not fit (R2).
+
+    A damaged log is never overruled.
+    """
     return log.config.is_tiered and log.damaged_from is None and not continues(log, stored_end(remote, log))

@@ -39,8 +39,9 @@ class ReplicationThrottle:
         return self._bytes_per_s is not None
 
     def partition_bytes_max(self, partitions: int) -> int:
-        """The most to fetch of one partition if `partitions` are fetched together, about one second's worth in total: a
-        larger fetch at a low rate would be followed by a long pause.
+        """Return how many bytes to fetch of each partition, if `partitions` throttled partitions are fetched together.
+
+        The total is about one second's allowance, because at a low rate a long pause would follow a larger fetch.
         """
         if self._bytes_per_s is None:
             return UNLIMITED_BYTES

@@ -1,10 +1,14 @@
-"""In-sync replica changes that a leader has requested and whose outcome it does not know (pure; KIP-497).
+"""The changes of the in-sync replicas that a leader has requested, and whose outcome it does not know (KIP-497).
 
-They determine which replicas may already be in sync without this leader knowing. Invariants:
-- S2: a joiner counts from the request on, until the image shows a newer partition epoch or the controller refuses the
-  only request that named it. A request without an answer may still take effect, even after a retry was refused: only a
-  newer partition epoch ends this doubt, so the leader repeats the request until it sees one.
-- S9: changes are compare-and-set on the partition epoch, so at most one per partition epoch takes effect.
+These changes determine which replicas may already be in sync without the leader knowing. The module is pure.
+Invariants:
+
+- S2: the leader waits for a joining follower from the request on. It stops when the image shows a newer partition
+  epoch, or when the controller refuses the only request that named the follower. A request without an answer may still
+  take effect, even after a retry was refused. Only a newer partition epoch ends that doubt, so the leader repeats the
+  request until it sees such an epoch.
+- S9: each change is a compare-and-set on the partition epoch, so at most one change takes effect in each partition
+  epoch.
 """
 
 from dataclasses import dataclass
@@ -16,14 +20,18 @@ from wire.errors import ErrorCode
 REFUSED_FOR_GOOD = frozenset(
     (ErrorCode.INELIGIBLE_REPLICA, ErrorCode.INVALID_REQUEST, ErrorCode.NOT_CONTROLLER, ErrorCode.UNSUPPORTED_VERSION)
 )
-"""Refusals after which the request had no effect and the partition is as this leader knows it. After any other one the
-partition may have changed, perhaps by an earlier copy of the request."""
+"""The refusals that prove that the request had no effect and that the partition is as the leader knows it.
+
+After any other refusal the partition may have changed, perhaps through an earlier copy of the request.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeInSyncReplicas:
-    """The in-sync replicas that a leader requests, each with the broker epoch of its last fetch (-1: no fetch in this
-    leader epoch); valid for exactly these leader and partition epochs (S9, KIP-903).
+    """A leader's request for new in-sync replicas, valid only in this leader epoch and partition epoch (S9, KIP-903).
+
+    `in_sync_replicas` has pairs of a broker id and the broker epoch of that broker's last fetch. The broker epoch is -1
+    for a follower that has not fetched in this leader epoch.
     """
 
     leader_epoch: int
@@ -35,7 +43,7 @@ class ChangeInSyncReplicas:
         return tuple(broker_id for broker_id, _ in self.in_sync_replicas)
 
     def as_request(self, topic_id: UUID, partition: int) -> InSyncReplicasChange:
-        """The change as a part of the request to the controller."""
+        """Return the change in the form in which it is sent to the controller."""
         return InSyncReplicasChange(
             topic_id=topic_id,
             partition=partition,
@@ -46,7 +54,7 @@ class ChangeInSyncReplicas:
 
 
 class UndecidedChanges:
-    """Changes requested since the last known partition epoch."""
+    """The changes of the in-sync replicas that a leader has requested since the last partition epoch that it knows."""
 
     __slots__ = ("_pending", "_unknown")
 
@@ -66,7 +74,7 @@ class UndecidedChanges:
 
     @property
     def broker_ids(self) -> set[int]:
-        """The replicas that may be in sync by now."""
+        """The replicas that the undecided requests name, and that may therefore be in sync already."""
         return self._unknown if self._pending is None else self._unknown.union(self._pending.broker_ids)
 
     def add(self, change: ChangeInSyncReplicas) -> None:
@@ -74,7 +82,10 @@ class UndecidedChanges:
         self._pending = change
 
     def on_refused(self, code: ErrorCode, *, partition_epoch: int) -> None:
-        """The controller refused the change for that partition epoch."""
+        """Note that the controller has refused the request for this partition epoch.
+
+        Unless the code is in `REFUSED_FOR_GOOD`, the outcome counts as unknown.
+        """
         if not self._waits_for(partition_epoch):
             return
         if code in REFUSED_FOR_GOOD:
@@ -83,7 +94,7 @@ class UndecidedChanges:
             self.on_unknown(partition_epoch=partition_epoch)
 
     def on_unknown(self, *, partition_epoch: int) -> None:
-        """The answer was lost: the change may take effect."""
+        """Note that the answer to the request for this partition epoch was lost, so that the change may take effect."""
         if self._pending is not None and self._waits_for(partition_epoch):
             self._unknown.update(self._pending.broker_ids)
             self._pending = None
@@ -93,6 +104,6 @@ class UndecidedChanges:
         return self._pending is not None and self._pending.partition_epoch == partition_epoch
 
     def clear(self) -> None:
-        """Forget all changes: with a newer partition epoch none can take effect."""
+        """Forget all changes. Call it when the partition has a newer epoch, in which none of them can take effect."""
         self._pending = None
         self._unknown = set()

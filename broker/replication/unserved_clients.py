@@ -1,8 +1,8 @@
 """Notices when this node has failed its clients for a minute, so that health does not say "All well" (H2).
 
-Health names the causes that it knows, such as a node that is down. This is the net below those: it looks at what
-clients get, whatever the cause. Only failures are noted, so a request that succeeds costs nothing. A client's own
-mistakes, such as asking the wrong broker, are never noted. Pure.
+Health names the causes that it knows, such as a node that is down. This module catches the remaining cases, because it
+looks at what clients get, whatever the cause. Only failures are noted, so a request that succeeds costs nothing. A
+client's own mistakes, such as asking the wrong broker, are never noted. The module is pure.
 """
 
 from collections.abc import Callable
@@ -11,7 +11,10 @@ from typing import Final
 
 UNSERVED_MS: Final = 60_000
 RETRY_GAP_MS: Final = 10_000
-"""Clients that wait try again within a second or two. After this long without a refusal, none is waiting any more."""
+"""A series of refusals counts as over after this long without another refusal.
+
+A client that is still waiting would have tried again within a second or two.
+"""
 
 
 @dataclass(slots=True)
@@ -26,14 +29,14 @@ class _Failure:
 
 
 class UnservedClients:
-    """The failures of one node by their subject, which is a partition or a coordinator's topic."""
+    """Collects a node's ongoing failures to serve clients, for each subject: a partition or a coordinator's topic."""
 
     def __init__(self) -> None:
         self._refusals: dict[str, _Failure] = {}
         self._stalls: dict[str, _Failure] = {}
 
     def on_refusal(self, subject: str, reason: str, *, now_ms: float) -> None:
-        """Note that a client has got an error after which it tries again."""
+        """Note that a client has got a retriable error for this subject."""
         failure = self._refusals.get(subject)
         if failure is not None and failure.lasts_until(now_ms):
             failure.reason, failure.last_ms = reason, now_ms
@@ -41,10 +44,10 @@ class UnservedClients:
             self._refusals[subject] = _Failure(reason, now_ms, now_ms)
 
     def on_stall(self, subject: str, reason: str, is_ongoing: Callable[[], bool], *, since_ms: float) -> None:
-        """Note work that a client has waited for without success. It counts for as long as `is_ongoing` is true.
+        """Note work that a client has waited for without success.
 
-        A client waits for half a minute before it asks again, so its next attempt says little about whether the
-        trouble is over. Only the work itself can.
+        The failure lasts for as long as `is_ongoing` is true. The callback is needed because a client waits for half a
+        minute before it asks again. So the client's attempts say little about whether the trouble is over.
         """
         failure = self._stalls.get(subject)
         if failure is None or not failure.lasts_until(since_ms):

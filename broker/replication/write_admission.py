@@ -1,9 +1,9 @@
-"""Decides whether a leader refuses a write before it looks at the records; the client then tries the next leader.
+"""Decides whether a leader refuses a write before it looks at the records, so that the client tries again.
 
 The controller fences a broker whose heartbeats fail and elects a successor, so writes at the old leader would never be
 committed (S7, `is_cut_off`). But heartbeats also fail when the quorum has no leader. Then there is no successor, and
-Kafka's users expect writes to continue. The leader distinguishes the two cases by its followers: those of a replaced
-leader no longer fetch from it.
+Kafka's users expect writes to continue. The leader distinguishes the two cases by its followers, because followers stop
+fetching from a leader that was replaced.
 """
 
 from broker.replication.leader import PartitionLeader
@@ -13,9 +13,9 @@ from wire.errors import ErrorCode, RefusedError
 
 
 def is_cut_off(leader: PartitionLeader, context: ReplicaContext) -> bool:
-    """Whether another broker may lead by now without this one knowing.
+    """Whether this leader may have been replaced without knowing it: its session is over and a follower is missing.
 
-    Never true if no other replica is in sync or eligible, since no other broker can be elected then.
+    The result is False if no other replica is in sync or eligible, because no other broker can be elected then.
     """
     return (
         bool(leader.electable_replicas)
@@ -27,7 +27,11 @@ def is_cut_off(leader: PartitionLeader, context: ReplicaContext) -> bool:
 def check_write(
     leader: PartitionLeader, context: ReplicaContext, log: PartitionLog, *, needs_all: bool, is_handing_over: bool
 ) -> None:
-    """Raises RefusedError: NOT_LEADER_OR_FOLLOWER, or NOT_ENOUGH_REPLICAS for one that `needs_all` (acks=all)."""
+    """Raise RefusedError if the leader must not accept a write.
+
+    The code is NOT_LEADER_OR_FOLLOWER if the leader is handing the partition over or is cut off. It is
+    NOT_ENOUGH_REPLICAS if the write `needs_all` (acks=all) and too few replicas are in sync.
+    """
     if is_handing_over:
         raise RefusedError(
             ErrorCode.NOT_LEADER_OR_FOLLOWER,
