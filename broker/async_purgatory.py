@@ -7,7 +7,7 @@ from broker.purgatory import Completion, Purgatory, WaitEnd, Waiter, Watcher
 
 
 class AsyncPurgatory:
-    """Lets coroutines wait for what a `Purgatory` can hold."""
+    """Drives a `Purgatory` on the event loop: it lets coroutines wait, and expires waiters with a timer."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -18,7 +18,10 @@ class AsyncPurgatory:
         self._timer: asyncio.TimerHandle | None = None
 
     async def wait_for(self, key: Hashable, threshold: int, *, timeout_ms: float) -> bool:
-        """Wait until `key` reaches `threshold`; False at the timeout. Raises the error that `fail` gets."""
+        """Wait until `key` reaches `threshold` and return True, or return False at the timeout.
+
+        If `fail` is called for the key meanwhile, raise the error that it was given.
+        """
         if timeout_ms <= 0:
             return False
         future: asyncio.Future[bool] = self._loop.create_future()
@@ -51,7 +54,7 @@ class AsyncPurgatory:
         self._purgatory.cancel(waiter)
 
     def watch(self, key: Hashable, changed: Watcher) -> None:
-        """See `Purgatory.watch`."""
+        """Call `changed` at every `advance` and `fail` of `key`, until `unwatch` (see `Purgatory.watch`)."""
         self._purgatory.watch(key, changed)
 
     def unwatch(self, key: Hashable, changed: Watcher) -> None:
@@ -61,7 +64,7 @@ class AsyncPurgatory:
         self._purgatory.fail(key, error)
 
     def close(self) -> None:
-        """Stop the timer. Remaining waiters end with their own tasks."""
+        """Stop the timer. The remaining waiters are not completed, and end when their tasks are cancelled."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

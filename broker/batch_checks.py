@@ -1,7 +1,7 @@
-"""Check producers' batches before the append: on the event loop if that is quick, otherwise in a thread.
+"""Checks producers' batches before the append: on the event loop if that is quick, otherwise in a thread.
 
-The cost of a check is estimated in units of one record of a hundred bytes, which takes less than a microsecond.
-Invariant: no check blocks the loop for more than 5 ms.
+The estimated cost of a check is its *weight*. One unit of weight is the cost of a record of a hundred bytes, which is
+less than a microsecond. Invariant: no check blocks the loop for more than 5 ms.
 """
 
 import asyncio
@@ -16,19 +16,26 @@ from wire.record_batch import ATTRIBUTES_AT, CODEC_MASK, HEADER_BYTES, Buffer, c
 
 FIRST_BATCHES: Final = 10
 LOOP_WEIGHT_MAX: Final = 1_000
-"""The most that the loop checks itself for one request."""
+"""The greatest weight of one request's check that runs on the loop. A heavier check runs in a thread."""
 REST_S: Final = 0.0002
-"""How long the thread pauses now and then, to free the interpreter; otherwise it would do so only every 5 ms."""
+"""How long a checking thread pauses, so that the loop gets the interpreter's lock.
+
+Without such pauses the thread would release the lock only every 5 ms.
+"""
 WORK_S: Final = 0.0003
 """How long the thread works between two pauses."""
 BATCH_WEIGHT: Final = 8
 PLAIN_BYTES: Final = 4096
+"""So many uncompressed bytes are copied and checksummed in the time of one record, and so weigh one unit."""
 PACKED_BYTES: Final = 24
-"""This many bytes are copied and summed, or decompressed, in the time of one record."""
+"""So many compressed bytes are decompressed in the time of one record, and so weigh one unit."""
 
 
 class Rests:
-    """The pauses of one check in a thread. They go by the clock, because compiled code is many times as fast."""
+    """Makes a check that runs in a thread pause regularly, so that the node's loop can run.
+
+    The pauses are timed by the clock and not by a count of records, because compiled code is many times as fast.
+    """
 
     __slots__ = ("_due_s",)
 
@@ -97,7 +104,10 @@ def _check_readable(buffer: Buffer, rest: Callable[[], object] = lambda: None) -
 
 
 async def check_if_long(buffer: Buffer, config: LogConfig, *, now_ms: int) -> CheckedBatches | None:
-    """Run the checks of an append in a thread; returns None if they are quick. Raises as `check_append`."""
+    """If the checks of an append would block the loop, run them in a thread and return their result.
+
+    Return None without checking if they are quick, so that the append does them itself. Raise as `check_append`.
+    """
     weight = _weight(buffer) if config.reads_records else len(buffer) // PLAIN_BYTES
     if weight <= LOOP_WEIGHT_MAX:
         return None
@@ -105,7 +115,10 @@ async def check_if_long(buffer: Buffer, config: LogConfig, *, now_ms: int) -> Ch
 
 
 def is_quick_to_check(buffer: Buffer) -> bool:
-    """Whether the loop may read all records itself, also if no limit applies to their ratio of compression."""
+    """Whether the loop may decode all records of these batches itself.
+
+    That is never so for a compressed batch, because the caller may have no limit on how large it becomes.
+    """
     weight = 0
     for batch in iterate_batches(buffer):
         weight += weight_of_batch(batch.buffer)

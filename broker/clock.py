@@ -1,4 +1,4 @@
-"""The clock as a port: wall time for what is stored, monotonic time for deadlines (S20)."""
+"""The interface to a node's clocks: wall time for what is stored, monotonic time for deadlines (S20)."""
 
 import time
 from typing import Protocol
@@ -6,10 +6,10 @@ from typing import Protocol
 
 class Clock(Protocol):
     def wall_ms(self) -> int:
-        """Milliseconds since the epoch, for records and retention; may jump."""
+        """Return the milliseconds since the Unix epoch, for records and retention. This time may jump."""
 
     def monotonic_ms(self) -> float:
-        """Milliseconds since an arbitrary start; never go back."""
+        """Return the milliseconds since an arbitrary start. This time never goes back."""
 
 
 class SystemClock:

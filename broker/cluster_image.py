@@ -1,8 +1,10 @@
-"""The metadata state machine of this node: the quorum's thread applies commands, the node's loop observes images.
+"""This node's state machine for metadata: the quorum's thread applies commands, and the node's loop observes images.
 
-The loop observes each new image with the delta since the previous one. Metadata in the format of another version
-(`ForeignMetadataError`) or a command that can't be applied stops the node. Invariants: the loop observes images in log
-order, and before it gets the answer to a proposal or a wait at that index.
+The loop observes each new image with the delta since the previous image that it observed. The node stops if it meets
+metadata in the format of another release (`ForeignMetadataError`), or a command that can't be applied.
+
+Invariants: the loop observes images in the order of the log. It observes the image of an index before it gets the
+answer to a proposal at that index, or to a wait for that index.
 """
 
 import threading
@@ -84,6 +86,7 @@ class ClusterImage:
     def _publish(self, image: Image, delta: Delta) -> None:
         with self._lock:
             self._applied = image
+            # If the loop has not yet observed the previous image, it gets only this image, with the merged deltas.
             first = self._unobserved is None
             self._unobserved = delta if self._unobserved is None else self._unobserved.merge(delta)
         if first:

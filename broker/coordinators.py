@@ -19,7 +19,10 @@ from broker.transactions.search import TransactionSearch
 
 
 class Coordinators:
-    """Builds them in the order in which they need each other."""
+    """Builds and holds this broker's coordinators of groups, queues, transactions and schemas, and their helpers.
+
+    Each is built after the parts that it needs.
+    """
 
     def __init__(self, node: NodeContext, authorizer: Authorizer) -> None:
         self.producer_ids = ProducerIds(node)

@@ -1,7 +1,7 @@
-"""Errors of a broker that are no plain refusals.
+"""A broker's special errors: the unknown outcome, unreadable metadata, and refusals that have their own class.
 
-After a `RefusedError` nothing was written. After an `OutcomeUnknownError` the request may have taken effect (S15):
-never report it as failed.
+After a `RefusedError` nothing was written. After an `OutcomeUnknownError` the request may have taken effect, so it must
+never be reported as failed (S15).
 """
 
 from kraft.errors import UnreadableStateError
@@ -51,7 +51,7 @@ class ExpectedOffsetError(RefusedError):
 
 
 class MirrorStateError(RefusedError):
-    """Only a copy writes to a topic with `mirror.source`, and a copy writes to no other topic."""
+    """Refuses an ordinary write to a topic with `mirror.source`, or a copied batch for a topic without it."""
 
     def __init__(self, message: str) -> None:
         super().__init__(ErrorCode.POLICY_VIOLATION, message)
@@ -65,7 +65,7 @@ def read_only_error(topic_name: str) -> MirrorStateError:
 
 
 class StoreUnavailableError(RefusedError):
-    """KAFKA_STORAGE_ERROR: the cluster's store does not give these records now; clients try again (R4)."""
+    """The store can't deliver these records at the moment. Clients get KAFKA_STORAGE_ERROR and try again (R4)."""
 
     def __init__(self, log_name: str, reason: str) -> None:
         super().__init__(ErrorCode.KAFKA_STORAGE_ERROR, f"older records of {log_name} can't be read now: {reason}")
@@ -76,7 +76,7 @@ class StoreUnavailableError(RefusedError):
 
 
 class StoreConflictError(RefusedError):
-    """The store or the cluster is not as a take-over expects."""
+    """Refuses a take-over, because the store or the cluster is not in the state that the take-over needs."""
 
     def __init__(self, message: str) -> None:
         super().__init__(ErrorCode.INVALID_REQUEST, message)

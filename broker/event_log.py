@@ -48,13 +48,13 @@ def configure(*, node_id: int, level: str, log_format: str, stream: TextIO) -> N
 
 
 def logger(**context: Any) -> "FilteringBoundLogger":
-    """A logger whose events all carry `context`."""
+    """Return a logger that adds the fields of `context` to each of its events."""
     bound: FilteringBoundLogger = structlog.get_logger(**context)
     return bound
 
 
 class _Lines:
-    """The part of a stream that structlog uses. A lack of space must not fail the work that logs an event."""
+    """The stream that structlog writes to. It drops lines on a full disk, so that logging does not fail any work."""
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
@@ -68,7 +68,7 @@ class _Lines:
                 raise
 
     def flush(self) -> None:
-        """`write` has flushed."""
+        """Do nothing, because `write` has already flushed."""
 
 
 class _ToEvents(logging.Handler):

@@ -5,7 +5,7 @@ from pathlib import Path
 
 
 def write_file(path: Path, content: bytes, *, is_private: bool) -> None:
-    """Replace a file atomically; only its owner can read a private one, also while it is written."""
+    """Replace a file atomically. With `is_private`, only its owner can read it, even while it is being written."""
     temporary = path.with_name(path.name + ".tmp")
     temporary.unlink(missing_ok=True)
     with os.fdopen(

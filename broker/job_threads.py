@@ -1,7 +1,8 @@
-"""Threads for short and frequent jobs, such as syncs.
+"""A pool of threads for short and frequent jobs, such as syncs.
 
-`ThreadPoolExecutor` makes a future with a condition for each job, and its threads take turns at one queue.
-Here a job is one lock, and goes to the thread that was busy last. Invariant: jobs begin in the order of `submit`.
+It is cheaper than `ThreadPoolExecutor`, which makes a future with a condition for each job and lets its threads take
+turns at one queue. Here a job needs only one lock, and goes to the thread that was busy last. Invariant: jobs begin in
+the order in which they were submitted.
 """
 
 import threading
@@ -48,7 +49,7 @@ class _ThreadJob:
 
 
 class JobThreads:
-    """Up to `count` threads, each started when all others are busy."""
+    """A pool of up to `count` threads. A new thread is started only when all existing threads are busy."""
 
     def __init__(self, count: int, name: str) -> None:
         self._count = count
@@ -56,7 +57,7 @@ class JobThreads:
         self._lock = threading.Lock()
         self._threads: list[threading.Thread] = []
         self._idle: list[SimpleQueue[_ThreadJob | None]] = []
-        """The inbox of each thread without a job; None ends the thread."""
+        """The inboxes of the threads that have no job. A thread ends when it gets None through its inbox."""
         self._backlog: deque[_ThreadJob] = deque()
         self._is_shut_down = False
 

@@ -5,12 +5,14 @@ broker lives, so a live session does not prove that no other broker leads. The o
 But it could answer from its outdated log, and a client would take "offset out of range" or "producer fenced" as final.
 
 There are two proofs, and both begin after the request has arrived:
-1. Every replica that could have been elected answers that it knows no later leader epoch. The first successor would be
-   one of them, and it would know its own election. This writes nothing, and needs no majority of the quorum.
-2. If a replica does not answer, an empty change passes through the quorum's log. This broker has then applied every
-   earlier election. A heartbeat would not do, since a deposed controller may still answer it.
 
-All requests that wait together share one round, so clients can't flood the other brokers or the quorum's log.
+- Every replica that could have been elected answers that it knows no later leader epoch. The first successor would be
+  one of these replicas, and would know of its own election. This proof writes nothing, and needs no majority of the
+  quorum.
+- If a replica does not answer, an empty change passes through the quorum's log as a *barrier*. This broker has then
+  applied every earlier election. A heartbeat would not prove that, because a deposed controller may still answer it.
+
+All requests that wait together share one round, so that clients can't flood the other brokers or the quorum's log.
 """
 
 import asyncio
@@ -34,7 +36,10 @@ BARRIER_WAIT_S: Final = 1.0
 
 
 class ListLeaderEpochs(BrokerCall[list[int]], frozen=True):
-    """Asks for each partition's leader epoch in the broker's image; -1 if it has none. From metadata version 5 on."""
+    """Asks a broker which leader epoch its image has for each of these partitions, or -1 for an unknown partition.
+
+    Brokers know this call from metadata version 5 on.
+    """
 
     partitions: list[tuple[UUID, int]]
 
@@ -47,14 +52,18 @@ class LeaderConfirmations:
         self._link = link
         self._calls = calls
         self._waiting: list[tuple[Leadership, asyncio.Future[bool]]] = []
-        """The requests for the next round. The round under way began before them, and so proves nothing for them."""
+        """The confirmations that wait for the next round.
+
+        They can't join the round that is under way, because it began before them and so proves nothing for them.
+        """
         self._is_working = False
         calls.incoming.serve(ListLeaderEpochs, self._list_epochs)
 
     def confirm(self, leadership: Leadership) -> asyncio.Future[bool] | None:
-        """Return a future that is true if no other broker had led the partition before this call.
+        """Return a future whose result is true if no other broker had become the leader before this call.
 
-        Returns None before metadata version 5, when no broker is fenced before its session has ended.
+        Return None before metadata version 5. No confirmation is needed then, because no broker is fenced before its
+        session has ended.
         """
         if self._node.image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
             return None
@@ -98,7 +107,10 @@ class LeaderConfirmations:
         return {leadership for leadership, count in missing_counts.items() if not count}
 
     async def _pass_barrier(self) -> bool:
-        """Whether this broker's image has got every change that was committed before this call."""
+        """Pass an empty change through the quorum, and return whether this broker has applied it in time.
+
+        If so, this broker's image has every change that was committed before this call.
+        """
         deadline_s = self._node.loop.time() + BARRIER_WAIT_S
         try:
             answer = await self._link.ask(AlterAclsRequest(), timeout_s=BARRIER_WAIT_S)

@@ -1,6 +1,6 @@
-"""The machine of a node as ports: clock, disks, threads, ids, the quorum and the store.
+"""Everything that a node gets from its machine: the clock, disks, threads, ids, the quorum and the store.
 
-All other I/O (time, connections, listeners) goes through the node's event loop, so that the simulator can run the same
+All other I/O (timers, connections, listeners) goes through the node's event loop. So the simulator can run the same
 node on a simulated machine and loop.
 """
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 class IdentifyDirectory(Protocol):
     def __call__(self, path: Path, *, cluster_id: str, node_id: int) -> UUID:
-        """The id of a log directory, which is created and formatted if new; raises ConfigError."""
+        """Return the id of a log directory, and create and format the directory if it is new. Raise ConfigError."""
 
 
 QuorumFor = Callable[[NodeConfig, MetaProperties, Formation | None, ClusterImage], MetadataQuorum]
@@ -47,7 +47,7 @@ def _open_store(url: str) -> "Store":
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Machine:
-    """The ports; the defaults are the real machine's."""
+    """A node's ways to reach the outside world. The defaults use the real machine, and tests replace them."""
 
     clock: Clock = field(default_factory=SystemClock)
     storage: Callable[[], Storage] = PosixStorage
@@ -56,8 +56,10 @@ class Machine:
     threads: Callable[[int, str], Executor] = _threads
     job_threads: Callable[[int, str], JobRunner] = JobThreads
     has_kernel_syncs: bool = False
-    """Whether the kernel runs small syncs (`KernelSyncs`). These pass by `storage`, so only the process of a node
-    switches this on, whose storage is the real disk."""
+    """Whether the kernel runs small syncs (`KernelSyncs`).
+
+    Those syncs bypass `storage`. So only a node's real process, whose storage is the real disk, switches this on.
+    """
     new_id: Callable[[], UUID] = uuid.uuid4
     quorum_for: QuorumFor = quorum_for
     open_store: Callable[[str], "Store"] = _open_store

@@ -14,15 +14,17 @@ from typing import Final
 from logstore.log_answers import AppendResult
 
 RECENT_REQUESTS: Final = 1_000
-"""As many as Kafka samples."""
+"""How many of an API's latest requests are kept for its quantiles. Kafka samples the same number."""
 FOLLOWERS: Final = -1
+"""The key under which the fetches of followers are counted, in the place of an API's key."""
 BOUNDS_S: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """The upper bounds of a histogram's buckets; the last bucket has none."""
 
 
 class TopicCounts:
-    """The counts of one topic on this broker, since the process started. Kafka counts produces and fetches by partition
-    too.
+    """The counts of one topic on this broker since the process started.
+
+    As in Kafka, a produce or fetch request counts once for each of its partitions.
     """
 
     __slots__ = (
@@ -38,7 +40,7 @@ class TopicCounts:
     def __init__(self) -> None:
         self.bytes_in = 0
         self.bytes_out = 0
-        """To consumers; followers do not count."""
+        """The bytes sent to consumers. Bytes sent to followers do not count."""
         self.messages_in = 0
         self.produces = 0
         self.fetches = 0
@@ -78,13 +80,13 @@ class RequestTimes:
         self.recent_s = deque[float](maxlen=RECENT_REQUESTS)
 
     def quantiles_s(self, wanted: Sequence[float]) -> list[float]:
-        """These quantiles of the recent times; there was at least one request."""
+        """Return the `wanted` quantiles of the recent requests' times. There must have been at least one request."""
         times_s = sorted(self.recent_s)
         return [times_s[min(int(quantile * len(times_s)), len(times_s) - 1)] for quantile in wanted]
 
     @classmethod
     def sum(cls, parts: Iterable["RequestTimes"]) -> "RequestTimes":
-        """Return all requests of `parts`, with their recent times."""
+        """Return one `RequestTimes` that has the total count and all recent times of `parts`."""
         whole = cls()
         whole.recent_s = deque()
         for part in parts:
@@ -94,7 +96,7 @@ class RequestTimes:
 
 
 class Histogram:
-    """How many durations were up to each of `BOUNDS_S`, and their sum."""
+    """Counts durations in the buckets of `BOUNDS_S`, and keeps their sum."""
 
     __slots__ = ("_counts", "sum_s")
 
@@ -107,53 +109,60 @@ class Histogram:
         self.sum_s += duration_s
 
     def cumulative(self) -> Iterator[int]:
-        """Yield for each bound how many durations did not exceed it, and at last the number of all."""
+        """Yield for each bound how many durations did not exceed it, and finally the number of all durations."""
         return accumulate(self._counts)
 
 
 class BrokerCounts:
-    """The counts of all topics, of changes of the in-sync replicas where this broker leads, and of requests."""
+    """Everything that a broker counts: its topics' traffic, its requests, its syncs and changes of in-sync replicas."""
 
     def __init__(self) -> None:
         self.requests: Final[defaultdict[int, RequestTimes]] = defaultdict(RequestTimes)
-        """By the API's key; the fetches of followers are `FOLLOWERS`."""
+        """The count and times of Kafka requests, by API key. The fetches of followers are under `FOLLOWERS`."""
         self.errors: Final[defaultdict[tuple[int, int], int]] = defaultdict(int)
-        """By the API's key and the error code. As in Kafka, an answer counts one error for each partition that
-        failed."""
+        """The number of errors in answers, by API key and error code.
+
+        As in Kafka, an answer counts one error for each partition that failed.
+        """
         self.in_sync_shrinks = 0
         self.in_sync_expands = 0
         self.http_requests = 0
-        """Of clients; what nodes send to each other does not count."""
+        """The number of HTTP requests from clients. Requests between nodes do not count."""
         self.unclean_elections = 0
-        """Those that this node decided as the active controller."""
+        """The number of unclean elections that this node has decided as the active controller."""
         self.log_syncs = Histogram()
         self.metadata_commits = Histogram()
-        """From the controller's proposal until a majority has the command on disk and this node has applied it."""
+        """The times that commits of metadata took.
+
+        Each lasts from the controller's proposal until a majority has synced the command and this node has applied it.
+        """
         self.request_bytes: Callable[[], int] = lambda: 0
-        """Returns the memory that Kafka requests and answers use. The owner of the listeners sets it and
-        `connections`."""
+        """Returns how many bytes of memory Kafka requests and answers use.
+
+        The owner of the listeners sets this function, and also fills `connections`.
+        """
         self.waiting_fetches: Callable[[], int] = lambda: 0
         self.connections: Final[dict[str, Callable[[], int]]] = {}
-        """By the name of each Kafka listener."""
+        """For each Kafka listener by name, a function that returns its number of connections."""
         self._topics: Final[dict[str, TopicCounts]] = {}
         self._deleted = TopicCounts()
 
     def topic(self, name: str) -> TopicCounts:
-        """The topic's counts, which its replicas share."""
+        """Return the counts of this topic, which all its replicas on this broker share."""
         counts = self._topics.get(name)
         if counts is None:
             counts = self._topics[name] = TopicCounts()
         return counts
 
     def on_answer(self, api_key: int, began_s: float) -> None:
-        """Count a request whose answer can leave; `began_s` by `perf_counter`."""
+        """Count a request whose answer is ready. `began_s` is the time of its start by `perf_counter`."""
         times = self.requests[api_key]
         times.count += 1
         times.recent_s.append(perf_counter() - began_s)
 
     @property
     def client_requests(self) -> int:
-        """The requests of clients, by Kafka's protocol and HTTP."""
+        """The total number of requests from clients, over Kafka's protocol and HTTP."""
         kafka = sum(times.count for api_key, times in self.requests.items() if api_key != FOLLOWERS)
         return self.http_requests + kafka
 
@@ -163,17 +172,17 @@ class BrokerCounts:
             self.errors[api_key, code] += 1
 
     def on_in_sync_replicas(self, before: int, after: int) -> None:
-        """The number of in-sync replicas of a led partition may have changed."""
+        """Count a shrink or an expansion, if the number of in-sync replicas of a led partition has changed."""
         self.in_sync_shrinks += after < before
         self.in_sync_expands += after > before
 
     def by_topic(self, existing: Container[str]) -> dict[str, TopicCounts]:
-        """The counts of the existing topics; those of others are only part of the total from now on."""
+        """Return the counts of the `existing` topics. The counts of all other topics are kept only in the totals."""
         for name in [name for name in self._topics if name not in existing]:
             self._deleted.add(self._topics.pop(name))
         return self._topics
 
     def total(self, name: str) -> int:
-        """The sum of this attribute of `TopicCounts` over all topics, also deleted ones."""
+        """Return the sum of the `TopicCounts` attribute `name` over all topics, including deleted topics."""
         read = attrgetter(name)
         return int(read(self._deleted)) + sum(map(read, self._topics.values()))

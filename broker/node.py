@@ -1,7 +1,7 @@
 """One node with all its parts: quorum, image, controller, log directories, replicas, coordinators and heartbeats.
 
-It builds them, and starts and stops them in the order of `Node._list_parts`. Listeners call its methods. It leads no
-partition before this process is registered (S10), and stops if the quorum fails.
+`Node` builds the parts, and starts and stops them in the order of `Node._list_parts`. The listeners call its methods. A
+node leads no partition before this process is registered (S10), and stops if the quorum fails.
 """
 
 import asyncio
@@ -80,14 +80,14 @@ from wire.errors import ErrorCode, RefusedError
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """What the node does for one of its parts."""
+    """One part of a node, as the callbacks that the node calls at each new image, at its start and at its stop."""
 
     name: str
     on_image_change: OnImage | None = None
     run: Callable[[], Coroutine[Any, Any, None]] | None = None
-    """Becomes a task when the log directories are open, and is cancelled before the first part is closed."""
+    """The part's background work. It starts when the log directories are open, and is cancelled before any `close`."""
     close: Callable[[], Awaitable[None] | None] | None = None
-    """Is also called after a start that has failed."""
+    """Closes the part when the node stops. It is also called after a start that has failed."""
 
 
 class Node:
@@ -118,7 +118,7 @@ class Node:
         )
         self.place = machine.place_of(config)
         self.purgatory = AsyncPurgatory(self.loop)
-        """Where answers wait for a partition's progress; the keys are attributes of `Replica`."""
+        """The purgatory in which answers wait for a partition's progress. Its keys are attributes of `Replica`."""
         self._cluster_image = ClusterImage(identity.cluster_id, post=self.loop.call_soon_threadsafe, on_bug=self.fail)
         self.quorum: MetadataQuorum = machine.quorum_for(config, identity, formation, self._cluster_image)
         self.leader_changes = Alarm()
@@ -178,7 +178,7 @@ class Node:
     def _list_parts(self) -> list[Part]:
         """Return the parts in the order in which they see a new image and start. They are closed in reverse order.
 
-        So a part stands below the parts that it uses: transactions write to groups, and groups write to replicas.
+        So each part is listed after the parts that it uses: transactions write to groups, and groups write to replicas.
         """
         config, directories, schemas = self.config, self._directories, self.coordinators.schema_host
         cleaning = LogCleaning(
@@ -245,7 +245,7 @@ class Node:
 
     @property
     def broker_epoch(self) -> int | None:
-        """The epoch of this process's registration; None before it."""
+        """The broker epoch of this process's registration, or None until it has registered."""
         return None if self._heartbeats is None else self._heartbeats.broker_epoch
 
     @property
@@ -256,9 +256,10 @@ class Node:
 
     @property
     def can_answer_clients(self) -> bool:
-        """Whether Kafka clients may be answered: not before the broker is in service, when it would name no leaders.
+        """Whether the node may answer Kafka clients.
 
-        A registered broker whose disks have all failed never gets into service, and answers nevertheless.
+        It may not before it is in service, because it would name no leaders. The exception is a registered broker whose
+        disks have all failed. That broker never gets into service, and answers nevertheless.
         """
         return self.is_in_service or (self.broker_epoch is not None and self._directories.all_offline)
 
@@ -285,10 +286,11 @@ class Node:
         listeners: Mapping[str, Endpoint] | None = None,
         replication_tls: ssl.SSLContext | None = None,
     ) -> None:
-        """Open the log directories, register and send heartbeats; the broker may still be fenced (see `readiness`).
+        """Open the log directories, and start the registration, the heartbeats and the parts' background work.
 
-        `listeners`: the advertised Kafka listeners by name; followers use the one configured for replication.
-        `replication_tls`: TLS of this broker's own fetchers; None: no TLS.
+        The broker may still be fenced when this method returns (see `readiness`). `listeners` has the advertised Kafka
+        listeners by name, and followers use the listener that is configured for replication. `replication_tls` is the
+        TLS context for this broker's connections to other brokers, or None for no TLS.
         """
         self.replication_tls = replication_tls
         await self._directories.open(self._reconciler.config_of)
@@ -316,9 +318,10 @@ class Node:
                 self.tasks.start(part.run(), part.name)
 
     async def hand_over(self) -> None:
-        """Controlled shutdown: report not ready and let the controller move this broker's leaderships, for a while.
+        """Begin a controlled shutdown: report that the node is not ready, and give its leaderships away.
 
-        See `LeadershipHandover` for the order.
+        The node waits only a limited time for the controller to move them, and `LeadershipHandover` explains the order
+        of the steps. Then it stops coordinating, and gives up the lead of the quorum.
         """
         self.is_draining = True
         if self._heartbeats is not None and self.broker_epoch is not None:
@@ -336,14 +339,14 @@ class Node:
             self.tasks.start(self.handover.relieve(), "overload handover")
 
     async def stop(self) -> None:
-        """Stop all tasks, sync and close the logs; also after a failed start."""
+        """Stop all tasks and close all parts, which syncs and closes the logs. Call it after a failed start too."""
         await self.tasks.close()
         for part in reversed(self._parts):
             if part.close is not None and (closing := part.close()) is not None:
                 await closing
 
     def fail(self, error: BaseException) -> None:
-        """Report a bug or a failed quorum; the process waits for `failed` and stops."""
+        """Report a bug or a failed quorum. This sets `failed`, for which the process waits in order to stop."""
         if self.failure is None:
             self.failure = error
             self.failed.set()
@@ -351,9 +354,9 @@ class Node:
             logger().error("node failed again while it stops", exc_info=error)
 
     def _on_disk_failure(self, partitions: Iterable[tuple[UUID, int]]) -> None:
-        """Report the replicas of a failed disk as lost (S19).
+        """Stop serving the partitions of a failed disk, and report their replicas to the controller as lost (S19).
 
-        A partition's only replica waits for a restart instead.
+        A partition's only replica is not reported, and waits for a restart instead.
         """
         partitions = list(partitions)
         self._reconciler.resign(partitions)
@@ -362,9 +365,9 @@ class Node:
             self._heartbeats.report_lost("MISSING", [key for key, state in states if state and len(state.replicas) > 1])
 
     def _metadata_version(self) -> int | None:
-        """Return the cluster's metadata version; None until the image has this process's registration.
+        """Return the cluster's metadata version, or None until the image has this process's registration.
 
-        An older image may be from before an upgrade.
+        An earlier image can't be trusted for this, because it may be from before an upgrade.
         """
         mine = self.image.brokers.get(self.broker_id)
         return self.image.cluster_metadata_version if mine is not None and mine.epoch == self.broker_epoch else None
@@ -425,7 +428,7 @@ class Node:
             self._heartbeats.register_again()
 
     def _new_replica_context(self) -> ReplicaContext:
-        """What the replicas share."""
+        """Build the `ReplicaContext` that all replicas of this node share."""
         return ReplicaContext(
             broker_id=self.broker_id,
             clock=self.clock,
@@ -493,9 +496,9 @@ class Node:
     # ---- for listeners
 
     async def admin(self, request: AdminRequest, *, timeout_s: float) -> AdminAnswer:
-        """Send a request to the active controller; returns when this node has applied the answer's index.
+        """Send a request to the active controller, and return its answer once this node has applied the change.
 
-        Raises RefusedError (nothing changed) or OutcomeUnknownError.
+        Raise RefusedError if nothing was changed, and OutcomeUnknownError if the change may have been made.
         """
         deadline_s = self.loop.time() + timeout_s
         if self.broker_epoch is None:
@@ -520,17 +523,19 @@ class Node:
 
     @property
     def topic_defaults(self) -> Mapping[str, str]:
-        """The values for topics without a setting of their own, by topic key: dynamic ones, else this node's; only
-        those that were set.
+        """The settings for topics that have no value of their own, by the name of the topic setting.
+
+        The cluster's dynamic settings come first, then this node's configuration. Only settings that were set are
+        included.
         """
         return self._reconciler.topic_defaults
 
     def replicas(self) -> list[Replica]:
-        """This broker's replicas that have a role."""
+        """Return all replicas of this broker that the reconciler has set up."""
         return list(self._reconciler.replicas.values())
 
     def replica(self, topic_id: UUID, partition: int) -> Replica:
-        """This broker's replica; raises RefusedError if there is none (see `Reconciler.replica`)."""
+        """Return this broker's replica of the partition, or raise RefusedError (see `Reconciler.replica`)."""
         return self._reconciler.replica(topic_id, partition)
 
     async def wait_for_roles(self) -> None:
@@ -538,9 +543,10 @@ class Node:
         await self._reconciler.wait_until_idle()
 
     def presumed_leader(self, image: Image, topic: Topic, partition: int) -> Broker | None:
-        """The leader for clients: by the image, or the likely successor of this broker if it may have been replaced.
+        """Return the broker to which clients should be sent as the partition's leader, or None if there is none.
 
-        Otherwise clients that only reach this broker would never find the next leader.
+        That is the leader in the image. But if the image names this broker and this broker is cut off, it is the likely
+        successor. Otherwise clients that ask only this broker would never find the next leader.
         """
         leader = image.leader_of(topic, partition)
         if leader is None or leader.broker_id != self.broker_id or self._session.is_live(self.clock.monotonic_ms()):
@@ -560,7 +566,7 @@ class Node:
         return self._directories.states()
 
     def readiness(self) -> list[str]:
-        """Why this node should get no traffic; empty if it is ready."""
+        """Return the reasons why this node should get no traffic. The list is empty if the node is ready."""
         if (standstill := self.condition.standstill()) is not None:
             return [standstill]
         return readiness_reasons(
@@ -573,7 +579,7 @@ class Node:
         )
 
     def reasons_not_caught_up(self) -> list[str]:
-        """Why the next node of a rolling restart must not stop yet; empty if this node may be counted on."""
+        """Return the reasons why the next node of a rolling restart must not stop yet. The list is empty if it may."""
         return self.readiness() or self._catching_up.reasons(self.image)
 
     def health(self) -> Health:

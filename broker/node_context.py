@@ -1,9 +1,9 @@
 """What every part of a node may use: its settings, the image, clocks, tasks, replicas and the way to the controller.
 
-`Node` is the only implementation, and passes itself to its parts. They know it under this name because `node.py`
-imports them all, and so that a test can give a part a stand-in with the few attributes that it uses. A part that needs
-another part gets it as an argument of its own. `access`, `disks` and `replication` lie below this module, and so take
-the few functions that they need.
+`Node` is the only implementation, and passes itself to its parts. The parts use this protocol because `node.py` imports
+them all, and so that a test can give a part a stand-in with only the attributes that the part uses. A part that needs
+another part gets it as a separate argument. The packages `access`, `disks` and `replication` lie below this module and
+can't import it, so they get the few functions that they need as arguments.
 """
 
 import asyncio
@@ -30,7 +30,10 @@ from metadata.requests import AdminRequest
 
 
 class NodeContext(Protocol):
-    """A part may read the plain attributes while it is built. It may call the methods only once the node starts."""
+    """The node as its parts see it.
+
+    A part may read the plain attributes while it is being built. It may call the methods only once the node starts.
+    """
 
     broker_id: int
     cluster_id: str
@@ -44,7 +47,7 @@ class NodeContext(Protocol):
     purgatory: AsyncPurgatory
     quorum: MetadataQuorum
     leader_changes: Alarm
-    """Rings after each image with changed brokers or partitions. Loops that look for a leader pause on it."""
+    """Wakes the loops that wait for a leader, after each image in which brokers or partitions have changed."""
     counts: BrokerCounts
     unserved: UnservedClients
     replication_tls: ssl.SSLContext | None
@@ -52,15 +55,15 @@ class NodeContext(Protocol):
 
     @property
     def image(self) -> Image:
-        """The latest image of the cluster. It may be another one after each `await`."""
+        """The latest image of the cluster. After each `await` it may be a newer image."""
 
     @property
     def broker_epoch(self) -> int | None:
-        """The epoch of this process's registration; None before it."""
+        """The broker epoch of this process's registration, or None until it has registered."""
 
     @property
     def topic_defaults(self) -> Mapping[str, str]:
-        """The values for topics that have no setting of their own."""
+        """The settings for topics that have no value of their own."""
 
     async def admin(self, request: AdminRequest, *, timeout_s: float) -> AdminAnswer:
         """Send a request to the active controller; raises RefusedError or OutcomeUnknownError."""
@@ -69,7 +72,7 @@ class NodeContext(Protocol):
         """Return this broker's replica; raises RefusedError if there is none."""
 
     def replicas(self) -> list[Replica]:
-        """Return this broker's replicas that have a role."""
+        """Return all replicas of this broker that the reconciler has set up."""
 
     async def wait_for_roles(self) -> None:
         """Return when this broker's replicas have the roles that the latest image gives them."""

@@ -23,9 +23,10 @@ async def result_of(answer: NowOrLater[T]) -> T:
 def then(
     answer: NowOrLater[Any], convert: Callable[[Any], Converted | Coroutine[Any, Any, Converted]]
 ) -> NowOrLater[Converted]:
-    """Return `convert(answer)`, or a future of it; cancelling either of the two futures cancels the other.
+    """Return `convert(answer)`, or a future of that result if `answer` is a future.
 
-    `convert` may be a coroutine function that works in steps (see `steps.begin`).
+    Cancelling either of the two futures cancels the other. `convert` may be a coroutine function that works in steps
+    (see `steps.begin`).
     """
     if isinstance(answer, asyncio.Future):
         converted: asyncio.Future[Converted] = answer.get_loop().create_future()
@@ -36,7 +37,10 @@ def then(
 
 
 def settle(promised: asyncio.Future[T], answer: NowOrLater[T]) -> None:
-    """Give a future the outcome of `answer`, unless it is cancelled; that cancels `answer` too."""
+    """Complete the future `promised` with `answer`, now or when `answer` is done.
+
+    If `promised` is cancelled, `answer` is cancelled too.
+    """
     if isinstance(answer, asyncio.Future):
         _pass_on(answer, lambda whole: whole, promised)
     elif not promised.done():

@@ -1,7 +1,7 @@
-"""What nodes ask each other over the peer link: for a recovery (S22, V9), and about their directories' places (R6).
+"""The questions that nodes ask each other over the peer link, for a recovery (S22, V9) or about moved directories (R6).
 
-Unlike calls between brokers these need no registration. Their first byte distinguishes them from requests to the
-controller. A node of an older release does not know that byte, and refuses them.
+Unlike calls between brokers, these questions work before a node has registered. Their first byte distinguishes them
+from requests to the controller. A node of an older release does not know that byte, and refuses them.
 """
 
 from typing import Final, TypeVar
@@ -23,7 +23,10 @@ FORMAT: Final = b"\x02"
 
 
 class ListLogs(Struct, frozen=True, kw_only=True, tag=True):
-    """Ask a node for `NodeLogs`. With `stops_leading` it takes no more records until it has registered again."""
+    """Asks a node which logs it has, and is answered with `NodeLogs`.
+
+    With `stops_leading`, the node takes no more records until it has registered again.
+    """
 
     stops_leading: bool = False
 
@@ -41,7 +44,10 @@ class RunRecovery(Struct, frozen=True, kw_only=True, tag=True):
 
 
 class BeginGeneration(RunRecovery, frozen=True, kw_only=True, tag=True):
-    """Ask the best survivor of a lost majority to recover. `lost` may be None in a dry run only."""
+    """Asks the survivor with the best metadata to recover the quorum after its majority was lost.
+
+    `lost` may be None only in a dry run.
+    """
 
 
 class IdentifyBatch(Struct, frozen=True, kw_only=True, tag=True):
@@ -53,7 +59,7 @@ class IdentifyBatch(Struct, frozen=True, kw_only=True, tag=True):
 
 
 class BatchIdentity(Struct, frozen=True, kw_only=True, array_like=True):
-    """Two batches with the same identity come from the same append."""
+    """The fields that identify a batch. Two batches with the same identity come from the same append."""
 
     base_offset: int
     next_offset: int
@@ -62,14 +68,17 @@ class BatchIdentity(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class LeaderBatch(Struct, frozen=True, kw_only=True, tag=True):
-    """`batch` is None if the leader has none that can be read."""
+    """A leader's answer to `IdentifyBatch`. `batch` is None if the leader has no readable batch there."""
 
     log_start_offset: int
     batch: BatchIdentity | None
 
 
 class AskPlacement(Struct, frozen=True, kw_only=True, tag=True):
-    """Ask a voter whether its directory has moved. With `adopts` it then takes the present place for the right one."""
+    """Asks a voter whether its directories have moved.
+
+    With `adopts`, the voter then records its present place as the right place.
+    """
 
     adopts: bool = False
 
@@ -90,7 +99,7 @@ def encode(value: Question | Reply) -> bytes:
 
 
 def decode_question(payload: bytes) -> Question:
-    """Raises RefusedError(INVALID_REQUEST)."""
+    """Decode another node's question, or raise RefusedError(INVALID_REQUEST) if it is malformed."""
     try:
         question: Question = msgspec.msgpack.decode(payload[1:], type=Question)
     except (msgspec.MsgspecError, ValueError) as error:
@@ -101,8 +110,10 @@ def decode_question(payload: bytes) -> Question:
 async def ask(
     quorum: MetadataQuorum, node_id: int, question: Question, kind: type[_Reply], *, timeout_s: float
 ) -> _Reply:
-    """A node's reply. Raises as `MetadataQuorum.request`, or the node's refusal: UNSUPPORTED_VERSION from an older
-    release.
+    """Send a question to a node over the peer link, and return its reply, which must be of the type `kind`.
+
+    Raise as `MetadataQuorum.request` does, or raise the node's refusal. A node of an older release causes
+    UNSUPPORTED_VERSION.
     """
     payload = await quorum.request(node_id, encode(question), timeout_s=timeout_s)
     if not payload.startswith(FORMAT):

@@ -1,9 +1,10 @@
-"""Delayed answers, as Kafka's purgatory: a pure core.
+"""Holds answers that wait for an event, as Kafka's purgatory does. This is a pure core, which gets time as an argument.
 
-A waiter waits until a key (a partition's high watermark, its log end) reaches a threshold, or until a deadline. A
-watcher is called at every change of a key. Time is an argument. Invariants: a waiter is completed exactly once, as
-reached, failed or expired, unless it is cancelled. A completed waiter drops its callback, and with it the request, so
-memory use depends on the waiters of now.
+A *waiter* waits until a key, such as a partition's high watermark or its log end, reaches a threshold, or until a
+deadline. A *watcher* is called at every change of a key.
+
+Invariants: unless it is cancelled, a waiter is completed exactly once, as reached, failed or expired. A completed
+waiter drops its callback and with it the request, so memory use depends only on the requests that still wait.
 """
 
 import heapq
@@ -21,7 +22,11 @@ Completion = WaitEnd | BaseException
 Watcher = Callable[[], None]
 
 SWEEP_WAITERS_MIN = 1024
-"""Done waiters stay in the heaps, which are swept whenever they have doubled: O(1) per waiter."""
+"""The number of waiters below which the heaps are not swept.
+
+Finished waiters stay in the heaps until a sweep. A heap is swept whenever it has doubled, which costs O(1) for each
+waiter.
+"""
 
 
 class Waiter:
@@ -32,7 +37,7 @@ class Waiter:
     def __init__(self, key: Hashable, complete: Callable[[Completion], None]) -> None:
         self.key = key
         self.complete: Callable[[Completion], None] | None = complete
-        """None if done; the waiter's heap entries are removed later."""
+        """The callback that completes this waiter, or None once it is done. Its heap entries are removed later."""
 
     @property
     def done(self) -> bool:
@@ -44,7 +49,7 @@ Entry = tuple[int, int, Waiter]
 
 
 class Purgatory:
-    """Waiters by key and by deadline."""
+    """Keeps waiters until their key reaches their threshold, their key fails, or their deadline passes."""
 
     def __init__(self) -> None:
         self._by_key: dict[Hashable, list[Entry]] = {}
@@ -98,11 +103,14 @@ class Purgatory:
             self._cancelled = 0
 
     def watch(self, key: Hashable, changed: Watcher) -> None:
-        """Call `changed()` at every `advance` and `fail` of `key` until `unwatch`; it must not (un)watch itself."""
+        """Call `changed()` at every `advance` and `fail` of `key`, until `unwatch`.
+
+        The callback must not call `watch` or `unwatch`.
+        """
         self._watchers.setdefault(key, {})[changed] = None
 
     def unwatch(self, key: Hashable, changed: Watcher) -> None:
-        """Stop the calls; no effect if it does not watch."""
+        """Stop calling `changed` for `key`. Do nothing if it does not watch that key."""
         watchers = self._watchers.get(key)
         if watchers is not None:
             watchers.pop(changed, None)
@@ -110,7 +118,7 @@ class Purgatory:
                 del self._watchers[key]
 
     def advance(self, key: Hashable, value: int) -> None:
-        """Set the key's progress to `value` and complete the waiters whose threshold it reaches."""
+        """Report that `key` has reached `value`: call its watchers, and complete the waiters up to that threshold."""
         if (watchers := self._watchers.get(key)) is not None:
             for changed in watchers:
                 changed()

@@ -18,14 +18,14 @@ from metadata.delta import Delta
 from metadata.image import Image
 
 SUCCESSOR_S: Final = 0.3
-"""How long a leader that stops stays for the election of its successor, which may need its vote."""
+"""How long a stopping leader of the quorum waits for its successor's election, which may need its vote."""
 POLL_S: Final = 0.005
 
 
 def quorum_for(
     config: NodeConfig, identity: MetaProperties, formation: Formation | None, image: ClusterImage
 ) -> MetadataQuorum:
-    """The quorum member for `config`, not started."""
+    """Create this node's member of the metadata quorum, without starting it."""
     settings = quorum_config_of(config, identity, formation)
     return RaftQuorum(dataclasses.replace(settings, claims_members=not NodePlace(config).may_be_drill), image)
 
@@ -56,7 +56,7 @@ def quorum_config_of(config: NodeConfig, identity: MetaProperties, formation: Fo
 
 
 def update_peers(quorum: MetadataQuorum, image: Image, delta: Delta) -> None:
-    """Give the quorum the endpoints of the brokers."""
+    """Pass the peer addresses of changed brokers on to the quorum, and make it forget removed brokers."""
     for broker_id in delta.changed_brokers:
         if (broker := image.brokers.get(broker_id)) is None:
             quorum.forget_peer(broker_id)
@@ -74,7 +74,7 @@ async def hand_quorum_over(quorum: MetadataQuorum) -> None:
 
 
 def _initial_directories(config: NodeConfig, formation: Formation | None) -> Mapping[int, UUID] | None:
-    """The directory ids of the first voters, if this directory is part of the cluster's formation."""
+    """Return the directory ids of the first voters if this node is forming the cluster with them, and else None."""
     if formation is None or not config.is_voter or set(formation.voter_directories) != set(config.voters):
         return None
     return formation.voter_directories

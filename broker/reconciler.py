@@ -1,16 +1,18 @@
-"""Brings this broker's replicas in line with the committed metadata: folders, settings and roles.
+"""Makes this broker's replicas match the committed metadata: their folders, settings and roles.
 
-Works on changed partitions in time slices, so that a topic of a thousand partitions does not block the loop; a
-requested partition is done at once. Invariants:
-- S10: a broker leads only under the epoch of this process's registration, never under an earlier one.
-- S17: folders belong to topic ids. A folder whose id a caught-up image does not have is deleted, and so is a replica
-  that the image assigns to other brokers only.
-- S21, V11: such a folder is set aside instead if the metadata may be older than it, as after a restore or recovery.
-- S22: a log is compared with the leader's before it follows, if either may be of another history.
-- S3/S19: a replica on a failed disk is reported as lost for as long as the image counts on it.
+The reconciler works on changed partitions in time slices, so that a topic of a thousand partitions does not block the
+loop. A partition that a request needs is handled at once. Invariants:
+
+- S10: a broker leads only under the epoch of this process's registration, never under an earlier epoch.
+- S17: folders belong to topic ids. Once the image has caught up, a folder whose topic id it lacks is deleted. So is a
+  replica that the image assigns only to other brokers.
+- S21, V11: such a folder is set aside instead if the metadata may be older than the folder, as after a restore or a
+  recovery.
+- S22: before a replica follows, its log is compared with the leader's log if either may be of another history.
+- S3, S19: a replica on a failed disk is reported as lost for as long as the image has it in sync or eligible.
 - R2: a new leader's log continues the records in the store, or is set aside.
-- S18: a damaged replica neither leads nor follows until the image no longer counts on it; then it starts empty.
-- L1: a step that failed on a full disk is retried by a timer, since no event announces free space.
+- S18: a damaged replica does not follow while the image has it in sync or eligible. After that it starts empty.
+- L1: a step that failed on a full disk is retried by a timer, because no event announces free space.
 """
 
 import asyncio
@@ -47,7 +49,7 @@ MakeReplica = Callable[[PartitionLog], Replica]
 
 
 class Reconciler:
-    """The replicas of this broker, by the latest image."""
+    """Holds this broker's replicas, and creates, deletes and gives roles to them as the latest image says."""
 
     def __init__(
         self,
@@ -63,23 +65,28 @@ class Reconciler:
         on_failed_replica: Callable[[tuple[UUID, int]], None],
         on_damage: Callable[[Replica], bool],
     ) -> None:
-        """`topic_defaults`: the broker's values of topic settings, by topic key.
+        """Create a reconciler, which does nothing until `on_registered`.
 
-        `on_failed_replica` is called if a partition counts on a replica whose disk has failed, at each of its changes.
-        `on_damage` reports a damaged replica and returns whether the controller no longer counts on it.
+        `topic_defaults` has the broker's values of topic settings, by the name of the topic setting.
+        `on_failed_replica` is called at each change of a partition whose replica here is on a failed disk and is still
+        in sync or eligible. `on_damage` reports a damaged replica, and returns whether the controller has processed
+        that report.
         """
         self._broker_id = broker_id
         self._fetchers = fetchers
         self._proofs = directories.proofs
         self._irreplaceable: set[tuple[UUID, int]] = set()
-        """Damaged logs whose partition had no complete replica left: its next leader may lack their records."""
+        """The damaged logs whose partition had no in-sync or eligible replica left.
+
+        The next leader may lack their records, so these are set aside before the log starts empty (S21).
+        """
         self._compared_epochs: dict[tuple[UUID, int], int] = {}
         """The leader epoch in which each log was last compared by content."""
         self._kept_copies = KeptCopies(directories)
         self.comparisons = LogComparisons(quorum, on_compared=self._on_compared)
         self._stated_defaults = topic_defaults
         self.topic_defaults = topic_defaults
-        """The values for topics without a setting of their own, by topic key: dynamic ones, else `topic_defaults`."""
+        """The settings for topics that have no value of their own. Dynamic settings override the broker's file."""
         self._broker_epoch: int | None = None
         self._image = image
         self._directories = directories
@@ -90,7 +97,10 @@ class Reconciler:
         self._on_damage = on_damage
         self._due: dict[tuple[UUID, int], None] = {}
         self._ending: dict[tuple[UUID, int], Replica] = {}
-        """Replicas of deleted topics that still have a role. They are due too, and end before any other work."""
+        """Replicas of deleted topics that have not been shut down yet.
+
+        Their partitions are in `_due` too. These replicas are ended before any other work is done.
+        """
         self._slice: asyncio.Handle | None = None
         self._refused: set[tuple[UUID, int]] = set()
         self._next_try: asyncio.Handle | None = None
@@ -100,11 +110,14 @@ class Reconciler:
         self.replicas: dict[tuple[UUID, int], Replica] = {}
 
     async def wait_until_idle(self) -> None:
-        """Wait until all changes of the latest image are done."""
+        """Wait until the replicas reflect all changes of the latest image."""
         await self._idle.wait()
 
     def on_registered(self, broker_epoch: int) -> None:
-        """This process is registered and its image caught up: take the roles and delete the folders of old topics."""
+        """Begin to work, because this process is registered and its image has caught up.
+
+        Remove the folders that the image does not assign to this broker, and give all other replicas their roles.
+        """
         self._broker_epoch = broker_epoch
         for log in self._directories.logs():
             state = self._image.partition(*log.key)
@@ -116,19 +129,19 @@ class Reconciler:
         self._reconcile_all_soon()
 
     def missing_replicas(self) -> list[tuple[UUID, int]]:
-        """Partitions that are assigned to this broker and have no folder."""
+        """Return the partitions that are assigned to this broker but have no folder here."""
         held = {log.key for log in self._directories.logs()}
         return [key for key in self._assigned_partitions() if key not in held]
 
     def unregistered(self) -> None:
-        """Lead nothing while this process has no broker epoch."""
+        """Stop leading and following all partitions, because this process has no valid broker epoch."""
         self._broker_epoch = None
         self.resign(self.replicas)
         for key in list(self._ending):
             self._end_replica(key)
 
     def close(self) -> None:
-        """Stop: create and lead nothing more."""
+        """Give up all roles and cancel all pending work, because the node stops."""
         self.unregistered()
         self._due.clear()
         for handle in (self._slice, self._next_try):
@@ -137,7 +150,7 @@ class Reconciler:
         self._slice = self._next_try = None
 
     def resign(self, partitions: Iterable[tuple[UUID, int]]) -> None:
-        """Neither lead nor follow these partitions: their disk failed (S19), or this process stops."""
+        """Stop leading and following these partitions, because their disk has failed (S19) or this process stops."""
         for key in list(partitions):
             self._fetchers.unfollow(key)
             self.comparisons.cancel(key)
@@ -145,17 +158,23 @@ class Reconciler:
                 replica.abandon()
 
     def led_replicas(self) -> list[Replica]:
-        """The partitions that this broker leads and others follow."""
+        """Return the replicas that this broker leads and that have followers."""
         return [replica for replica in self.replicas.values() if replica.is_leader and replica.follower_states()]
 
     def fail_writers(self) -> None:
-        """Answer writers whose followers may have another leader by now, instead of letting them time out."""
+        """Answer the waiting writers of cut-off leaders with an unknown outcome, instead of letting them time out.
+
+        The followers of such a leader may have another leader by now.
+        """
         for replica in self.led_replicas():
             if replica.is_cut_off:
                 replica.fail_writers()
 
     def hold_writes(self) -> list[Replica]:
-        """Refuse writes to partitions that another broker in service can lead; returns these replicas."""
+        """Refuse further writes to the led partitions that another broker in service can lead.
+
+        Return their replicas.
+        """
         held = [replica for replica in self.replicas.values() if replica.is_leader and self._has_successor(replica)]
         for replica in held:
             replica.hold_writes()
@@ -166,7 +185,7 @@ class Reconciler:
         return state is not None and next_leader(state, self._image.brokers) is not None
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
-        """Take over a new image and the changes since the previous one."""
+        """Adopt a new image, and schedule the work for the partitions that have changed since the previous image."""
         self._image = image
         if delta.broker_configs_changed:
             self._take_defaults()
@@ -185,10 +204,10 @@ class Reconciler:
             self._reconcile_all_soon()
 
     def replica(self, topic_id: UUID, partition: int) -> Replica:
-        """This broker's replica of the partition, created first if necessary.
+        """Return this broker's replica of the partition. If it is new or has changed, reconcile it first.
 
-        Raises RefusedError: LEADER_NOT_AVAILABLE (starting), UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION,
-        NOT_LEADER_OR_FOLLOWER (not assigned to this broker), KAFKA_STORAGE_ERROR (no usable log directory).
+        Raise RefusedError: LEADER_NOT_AVAILABLE (starting), UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION,
+        NOT_LEADER_OR_FOLLOWER (not assigned to this broker) or KAFKA_STORAGE_ERROR (no usable log directory).
         """
         if self._broker_epoch is None:
             raise RefusedError(
@@ -196,7 +215,8 @@ class Reconciler:
             )
         self._directories.check_online(topic_id, partition)
         key = (topic_id, partition)
-        # Each request comes here, and each look-up hashes the topic's id in Python.
+        # Every request passes here, and each look-up hashes the topic's id in Python. So `_due` is searched only if it
+        # is not empty.
         if not (self._due and key in self._due) and (replica := self.replicas.get(key)) is not None:
             return replica
         self._require_assigned(topic_id, partition)
@@ -237,7 +257,7 @@ class Reconciler:
                     yield topic.topic_id, index
 
     def reconcile_soon(self, partitions: Iterable[tuple[UUID, int]]) -> None:
-        """Bring these partitions in line with the image soon."""
+        """Schedule these partitions to be matched with the image in the next turns of the loop."""
         self._due.update(dict.fromkeys(partitions))
         if self._due and self._slice is None:
             self._idle.clear()
@@ -297,6 +317,7 @@ class Reconciler:
         self._take_role(replica, topic, state)
 
     def _take_role(self, replica: Replica, topic: Topic, state: Partition) -> None:
+        """Make the replica lead, follow or do neither, as the partition's state and the log's condition allow."""
         leader = self._image.leader_of(topic, replica.partition)
         self.comparisons.cancel(replica.key)
         if self._directories.is_offline(*replica.key):
@@ -319,7 +340,11 @@ class Reconciler:
             self._fetchers.unfollow(replica.key)
 
     def _continues_store(self, replica: Replica) -> bool:
-        """Let a new leader's log start at the store's end if it does not continue there; False if the disk refuses."""
+        """Make a new leader's log continue the records in the store (R2), and return whether the replica may lead.
+
+        A log that does not continue them starts again at the store's end. If the disk refuses that, the step is retried
+        later and the result is False.
+        """
         stored = self._image.remote.partition(*replica.key)
         try:
             if is_overruled(replica.log, self._image.remote):
@@ -331,15 +356,17 @@ class Reconciler:
         return True
 
     def _report_if_counted(self, key: tuple[UUID, int], state: Partition) -> None:
+        """Report a replica that can't be used as failed, if the image still has it in sync or eligible."""
         if self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas):
             self._on_failed_replica(key)
 
     def _may_follow(self, replica: Replica, topic: Topic, state: Partition) -> bool:
-        """False while the log is damaged. Once the controller no longer counts on the replica, its log starts empty
-        (S18).
+        """Return whether the replica may follow its leader now, and prepare its log for that if necessary.
 
-        Before that, earlier fetches and changes may still be on their way to the leader and the controller; they are
-        void once the controller has processed the damage report (S3).
+        A log of doubtful history must first be compared with the leader's log (S22). A damaged log is emptied, but only
+        when the controller has processed the damage report and the replica is neither in sync nor eligible (S18). Until
+        then, earlier fetches and changes of the in-sync replicas may still be on their way to the leader and the
+        controller. The processed report makes them void (S3).
         """
         log = replica.log
         is_doubted = self._proofs.verdict_on(replica.key) is not Verdict.FITS
@@ -362,15 +389,18 @@ class Reconciler:
         return log.damaged_from is None
 
     def _doubts_leader(self, replica: Replica, topic: Topic) -> bool:
-        """Whether a log of another history may have been elected since this one last agreed with a leader."""
+        """Whether an unclean election has happened since this log last agreed with a leader.
+
+        The leader's log may then be of another history.
+        """
         if (unclean_epoch := topic.unclean_epoch(replica.partition)) < 0 or not replica.log.size_bytes:
             return False
         return max(last_record_epoch(replica.log), self._compared_epochs.get(replica.key, -1)) < unclean_epoch
 
     def _is_compared(self, replica: Replica, state: Partition) -> bool:
-        """Whether a log that may come from a backup can follow now; if not, start to compare it with the leader's.
+        """Return whether a doubtful log may follow now. If not, begin to compare it with the leader's log.
 
-        It can if it is in sync or eligible, since it only becomes so after a comparison or an election (S3).
+        It may follow if it is in sync or eligible, because it becomes so only after a comparison or an election (S3).
         """
         if self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas):
             self._proofs.settle(replica.key)
@@ -404,13 +434,20 @@ class Reconciler:
         self.reconcile_soon(keys)  # min.insync.replicas decides when the high watermark moves
 
     def config_of(self, topic_id: UUID, _topic_name: str) -> LogConfig:
-        """The topic's settings by the image. One that the image does not have yet keeps all its records (S21)."""
+        """Return the settings of a topic's logs by the image.
+
+        A topic that the image does not have yet gets unlimited retention, so that it keeps all its records (S21).
+        """
         if (topic := self._image.topics.get(topic_id)) is None:
             return dataclasses.replace(self._log_defaults, retention_ms=-1, retention_bytes=-1)
         return self._config_of(topic)
 
     def _config_of(self, topic: Topic) -> LogConfig:
-        """A default of the brokers can't make a topic compacted that has records only in the store."""
+        """Return the settings of a topic's logs: the topic's own settings over the broker's defaults.
+
+        Compaction is left out if some records are only in the store, because a default of the brokers must not make
+        such a topic compacted.
+        """
         config = LogConfig.from_topic_configs(topic.configs, self._log_defaults)
         if config.compacts and self._image.remote.is_freed(topic.topic_id):
             policy = "delete" if config.deletes_old_segments else ""
@@ -418,7 +455,10 @@ class Reconciler:
         return config
 
     def _delete_topics(self, topics: Mapping[UUID, Topic]) -> None:
-        """Delete the first replicas now. No request finds the others any more, and they end in the next turns."""
+        """Delete the replicas of these deleted topics: `DELETED_AT_ONCE` of them now, and the rest in the next turns.
+
+        The remaining replicas leave `replicas` at once, so that no request finds them.
+        """
         keys = [(topic_id, index) for topic_id, topic in topics.items() for index in range(len(topic.partitions))]
         for key in keys[:DELETED_AT_ONCE]:
             self._delete(*key)
@@ -435,6 +475,7 @@ class Reconciler:
         self._compared_epochs.pop(key, None)
 
     def _delete(self, topic_id: UUID, partition: int) -> None:
+        """End a replica and delete its folder. If the log directory is in doubt, set the folder aside instead (S21)."""
         self._due.pop((topic_id, partition), None)
         self._end_replica((topic_id, partition))
         try:

@@ -1,9 +1,11 @@
 """Deletes a partition's oldest records on request (DeleteRecords, KIP-107).
 
-The leader moves its log start and checkpoints it; followers take it over with their next fetch. The deletion is
-complete when every replica in service has done so. Refused: offsets that are not committed, internal topics, and logs
-that keep the last value of each key (with Kafka's error codes). Invariant (S12): deleted records don't return while the
-replicas in service stay; a replica that was down deletes them with its first fetch.
+The leader moves its log start offset and checkpoints it, and the followers adopt it with their next fetch. The deletion
+is complete when every replica in service has done so. A request is refused, with Kafka's error codes, for offsets that
+are not committed, for internal topics, and for topics that are only compacted.
+
+Invariant (S12): deleted records do not return as long as the replicas that were in service remain. A replica that was
+down deletes them with its first fetch.
 """
 
 import asyncio
@@ -22,16 +24,20 @@ from wire.errors import ErrorCode, RefusedError
 
 UP_TO_HIGH_WATERMARK: Final = -1
 POLL_S: Final = 0.02
-"""Followers report their log start within replica.fetch.wait.max.ms; deletions are rare, so polling is enough."""
+"""How often a deletion checks whether the followers have moved their log start.
+
+Followers report it within `replica.fetch.wait.max.ms`. Deletions are rare, so polling is enough.
+"""
 
 
 async def delete_records(
     replica: Replica, before_offset: int, *, image: Callable[[], Image], purgatory: AsyncPurgatory, timeout_s: float
 ) -> int:
-    """Delete all records below `before_offset` (-1: all committed ones) on all replicas; returns the low watermark.
+    """Delete all records below `before_offset` on all replicas, and return the low watermark.
 
-    Raises RefusedError: OFFSET_OUT_OF_RANGE, NOT_LEADER_OR_FOLLOWER, OFFSET_NOT_AVAILABLE, POLICY_VIOLATION,
-    INVALID_TOPIC_EXCEPTION, KAFKA_STORAGE_ERROR; OutcomeUnknownError if the followers don't follow in time.
+    An offset of -1 means all committed records. Raise RefusedError: OFFSET_OUT_OF_RANGE, NOT_LEADER_OR_FOLLOWER,
+    OFFSET_NOT_AVAILABLE, POLICY_VIOLATION, INVALID_TOPIC_EXCEPTION or KAFKA_STORAGE_ERROR. Raise OutcomeUnknownError if
+    the disk fails, the leader changes, or the followers do not delete in time.
     """
     what = {"change": "delete records", "partition": replica.log.name, "before_offset": before_offset}
     with audited(what):
@@ -74,7 +80,10 @@ async def _delete_records(
 
 
 async def _trim_stored(replica: Replica, start_offset: int, *, timeout_s: float) -> int:
-    """The start of a tiered partition is in the metadata, so it holds for every replica once it is committed."""
+    """Move the start of a stored partition to `start_offset`, and return the new start.
+
+    That start is part of the metadata, so it holds for every replica once it is committed.
+    """
     if start_offset > replica.earliest_offset:
         await replica.store.trim(replica.log, replica.leader_epoch, start_offset, timeout_s=timeout_s)
         replica.announce_change()
@@ -84,7 +93,7 @@ async def _trim_stored(replica: Replica, start_offset: int, *, timeout_s: float)
 
 
 def low_watermark(replica: Replica, image: Image) -> int:
-    """The lowest log start of the replicas in service; -1 if one has not fetched in this leader epoch."""
+    """Return the lowest log start offset of the replicas in service, or -1 if one has not fetched in this epoch."""
     starts = [replica.log.log_start_offset]
     for follower in replica.follower_states():
         broker = image.brokers.get(follower.broker_id)

@@ -1,4 +1,4 @@
-"""The version of the code that runs. The installed package may be newer: it is replaced before a node restarts."""
+"""The version of the running code. The installed package may be newer, because it is replaced before a restart."""
 
 from typing import Final
 

@@ -1,6 +1,6 @@
-"""Long work on the event loop, done in steps between which other requests have their turn.
+"""Does long work on the event loop in short steps, so that other requests get their turn between the steps.
 
-What a step iterates over must not change during a pause: take a copy of a list or dict that others change.
+What the work iterates over must not change during a pause. So take a copy of any list or dict that other code changes.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ Result = TypeVar("Result")
 
 
 class Pace:
-    """The steps of one piece of work."""
+    """Times the steps of one piece of long work, and pauses the work whenever a step has lasted `STEP_S`."""
 
     __slots__ = ("_due_s",)
 
@@ -40,7 +40,7 @@ class Pace:
             self._due_s = perf_counter() + STEP_S
 
     async def collect(self, items: Iterable[Item]) -> list[Item]:
-        """Return the items, which a generator computes, with pauses between them."""
+        """Return the items as a list, and pause between items when that is due. Pass a generator that computes them."""
         found = []
         for item in items:
             found.append(item)
@@ -49,7 +49,7 @@ class Pace:
         return found
 
     async def finish(self, steps: Generator[None, None, Result]) -> Result:
-        """Return the result of a generator that yields wherever it may be paused."""
+        """Run a generator to its end and return its result. The generator yields wherever the work may pause."""
         try:
             while True:
                 next(steps)
@@ -61,7 +61,7 @@ class Pace:
 
 
 async def collect(items: Iterable[Item]) -> list[Item]:
-    """As `Pace.collect`, for work that has only this one list."""
+    """Return the items as a list, with pauses for other requests. This is `Pace.collect` with a new `Pace`."""
     return await Pace().collect(items)
 
 
@@ -75,7 +75,7 @@ def runs(items: Iterable[Item], count: int) -> Iterator[list[Item]]:
 async def convert_in_runs(
     convert: Callable[[Sequence[Item]], list[Result]], items: Sequence[Item], *, count: int
 ) -> list[Result]:
-    """Return `convert(items)`, called for `count` items at a time."""
+    """Call `convert` for `count` items at a time, with pauses between the calls, and return the joined results."""
     if len(items) <= count:
         return convert(items)
     converted = await collect(map(convert, runs(items, count)))
@@ -83,13 +83,13 @@ async def convert_in_runs(
 
 
 async def keep(is_kept: Callable[[Item], object], items: Iterable[Item]) -> list[Item]:
-    """As `filter`, with pauses also while nothing is kept."""
+    """Return the items for which `is_kept` is true. The work pauses regularly, even while no item is kept."""
     kept = await collect([item for item in run if is_kept(item)] for run in runs(items, FILTERED_AT_ONCE))
     return [item for run in kept for item in run]
 
 
 async def sort(items: Iterable[Item], *, key: Callable[[Item], Any] | None = None) -> list[Item]:
-    """As `sorted`."""
+    """Return the items in sorted order, as `sorted` does, but with pauses for other requests."""
     pace, by = Pace(), key or _itself
     parts = await pace.collect(sorted(run, key=by) for run in runs(await pace.collect(items), SORTED_AT_ONCE))
     return parts[0] if len(parts) == 1 else await pace.collect(heapq.merge(*parts, key=by))
@@ -100,7 +100,10 @@ def _itself(item: Any) -> Any:
 
 
 async def gather(coroutines: Iterable[Coroutine[Any, Any, Result]]) -> list[Result]:
-    """As `asyncio.gather`, but the tasks begin in several turns of the loop. The first error cancels the others."""
+    """Run the coroutines concurrently and return their results, as `asyncio.gather` does.
+
+    The tasks begin over several turns of the loop, and the first error cancels the other tasks.
+    """
     tasks: list[asyncio.Task[Result]] = []
     try:
         for run in runs(coroutines, TASKS_AT_ONCE):
@@ -114,9 +117,10 @@ async def gather(coroutines: Iterable[Coroutine[Any, Any, Result]]) -> list[Resu
 
 
 async def first_results(coroutines: Iterable[Coroutine[Any, Any, Result]]) -> list[Result | None]:
-    """Run the coroutines until one has ended, and cancel the others; returns the results, None for the cancelled.
+    """Run the coroutines concurrently until the first of them ends, and cancel the others.
 
-    The tasks are created and cancelled over several turns of the loop.
+    Return a result for each coroutine, which is None if it had not ended. The tasks are created and cancelled over
+    several turns of the loop.
     """
     tasks: list[asyncio.Task[Result]] = []
     try:
@@ -140,14 +144,14 @@ def _cancel(tasks: list[asyncio.Task[Any]]) -> None:
 
 
 async def in_thread_if(is_long: bool, work: Callable[[], Result]) -> Result:  # noqa: FBT001 - it reads as a sentence
-    """Return the result of `work`, computed in a thread if `is_long`. It must use nothing that the loop changes."""
+    """Return the result of `work`, computed in a thread if `is_long`. `work` must use nothing that the loop changes."""
     return await asyncio.get_running_loop().run_in_executor(None, work) if is_long else work()
 
 
 def begin(work: Coroutine[Any, Any, Result]) -> Result | asyncio.Future[Result]:
-    """Run the first step at once; returns the result if that was all, else a task for the rest.
+    """Run the first step of `work` at once. Return its result if it has finished, and else a task for the rest.
 
-    Before `work` waits for a future or sets a timeout, it must have paused once: until then it has no task.
+    `work` has no task during its first step. So it must pause once before it waits for a future or sets a timeout.
     """
     try:
         awaited = work.send(None)

@@ -1,7 +1,8 @@
-"""The traffic of this broker in the last hour, from counts that are read every few seconds.
+"""Keeps this broker's traffic of the last hour, by reading its counters every few seconds.
 
-The data path has no part in it: it only adds to `BrokerCounts`. Memory is bounded: a span for each `SPAN_MS`, and the
-`BUSIEST` topics of each minute. Spans end at the same time on all brokers, as far as their clocks agree.
+Writes and reads have no extra cost, because they only add to `BrokerCounts`. Memory is bounded: the history has one
+`Span` for each `SPAN_MS`, and the `BUSIEST` topics of each minute. Spans end at the same time on all brokers, as far as
+their clocks agree.
 """
 
 from __future__ import annotations
@@ -20,12 +21,14 @@ if TYPE_CHECKING:
 HOUR_MS: Final = 3_600_000
 SPAN_MS: Final = 5_000
 MARK_SPANS: Final = 4
-"""The counts of all topics are read (a mark) every so many spans. A topic's current rate counts from the last mark but
-one, so it covers the last 20 to 40 s."""
+"""After how many spans the counts of all topics are read. Such a reading is a *mark*.
+
+A topic's current rate is measured from the second-latest mark, so it covers the last 20 to 40 s.
+"""
 MINUTE_MARKS: Final = 3
 BUSIEST: Final = 100
 AT_ONCE: Final = 1_000
-"""Topics that are read before other work of the loop has its turn."""
+"""How many topics' counts are read before other work on the loop gets its turn."""
 
 
 class TopicTraffic(NamedTuple):
@@ -38,20 +41,20 @@ NO_TRAFFIC: Final = TopicTraffic(0, 0, 0)
 
 
 class Span(NamedTuple):
-    """What the whole broker did between two readings."""
+    """The traffic of the whole broker between two readings of its counters."""
 
     ended_ms: int
-    """By the wall clock."""
+    """The wall time at which the span ended."""
     duration_ms: float
     records_in: int
     bytes_in: int
     bytes_out: int
     requests: int
-    """Of clients, by Kafka's protocol and HTTP."""
+    """The number of requests from clients, over Kafka's protocol and HTTP."""
 
 
 class TopicsSpan(NamedTuple):
-    """What was written to and read from topics between two readings; those without traffic are left out."""
+    """The traffic of each topic between two readings of the counters. Topics without traffic are left out."""
 
     ended_ms: int
     duration_ms: float
@@ -90,7 +93,7 @@ class TrafficHistory:
             await self.end_span()
 
     async def end_span(self) -> None:
-        """Read the counts, and keep what has changed."""
+        """End the current span: read the counters, and record how much they have grown."""
         now_ms, ended_ms = self._clock.monotonic_ms(), self._clock.wall_ms()
         number = round(ended_ms / SPAN_MS)
         before, self._totals = self._totals, self._read_totals()

@@ -1,8 +1,9 @@
-"""Correct the timestamps of records that a node stamped, because they came without one, while its clock was ahead.
+"""Corrects the timestamps that a node gave to records while its clock was ahead.
 
-A leader refuses records from the future (`message.timestamp.after.max.ms`), but the client has sent no time that it
-could correct. Timestamps of clients stay as they are. The clock may be set right before the batch is sent or appended,
-or it may be ahead of the leader's.
+A node stamps the records that come without a timestamp. A leader refuses records from the future
+(`message.timestamp.after.max.ms`), and the client can't help that, because it has sent no time. Timestamps that clients
+have set stay as they are. There are two cases: the node's clock is set right before the batch is sent or appended, or
+the node's clock is ahead of the leader's clock.
 """
 
 from collections.abc import Iterable
@@ -12,13 +13,17 @@ from wire.record_batch import RecordBatch, iterate_batches, shift_timestamps
 from wire.records import TIMESTAMP_MAX
 
 SKEW_MAX_MS: Final = 60_000
-"""Smaller differences between two clocks are normal."""
+"""Timestamps are corrected only if a clock is ahead by more than this, because smaller differences are normal."""
 UNDER_WAY_MS_MAX: Final = 120_000
 """The longest time between building a batch and sending it. An older timestamp is taken for the client's own."""
 
 
 def correct_timestamps(buffer: bytearray, batches: Iterable[RecordBatch], *, sent_ms: int, now_ms: int) -> None:
-    """Shift batches with the sender's time to this node's clock; `sent_ms` is the time of sending by the sender's."""
+    """If the sending node's clock is far ahead, shift the timestamps that it set back to this node's time.
+
+    `sent_ms` is the time of sending by the sender's clock, and `now_ms` is this node's time. `buffer` is changed in
+    place.
+    """
     ahead_ms = sent_ms - now_ms
     if ahead_ms <= SKEW_MAX_MS:
         return
@@ -31,6 +36,9 @@ def correct_timestamps(buffer: bytearray, batches: Iterable[RecordBatch], *, sen
 
 
 def correct_after_clock_change(buffer: bytearray, *, wall_ms: int, expected_ms: int) -> None:
-    """Shift batches with this node's time if its clock was set back; `expected_ms` is what it would show otherwise."""
+    """If this node's clock was set back after it stamped these batches, shift their timestamps back too.
+
+    `wall_ms` is the clock's time, and `expected_ms` is the time that it would show if it had not been set.
+    """
     if expected_ms - wall_ms > SKEW_MAX_MS:
         correct_timestamps(buffer, iterate_batches(buffer), sent_ms=expected_ms, now_ms=wall_ms)

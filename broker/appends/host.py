@@ -22,7 +22,7 @@ class HeldBytes(Protocol):
     """The node's count of the bytes that it holds for requests."""
 
     def reserve(self, count: int) -> None:
-        """Count more bytes; raises RefusedError(THROTTLING_QUOTA_EXCEEDED) above the node's limit."""
+        """Add `count` bytes, or raise RefusedError(THROTTLING_QUOTA_EXCEEDED) if that exceeds the node's limit."""
 
     def change(self, count: int) -> None:
-        """Count more bytes whatever the limit, or fewer."""
+        """Add `count` bytes without checking the limit. A negative count releases bytes."""

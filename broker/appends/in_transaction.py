@@ -1,4 +1,4 @@
-"""Appends in a transaction: calls the leaders of all partitions side by side, and their successors after a failure."""
+"""Appends a transaction's batches by calling all their leaders concurrently, and their successors after a failure."""
 
 import asyncio
 from collections.abc import Collection, Coroutine, Iterable, Mapping
@@ -30,7 +30,10 @@ LEADER_RETRIABLE: Final = RETRIABLE | {
 
 
 async def wait_until_writable(host: AppendHost, partitions: Collection[TransactionPartition], retries: Retries) -> None:
-    """Wait for leaders with enough replicas: a transaction could not even be aborted without them."""
+    """Wait until each partition has a leader and enough in-sync replicas.
+
+    Without them, a transaction that has begun could not even be aborted.
+    """
 
     async def check() -> None:
         image, defaults = host.image, host.topic_defaults
@@ -48,7 +51,11 @@ async def wait_until_writable(host: AppendHost, partitions: Collection[Transacti
 async def append_all(
     host: AppendHost, name: str, producer: Producer, batches: Mapping[TransactionPartition, bytearray], retries: Retries
 ) -> list[Placement]:
-    """Append in the transaction of the id `name`; returns the placements in the order of `batches`."""
+    """Append the batches in the open transaction of the transactional id `name`.
+
+    Return where each partition's records were placed, in the order of `batches`. A retry sends only the batches that
+    have no placement yet.
+    """
     placed: dict[TransactionPartition, Placement] = {}
 
     async def append_at(leader_id: int, share: list[TransactionPartition]) -> None:
@@ -68,7 +75,7 @@ async def append_all(
 
 
 async def wait_until_stable(host: AppendHost, offsets: Mapping[TransactionPartition, int], retries: Retries) -> bool:
-    """Return whether readers of committed records get these offsets."""
+    """Wait until readers of committed records can read these offsets, and return False if that takes too long."""
 
     async def ask() -> list[bool]:
         return await _gather(
@@ -94,7 +101,10 @@ def _by_leader(host: AppendHost, partitions: Iterable[TransactionPartition]) -> 
 
 
 async def _gather(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
-    """Raises the first error only when all calls have ended, so that a retry does not run beside them."""
+    """Run the calls concurrently and return their results.
+
+    The first error is raised only when all calls have ended, so that a retry does not run beside them.
+    """
     results = []
     for result in await asyncio.gather(*calls, return_exceptions=True):
         if isinstance(result, BaseException):

@@ -1,7 +1,7 @@
 """Appends outside a transaction at the leader of a partition, over the record link to that broker.
 
-The names of the call and of its fields are sent to other brokers. Invariant (S15): a refusal means that nothing was
-written, and has the type and the details that the leader's replica gave it.
+The names of the call and of its fields are part of the protocol between brokers. Invariant (S15): a refusal means that
+nothing was written, and it has the type and the details that the leader's replica gave it.
 """
 
 from collections.abc import Collection
@@ -23,14 +23,14 @@ from wire.errors import ErrorCode, InvalidRecord, InvalidRecordsError, RefusedEr
 from wire.record_batch import iterate_batches
 
 GRACE_S: Final = 1.0
-"""A caller waits this much longer than the append's own timeout, since the leader's answer is more precise."""
+"""How much longer than the append's own timeout a caller waits, because the leader's answer is more precise."""
 
 
 class Appended(Struct, frozen=True, array_like=True, tag=0):
     base_offset: int
     last_offset: int
     timestamp_ms: int
-    """-1 if each record kept its own."""
+    """The time of the append if the topic uses `LogAppendTime`, or -1 if each record kept its own timestamp."""
     is_duplicate: bool
 
 
@@ -46,7 +46,7 @@ class _UnexpectedOffset(Struct, frozen=True, array_like=True, tag=2):
 
 
 class AppendRecords(BrokerCall[Appended | _InvalidRecords | _UnexpectedOffset], frozen=True, array_like=True):
-    """Answered as `Replica.append` answers. The leader writes offsets into `batches`."""
+    """Asks a leader to append batches, as `Replica.append` does. The leader writes the offsets into `batches`."""
 
     topic_id: UUID
     partition: int
@@ -54,14 +54,18 @@ class AppendRecords(BrokerCall[Appended | _InvalidRecords | _UnexpectedOffset], 
     acks: int
     timeout_ms: int
     sent_ms: int
-    """The sender's clock."""
+    """The time of sending by the sender's wall clock, for `correct_timestamps`."""
     expected_offset: int | None = None
     clients: tuple[Identity, ...] = ()
-    """Those whose records these are; each must be allowed to write by the leader's ACLs too."""
+    """The clients that wrote these records. The leader checks by its own ACLs that each of them may write."""
 
 
 async def append_at(host: AppendHost, leader: Broker, call: AppendRecords) -> Appended:
-    """Append at this broker or another. Raises RefusedError, NoLinkError among them, or OutcomeUnknownError."""
+    """Append at `leader`, which may be this broker or another.
+
+    Raise RefusedError if nothing was written, which includes NoLinkError. Otherwise a failure raises
+    OutcomeUnknownError.
+    """
     match answer := await host.calls.records.call(leader, call, timeout_s=call.timeout_ms / 1000 + GRACE_S):
         case _InvalidRecords():
             raise InvalidRecordsError(ErrorCode(answer.code), answer.message, answer.records)
@@ -73,7 +77,7 @@ async def append_at(host: AppendHost, leader: Broker, call: AppendRecords) -> Ap
 async def append_records(
     host: AppendHost, held: HeldBytes, call: AppendRecords
 ) -> Appended | _InvalidRecords | _UnexpectedOffset:
-    """Answer the call as the leader."""
+    """Handle `AppendRecords` as the partition's leader. Refusals with details are returned, so that they keep them."""
     topic = check_led_here(host, call.topic_id, call.partition, call.clients, Operation.WRITE)
     replica, batches, now_ms = host.replica(call.topic_id, call.partition), call.batches, host.clock.wall_ms()
     held.reserve(size_bytes := len(batches))
@@ -102,9 +106,9 @@ async def append_records(
 def check_led_here(
     host: AppendHost, topic_id: UUID, partition: int, clients: Collection[Identity], operation: Operation
 ) -> Topic:
-    """Return the topic of a forwarded request; refuses it if this broker does not lead, or a client lacks the right.
+    """Return the topic of a forwarded request. Refuse it if this broker does not lead, or a client lacks the right.
 
-    The sender has checked both by its own image, which may be older or newer than this broker's.
+    The sender has checked both by its own image, but that image may be older or newer than this broker's.
     """
     image = host.image
     if image.partition(topic_id, partition) is None:

@@ -15,7 +15,7 @@ PAUSE_S_MAX: Final = 0.2
 
 
 class Retries:
-    """The retries of one request. Raises TimeoutError instead of pausing once `should_give_up` is true."""
+    """Repeats the steps of one request with a backoff. Once `should_give_up` is true, it raises TimeoutError."""
 
     def __init__(self, should_give_up: Callable[[], bool], leader_changes: Alarm) -> None:
         self.should_give_up = should_give_up
@@ -24,7 +24,7 @@ class Retries:
         self._backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX, factor=1.5, alarm=leader_changes)
 
     async def run(self, step: Callable[[], Awaitable[T]], retriable: Collection[ErrorCode] = RETRIABLE) -> T:
-        """Return the step's result, or raise its first error that is not `retriable`."""
+        """Repeat `step` until it succeeds, and return its result. Raise any error whose code is not `retriable`."""
         while True:
             try:
                 return await step()

@@ -1,7 +1,7 @@
-"""What the leaders of partitions do for a transaction of a broker: append its records, and wait until they can be read.
+"""The leaders' side of a transaction that another broker runs: append its records, and wait until they can be read.
 
-The names of the calls and of their fields are sent to other brokers. Invariant (T1, T3): records are appended in the
-same turn of the loop in which their verification is checked.
+The names of the calls and of their fields are part of the protocol between brokers. Invariant (T1, T3): records are
+appended in the same turn of the loop in which their verification is checked.
 """
 
 import asyncio
@@ -24,13 +24,20 @@ from wire.errors import RefusedError
 from wire.record_batch import iterate_batches
 
 TRANSACTION_TIMEOUT_MS: Final = 3_000
-"""The default is short: if the node dies and was the coordinator too, readers wait for a failover and then for this."""
+"""The default timeout of a transaction that a node runs for a client.
+
+It is short, because if that node dies and was the coordinator too, readers wait for a failover and then for this
+timeout.
+"""
 STABLE_WAIT_MS: Final = TRANSACTION_TIMEOUT_MS + 2_000
-"""The longest wait for older transactions. Atomic batches end within it; one that is open for longer is not awaited."""
+"""How long `await_stable` waits for older transactions that keep records from being read.
+
+Atomic batches end within this time. A transaction that has been open for longer is not waited for.
+"""
 
 
 class Placement(NamedTuple):
-    """Where the records of one partition are; `append_time_ms` is -1 if each has kept its own timestamp."""
+    """Where one partition's records were appended. `append_time_ms` is -1 if each record kept its own timestamp."""
 
     base_offset: int
     append_time_ms: int
@@ -42,7 +49,10 @@ class AppendFailure(Struct, frozen=True):
 
 
 class AppendInTransaction(BrokerCall[list[Placement | AppendFailure]], frozen=True):
-    """Answered for each partition when its in-sync replicas have the batches. A repeat writes nothing twice (S13)."""
+    """Asks a leader to append a transaction's batches. The answer comes when the in-sync replicas have them.
+
+    The answer has a placement or a failure for each partition. A repeated call writes nothing twice (S13).
+    """
 
     transactional_id: str
     producer: Producer
@@ -51,7 +61,10 @@ class AppendInTransaction(BrokerCall[list[Placement | AppendFailure]], frozen=Tr
 
 
 class AwaitStable(BrokerCall[bool], frozen=True):
-    """Answered with whether the last stable offset of each partition has passed its offset."""
+    """Asks a leader to wait until each partition's last stable offset has passed the given offset.
+
+    The answer says whether that happened in time.
+    """
 
     offsets: list[tuple[TransactionPartition, int]]
 

@@ -1,9 +1,10 @@
-"""Calls a function on any broker, this one included, over one connection to each.
+"""Calls a function on any broker, including this one, over one connection to each broker.
 
-A call ends with its answer, with RefusedError (it had no effect) or with OutcomeUnknownError (S15). Calls to a broker
-end at once when the controller fences it, so that callers turn to its successor without waiting for a timeout.
-The controller fences no broker for a cut link between two others. So after a failed attempt to connect, calls go
-through a third broker until an attempt succeeds (T3).
+A call ends with its answer, with RefusedError if it had no effect, or with OutcomeUnknownError (S15). Calls to a broker
+end at once when the controller fences that broker, so that callers turn to its successor without waiting for a timeout.
+
+The controller does not fence a broker only because another broker can't reach it. So after a failed attempt to connect,
+calls go through a third broker until an attempt succeeds (T3).
 """
 
 import asyncio
@@ -39,11 +40,17 @@ from wire.frames import ReceiveBuffers
 TIMEOUT_S: Final = 8.0
 """The default timeout of a call. It exceeds the five seconds for which a handler waits for replicas."""
 RELAY_S: Final = 1.0
-"""Added to the timeout of a relayed call, so that a silent callee does not end the connection to the third broker."""
+"""The time that is added to the timeout of a relayed call.
+
+The third broker then times out first, so a silent callee does not end the caller's connection to the third broker.
+"""
 
 
 class BrokerCalls:
-    """Used on the node's loop."""
+    """Sends this broker's calls to other brokers, and answers their calls through `incoming`.
+
+    Calls that carry records use `records` instead. Use this class on the node's loop.
+    """
 
     def __init__(self, node: NodeContext) -> None:
         self._broker_id = node.broker_id
@@ -58,9 +65,10 @@ class BrokerCalls:
         self.records = RecordLinks(node, self._buffers, partial(self._log_in, mechanism=RECORDS_MECHANISM))
 
     async def call(self, broker_id: int, call: BrokerCall[Answer], *, timeout_s: float = TIMEOUT_S) -> Answer:
-        """Return the broker's answer, or raise its error; NETWORK_EXCEPTION if it can't be reached or is silent.
+        """Send a call to a broker and return its answer, or raise its error.
 
-        The handler must answer well within `timeout_s`: after that time the connection counts as broken.
+        The error is NETWORK_EXCEPTION if the broker can't be reached or does not answer. The handler must answer well
+        within `timeout_s`, because after that time the whole connection counts as broken.
         """
         if broker_id == self._broker_id:
             answer: Answer = await self.incoming.handle(call)
@@ -76,12 +84,16 @@ class BrokerCalls:
         return answer_in(await self._link_to(broker_id).ask(request, timeout_s), call)
 
     async def _relay(self, relay: Relay) -> Reply:
+        """Answer a relayed request if it is meant for this broker, and otherwise pass it on to its broker."""
         if relay.broker_id == self._broker_id:
             return await self.incoming.reply_to(relay.request)
         return await self._call_directly(relay.broker_id, relay, relay.timeout_s)
 
     def _detour_to(self, broker_id: int) -> int | None:
-        """Return a third broker that relays calls to one that is in service but unreachable; else None."""
+        """Return a third broker through which to call `broker_id`, or None if the call should go directly.
+
+        A detour is used only for a broker that is in service but that this broker could not connect to.
+        """
         if broker_id not in self._unreachable:
             return None
         serving = {broker.broker_id for broker in self._node.image.brokers.values() if broker.in_service}
@@ -142,7 +154,7 @@ class BrokerCalls:
 
 
 class _Link:
-    """One connection to a broker, from before it is open."""
+    """One connection to a broker, with the calls that wait for replies. Calls can be made before it has opened."""
 
     def __init__(
         self,
@@ -199,6 +211,7 @@ class _Link:
         self._connecting.cancel()
         if self._connection is not None:
             self._connection.close()
+        # If the connection never opened, no request was sent, so the calls certainly had no effect (S15).
         kind = RefusedError if self._connection is None else OutcomeUnknownError
         for _, future in self._waiting.values():
             if not future.done():

@@ -16,7 +16,7 @@ Received = TypeVar("Received", bound=Request | Reply)
 
 
 class CallConnection(asyncio.BufferedProtocol, Generic[Received]):
-    """Takes over a connection whose ends have proved to each other that they are brokers of this cluster."""
+    """Sends and receives the messages of calls, on a connection whose two brokers have already logged in."""
 
     def __init__(
         self,
@@ -49,7 +49,8 @@ class CallConnection(asyncio.BufferedProtocol, Generic[Received]):
     def buffer_updated(self, nbytes: int) -> None:
         try:
             frames = self._frames.received(nbytes)
-            # A message refers to its bytes, and a small one must not keep all that arrived with it in memory.
+            # A decoded message refers to the bytes of its frame. So a small frame is copied, because it would otherwise
+            # keep everything that arrived with it in memory.
             messages = [self._decoder.decode(one if len(one) >= KEPT_BYTES_MIN else bytes(one)) for one in frames]
         except (FrameLengthError, msgspec.DecodeError, UnicodeError, RecursionError) as error:
             logger().warning("message of another broker invalid", reason=str(error))

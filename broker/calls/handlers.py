@@ -16,15 +16,15 @@ class CallHandlers:
         self._handlers: dict[str, tuple[msgspec.msgpack.Decoder[Any], Handler]] = {}
 
     def serve(self, call_type: type[BrokerCall[Any]], handler: Handler) -> None:
-        """Answer such calls with `handler`, which may raise RefusedError and OutcomeUnknownError."""
+        """Register `handler` for calls of `call_type`. It may raise RefusedError and OutcomeUnknownError."""
         self._handlers[call_type.__name__] = msgspec.msgpack.Decoder(call_type), handler
 
     def handle(self, call: BrokerCall[Any]) -> Awaitable[Any]:
-        """Start to answer a call of this broker itself."""
+        """Start the handler for a call that this broker makes to itself, and return the awaitable answer."""
         return self._handlers[type(call).__name__][1](call)
 
     def handle_request(self, request: Request) -> Awaitable[Any]:
-        """Start to answer a call of another broker; refuses one that this release does not know."""
+        """Decode another broker's call and start its handler. Refuse a call that this release can't read."""
         try:
             decoder, handler = self._handlers[request.name]
             call = decoder.decode(request.call)

@@ -1,7 +1,7 @@
-"""Answers the calls of other brokers, each in a task of its own, so that one that waits delays no other.
+"""Answers the calls of other brokers. Each call has its own task, so a call that waits delays no other call.
 
 Invariant: the calls of a broker begin in the order in which it sent them, or never. A call that arrives late over an
-earlier connection is refused: a marker that was sent twice must not end the producer's next transaction (T1).
+earlier connection is refused, because a marker that was sent twice must not end the producer's next transaction (T1).
 """
 
 import asyncio
@@ -20,7 +20,7 @@ class IncomingCalls(CallHandlers):
         super().__init__()
         self._buffers = buffers
         self._latest: dict[int, tuple[int, int]] = {}
-        """By broker: the broker epoch and number of its last call."""
+        """For each calling broker, the broker epoch and the number of its latest call."""
         self._connections: dict[CallConnection[Request], None] = {}
         self._tasks = tasks.child()
 
@@ -41,7 +41,7 @@ class IncomingCalls(CallHandlers):
         connection.send(await self.reply_to(request))
 
     async def reply_to(self, request: Request) -> Reply:
-        """Carry out a request, whichever way it came."""
+        """Carry out a request that came directly or through a third broker, and return its reply or failure."""
         try:
             self._admit(request)
             answer = await self.handle_request(request)

@@ -1,6 +1,6 @@
 """Answers the calls that arrive over record links, each in a task that its caller can cancel.
 
-The calls have no order among each other: a caller that needs one waits for each answer before its next call.
+The calls may run in any order. A caller that needs an order waits for each answer before it sends its next call.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ class IncomingRecordCalls(CallHandlers):
     def __init__(self, buffers: ReceiveBuffers, tasks: Tasks) -> None:
         super().__init__()
         self.on_backlog_change: Callable[[int], None] = lambda _: None
-        """Gets each change in the bytes of replies that callers have not read."""
+        """Called with each increase or decrease in the bytes of replies that wait because callers read slowly."""
         self._buffers = buffers
         self._tasks = tasks.child()
         self._connections: dict[Connection, None] = {}
@@ -63,7 +63,7 @@ class IncomingRecordCalls(CallHandlers):
                 task.cancel()
 
     async def drain(self, timeout_s: float) -> None:
-        """Give the calls in progress so long to be answered."""
+        """Wait up to `timeout_s` for the calls in progress to be answered."""
         await self._tasks.wait(timeout_s)
 
     async def close(self) -> None:

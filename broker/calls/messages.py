@@ -14,23 +14,29 @@ from wire.errors import ErrorCode, RefusedError
 from wire.frames import LENGTH_BYTES
 
 CALLS_MECHANISM: Final = "KRAFT-CALLS"
-"""A broker that has logged in names this in another SaslHandshake; after the answer its connection carries calls."""
+"""The SASL mechanism that a logged-in broker names in a second SaslHandshake to switch its connection to calls."""
 RECORDS_MECHANISM: Final = "KRAFT-RECORDS"
-"""As `CALLS_MECHANISM`, for a record link."""
+"""The SASL mechanism that switches a connection to a record link, in the same way as `CALLS_MECHANISM`."""
 CANCEL: Final = ""
-"""On a record link, the name of a request that cancels the earlier one with its number."""
+"""On a record link, a request with this name cancels the earlier request that has the same number."""
 FRAME_BYTES_MAX: Final = 2**31 - 1
-"""Only brokers send frames, and what they pass on has passed the limits of their listeners."""
+"""The largest frame, which is in effect no limit.
+
+Only brokers send frames, and what they pass on has already passed the limits of their listeners.
+"""
 
 Answer = TypeVar("Answer")
 
 
 class BrokerCall(Struct, Generic[Answer], frozen=True):
-    """A subclass has the arguments of a call, and names the type of its answer."""
+    """The base class of all calls. A subclass has the call's arguments as fields, and names its answer's type."""
 
 
 class Request(Struct, frozen=True, array_like=True):
-    """`number` grows with each call of the sender's process. A record link counts by itself, and has no epoch (-1)."""
+    """The envelope in which a call is sent. `number` grows with each call of the sender's process.
+
+    A record link numbers its calls separately, and sends -1 as `broker_epoch`.
+    """
 
     broker_id: int
     broker_epoch: int
@@ -52,7 +58,10 @@ class Reply(Struct, frozen=True, array_like=True):
 
 
 class Relay(BrokerCall[Reply], frozen=True):
-    """Pass a request on to a broker that its sender cannot reach; it keeps its place in the sender's order."""
+    """Asks a broker to pass a request on to `broker_id`, which the request's sender can't reach.
+
+    The request keeps its number, and so its place in the order of the sender's calls.
+    """
 
     broker_id: int
     request: Request

@@ -11,7 +11,7 @@ from kraft.sockets.unsent_bytes import can_send
 from wire.frames import LENGTH_BYTES, ReceiveBuffers
 
 WRITE_BYTES_MAX: Final = 256 * 1024
-"""So many bytes are written at once, without waiting for the end of the turn."""
+"""Once so many bytes are queued, they are written at once, without waiting for the end of the loop's turn."""
 
 _encode_into: Final = msgpack.Encoder().encode_into
 
@@ -34,7 +34,7 @@ class RecordConnection(CallConnection[Received]):
         self._queued = bytearray()
         self._backlog_bytes = 0
         self.is_writable = asyncio.Event()
-        """Set while the other end reads what is sent, and after the connection was lost."""
+        """An event that is clear while the other end reads too slowly. It is set again if the connection is lost."""
         self.is_writable.set()
         self.received_bytes = 0
 
@@ -44,7 +44,10 @@ class RecordConnection(CallConnection[Received]):
         return self._frames.pending_bytes > 0
 
     def queue(self, fields: tuple[Any, ...]) -> None:
-        """Send the fields of a `Request` or `Reply`. Its call or answer is given unencoded, which saves a copy."""
+        """Queue a `Request` or `Reply`, given as the tuple of its fields, to be sent with this turn's other messages.
+
+        The call or answer in the tuple is not encoded yet, which saves a copy.
+        """
         queued = self._queued
         start = len(queued)
         try:

@@ -1,8 +1,10 @@
 """Record links: one connection to each broker for the calls that carry records, to a leader or from it.
 
-They are apart from the connections of `broker_calls.py`, so that a large answer delays no transaction. Each call has
-its own deadline and can be cancelled; neither closes the link. Invariant (S15): a call is sent at most once. It fails
-with RefusedError only if it was not sent or was refused, and in any doubt with OutcomeUnknownError.
+These connections are separate from those of `broker_calls.py`, so that a large answer delays no transaction. Each call
+has its own deadline and can be cancelled, and neither closes the link.
+
+Invariant (S15): a call is sent at most once. It fails with RefusedError only if it was not sent or was refused. In any
+doubt it fails with OutcomeUnknownError.
 """
 
 import asyncio
@@ -24,7 +26,7 @@ Connect = Callable[[int], Coroutine[Any, Any, asyncio.Transport]]
 RECONNECT_S: Final = 0.5
 """The pause after a failed attempt to connect."""
 SILENCE_S_MAX: Final = 1.0
-"""Past its deadline, a call waits for an incomplete reply as long as bytes arrive this often."""
+"""After its deadline, a call keeps waiting while a reply is still arriving, unless no byte comes for this long."""
 
 
 class NoLinkError(RefusedError):
@@ -35,7 +37,7 @@ class NoLinkError(RefusedError):
 
 
 class RecordLinks:
-    """Used on the node's loop. A link is opened for its first call."""
+    """This broker's record links to other brokers. A link is opened for its first call. Use it on the node's loop."""
 
     def __init__(self, node: NodeContext, buffers: ReceiveBuffers, connect: Connect) -> None:
         self.incoming = IncomingRecordCalls(buffers, node.tasks)
@@ -46,9 +48,9 @@ class RecordLinks:
         self._links: dict[int, _Link] = {}
 
     async def call(self, broker: Broker, call: BrokerCall[Answer], *, timeout_s: float) -> Answer:
-        """Return the answer of any broker, this one included, or raise its error.
+        """Send a call to a broker, which may be this broker, and return its answer or raise its error.
 
-        Raises NoLinkError at once while attempts to connect fail, and if the broker's release has no record links.
+        Raise NoLinkError at once while attempts to connect fail, and if the broker's release has no record links.
         """
         if broker.broker_id == self._broker_id:
             answer: Answer = await self.incoming.handle(call)
@@ -59,7 +61,10 @@ class RecordLinks:
         return answer_in(await link.ask(call, timeout_s), call)
 
     def _new_link(self, broker: Broker) -> "_Link":
-        """A broker that has started again gets a new link, since that to its earlier process may never be reset."""
+        """Open a link to the broker's current process, and close any link to its earlier process.
+
+        A broker that has started again needs a new link, because the old connection may never be reset.
+        """
         if broker.metadata_version_max < OPERATIONS_METADATA_VERSION:
             raise NoLinkError(broker.broker_id, "its release takes no records from other brokers")
         if (earlier := self._links.get(broker.broker_id)) is not None:
@@ -90,10 +95,10 @@ class _Link:
         self._numbers = itertools.count()
         self._connection: RecordConnection[Reply] | None = None
         self._waiting: dict[int, asyncio.Future[Reply | str]] = {}
-        """By the number of the call: its reply, or why none will come."""
+        """For each call by its number, the future that gets the reply, or a text that says why no reply will come."""
         self._deadlines: dict[int, asyncio.TimerHandle] = {}
         self._failure = ""
-        """Why the last attempt to connect failed; empty if it did not."""
+        """The reason why the last attempt to connect failed, or an empty string if it did not fail."""
         self._reconnect_at_s = 0.0
         self._is_closed = False
         self._connecting = self._tasks.start(self._open(), f"record link to {self._broker_id}")
@@ -126,6 +131,7 @@ class _Link:
             raise NoLinkError(self._broker_id, "a name in the call is not valid Unicode") from None
         finally:
             self._deadlines.pop(number).cancel()
+            # The call has timed out or was cancelled without a reply, so the other broker can stop working on it.
             if self._waiting.pop(number, None) is not None:
                 connection.queue((self._own_id, -1, number, CANCEL, None))
         if isinstance(outcome, str):
@@ -135,7 +141,10 @@ class _Link:
         return outcome
 
     async def _writable_connection(self, deadline_s: float) -> RecordConnection[Reply]:
-        """Wait for a connection, and until the broker has read the earlier calls: the link's back pressure."""
+        """Return the connection once it is open and the broker has read the earlier calls.
+
+        This is the link's back pressure. Raise RefusedError at the deadline, because the call was not sent.
+        """
         try:
             async with asyncio.timeout_at(deadline_s):
                 while (connection := self._connection) is None or not connection.is_writable.is_set():
@@ -146,7 +155,10 @@ class _Link:
         return connection
 
     async def _connected(self) -> None:
-        """Wait for an attempt to connect, unless the last one failed; later attempts run without a waiting caller."""
+        """Connect if that is due, and raise NoLinkError unless there is a connection afterwards.
+
+        After a failed attempt, callers do not wait any more. The next attempts run in the background.
+        """
         is_due = not self._failure or self._loop.time() >= self._reconnect_at_s
         if is_due and self._connecting.done() and not self._is_closed:
             self._connecting = self._tasks.start(self._open(), f"record link to {self._broker_id}")
@@ -160,7 +172,10 @@ class _Link:
             future.set_result(reply)
 
     def _on_deadline(self, number: int, timeout_s: float, received_bytes: int) -> None:
-        """End the wait, unless a large reply is still arriving: it may be this call's, or come before it."""
+        """End a call's wait at its deadline, unless a large reply is still arriving.
+
+        That reply may be this call's reply, or this call's reply may be queued behind it.
+        """
         connection, future = self._connection, self._waiting.get(number)
         if connection is None or future is None or future.done():
             return

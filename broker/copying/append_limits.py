@@ -1,4 +1,4 @@
-"""How much one append of a copy may have (pure)."""
+"""The limits on the size of one append of copied batches, as a restore or a mirror sends them (pure)."""
 
 from collections.abc import Iterable, Iterator
 from typing import Final
@@ -7,13 +7,13 @@ from wire.record_batch import RecordBatch
 
 BATCHES_MAX: Final = 5_000
 BYTES_MAX: Final = 16 << 20
-"""Of one append, unless it is a single batch."""
+"""The most bytes that one append may have, unless it is a single batch."""
 OFFSET_SPAN_MAX: Final = 2**31 - 1
-"""One append goes into one segment, whose index counts offsets in 31 bits."""
+"""The most offsets that one append may span. It goes into one segment, whose index has 31 bits for an offset."""
 
 
 def append_runs(batches: Iterable[RecordBatch]) -> Iterator[list[RecordBatch]]:
-    """The batches in runs that one append may have."""
+    """Split the batches into consecutive lists, each of which is within the limits of one append."""
     run: list[RecordBatch] = []
     size_bytes = 0
     for batch in batches:

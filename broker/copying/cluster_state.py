@@ -26,7 +26,11 @@ from metadata.topic_names import is_internal
 
 
 async def offsets_in(image: Image, offsets: OffsetsByGroup, topic_ids: Mapping[str, UUID]) -> OffsetsByGroup:
-    """The offsets in topics that `image` still has. `topic_ids` has the topics from before the offsets were read."""
+    """Return the groups' offsets without those of topics that were deleted while the offsets were being read.
+
+    `topic_ids` has the topics from before the offsets were read, and `image` is from afterwards. A topic that was
+    created again under the same name counts as deleted.
+    """
     same = {name for name, topic_id in topic_ids.items() if image.topic_ids.get(name) == topic_id}
     groups = await collect(
         (group_id, [offset for offset in committed if offset.topic in same]) for group_id, committed in offsets.items()
@@ -37,7 +41,10 @@ async def offsets_in(image: Image, offsets: OffsetsByGroup, topic_ids: Mapping[s
 async def cluster_state(
     image: Image, offsets: OffsetsByGroup, *, topic_defaults: Mapping[str, str], control: AccessControl, now_ms: int
 ) -> Checkpoint:
-    """A checkpoint with number 0 and empty partitions. `control`: the mode that the node applies."""
+    """Return a checkpoint of the topics, groups, settings and rights, with number 0 and without any records.
+
+    `control` is the mode of access control that this node applies.
+    """
     access = image.access
     topics = (one for one in image.topics.values() if not is_internal(one))
     groups = ((group_id, tuple(committed)) for group_id, committed in offsets.items())

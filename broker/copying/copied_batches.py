@@ -1,9 +1,9 @@
-"""Appends to a topic with `mirror.source`, which keep the offsets that the batches have.
+"""Appends copied batches to a topic with `mirror.source`, at the offsets that the batches already have.
 
-Only committed records are copied, so a batch has no producer, and the log no foreign transaction (R5, M3). Offsets may
-be missing between batches. No limit of the topic on size or time applies: the source has accepted the records.
-Malformed ones are refused all the same, since they would stop consumers and compaction. The leader takes these appends
-only while the topic has the setting, and meanwhile no others (M2).
+Only committed records are copied, so a batch has no producer and the log gets no foreign transaction (R5, M3). Offsets
+may be missing between batches. The topic's limits on size and time do not apply, because the source has accepted the
+records. Malformed batches are refused all the same, because they would stop consumers and compaction. The leader takes
+these appends only while the topic has the setting, and takes no other appends during that time (M2).
 """
 
 from __future__ import annotations
@@ -26,16 +26,17 @@ if TYPE_CHECKING:
     from broker.replication.replica import Replica
 
 WAIT_MS: Final = 10_000
-"""For the replicas of an append."""
+"""How long an append of copied batches waits for the in-sync replicas."""
 OFFSET_MAX: Final = 2**62
 
 
 def check_copied(
     buffer: Buffer, *, expected_offset: int, rest: Callable[[], object] = lambda: None
 ) -> list[RecordBatch]:
-    """Return the batches of one append, which begin at `expected_offset` or later; raises RefusedError.
+    """Check the copied batches of one append and return them, or raise RefusedError.
 
-    `rest`: see `check_records`.
+    The batches must begin at `expected_offset` or later. `rest` is called now and then, so that a thread can pause (see
+    `check_records`).
     """
     batches: list[RecordBatch] = []
     offset, size_bytes = expected_offset, 0
@@ -72,7 +73,10 @@ def _invalid_reason(batch: RecordBatch, offset: int, *, first_offset: int) -> st
 
 
 async def append_batches(replica: Replica, batches: Buffer, *, expected_offset: int) -> int:
-    """Return the log's end once the batches are committed; raises as `check_copied` and `Replica.append_copied`."""
+    """Check and append copied batches, and return the log's end once they are committed.
+
+    Raise as `check_copied` and `Replica.append_copied` do.
+    """
     if is_quick_to_check(batches):
         checked = check_copied(batches, expected_offset=expected_offset)
     else:
@@ -84,9 +88,10 @@ async def append_batches(replica: Replica, batches: Buffer, *, expected_offset: 
 async def end_log_at(
     replica: Replica, end_offset: int, *, expected_offset: int, producer_ids: ProducerIds, now_ms: int
 ) -> int:
-    """As `append_batches`, with a marker before `end_offset` unless the log ends there.
+    """Make the log end at `end_offset` without adding a record, and return that end once it is committed.
 
-    Readers skip a marker, whereas kafka-go fails on an empty batch.
+    Unless the log ends there already, a transaction marker is appended at `end_offset - 1`. A marker is used because
+    readers skip it, whereas kafka-go fails on an empty batch. Raise as `append_batches` does.
     """
     if end_offset == expected_offset:
         return await append_batches(replica, b"", expected_offset=expected_offset)

@@ -1,7 +1,7 @@
-"""Reads the next object of a backup from a partition's leader: stable batches, with their aborted transactions.
+"""Reads the next object of a backup at a partition's leader: stable batches, with their aborted transactions.
 
-A copy goes on only where the log still has the copy's last batch. After an unclean election, a restored directory or a
-compaction it may not, and the copy must begin again (R2).
+A copy is continued only if the log still has the copy's last batch. After an unclean election, a restored directory or
+a compaction the log may lack that batch, and the copy must then begin again (R2).
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     from broker.replication.replica import Replica
 
 STEP_BYTES: Final = 1 << 20
-"""Read at a time; the loop serves others in between."""
+"""How many bytes are read at a time. The loop serves other requests between two reads."""
 LOOP_BYTES_MAX: Final = 64 << 10
-"""A larger object is built in a thread."""
+"""The largest object that is built on the loop. A larger object is built in a thread."""
 
 
 class LastBatch(NamedTuple):
@@ -28,20 +28,23 @@ class LastBatch(NamedTuple):
 
 class NextObject(NamedTuple):
     stored: StoredObject
-    """It has no offsets if the copy is up to date."""
+    """The object that continues the copy. It covers no offsets if the copy is up to date."""
     log_start_offset: int
     last_stable_offset: int
     last_crc: int
-    """Of the object's last batch; -1 without one."""
+    """The CRC of the object's last batch, or -1 if the object has no batch."""
     is_cleaned: bool
     """Whether the cleaner has removed a record from the object's range. It may have been a tombstone."""
     high_watermark: int
     open_producer_id: int
-    """See `oldest_open_producer`."""
+    """The producer whose open transaction holds the last stable offset back, or -1 (`oldest_open_producer`)."""
 
 
 def oldest_open_producer(replica: Replica) -> int:
-    """The producer whose transaction holds the last stable offset back; -1 if none. Raises KAFKA_STORAGE_ERROR."""
+    """Return the id of the producer whose open transaction holds the last stable offset back, or -1.
+
+    Raise KAFKA_STORAGE_ERROR if the disk can't be read.
+    """
     if replica.log.readable_end_offset(committed_only=True) >= replica.high_watermark:
         return -1
     return next((transaction.producer_id for transaction in replica.log.open_transactions()), -1)
@@ -50,10 +53,11 @@ def oldest_open_producer(replica: Replica) -> int:
 async def read_next_object(
     replica: Replica, offset: int, last: LastBatch | None, *, max_bytes: int
 ) -> NextObject | None:
-    """Read on from the end of a copy, or from the log's start if that is later; at least one batch if there is one.
+    """Return the object that continues a copy at `offset`, or at the partition's start if that is later.
 
-    `last`: the copy's last batch, if there is a copy. Returns None if the log does not have it before `offset`.
-    Raises as `Replica.fetch` and `Replica.latest_offset`.
+    The object has at least one batch if there is any. `last` describes the copy's last batch, if there is a copy.
+    Return None if the log does not have that batch just before `offset`, so that the copy can't be continued. Raise as
+    `Replica.fetch` and `Replica.latest_offset` do.
     """
     log, start_offset, end_offset = replica.log, replica.earliest_offset, replica.latest_offset(committed_only=True)
     high_watermark, producer_id = replica.high_watermark, oldest_open_producer(replica)
@@ -93,7 +97,11 @@ async def _ends_with(replica: Replica, end_offset: int, last: LastBatch) -> bool
 async def _read(
     replica: Replica, offset: int, end_offset: int, max_bytes: int
 ) -> tuple[list[Buffer], dict[tuple[int, int], int], int]:
-    """Return runs of batches, their aborts as `_survey` takes them, and the offset after them."""
+    """Read about `max_bytes` of stable batches, from `offset` up to `end_offset` at most.
+
+    Return the data of each read, the aborted transactions in the form that `_survey` takes, and the offset after the
+    last batch.
+    """
     parts: list[Buffer] = []
     aborts: dict[tuple[int, int], int] = {}
     size_bytes, leader_epoch = 0, replica.leader_epoch
@@ -110,9 +118,11 @@ async def _read(
 
 
 def _survey(parts: list[Buffer], offset: int, aborts: dict[tuple[int, int], int]) -> tuple[RecordBatch | None, int]:
-    """Return the last batch and the number of records from `offset` on, and move each abort's end to its marker.
+    """Return the last batch of `parts`, and the number of records from `offset` on. Also correct `aborts`.
 
-    `aborts` has, by producer id and first offset, the last offset of the last fetch that named the transaction.
+    `aborts` maps a producer id and a first offset to the end of that aborted transaction. At first the end is the last
+    offset of the last fetch that named the transaction. If the transaction's marker is in `parts`, this function moves
+    the end there.
     """
     waiting: dict[int, list[int]] = {}
     for producer_id, first_offset in sorted(aborts, reverse=True):

@@ -1,8 +1,8 @@
-"""Watches the free space of this broker's log directories, and frees what it may on a full one (S19).
+"""Watches the free space of this broker's log directories, and frees as much as it may on a full disk (S19).
 
-While a disk is full, retention runs every second, and it also frees the deletable part of each log's first segment by
-copying the rest (`logstore/shortening.py`). The copies are made one at a time and the smallest first, since the space
-that one frees lets larger ones fit.
+While a disk is full, retention runs every second. It then also frees the deletable part of each log's first segment, by
+copying the rest of that segment (`logstore/shortening.py`). The copies are made one at a time and the smallest first,
+because the space that one copy frees lets larger copies fit.
 """
 
 import asyncio
@@ -20,11 +20,17 @@ from metadata.broker_reports import FullDisk, UnfreedLog
 from wire.errors import RefusedError
 
 SEARCH_PAUSE: Final = 10
-"""The pause after a search for logs to shorten, as a multiple of the search's time: thousands of logs take long."""
+"""The pause after a search for logs to shorten, as a multiple of the time that the search took.
+
+It keeps the searches from occupying the loop on a broker with thousands of logs.
+"""
 
 
 class DiskSpace:
-    """Used on the node's loop. `directories` are the open ones; `run_retention` deletes whole segments."""
+    """Notices which log directories are full, and frees space on them. Use it on the node's loop.
+
+    `directories` are the directories that are open, and `run_retention` deletes whole segments.
+    """
 
     def __init__(
         self,
@@ -43,7 +49,10 @@ class DiskSpace:
         self._executor = machine.threads(1, "log-shortening")
         self._log = logger()
         self._full: dict[LogDirectory, list[UnfreedLog]] = {}
-        """The full directories, with the logs whose copy did not fit, the smallest first."""
+        """The full directories, each with the logs that could not be shortened for lack of space.
+
+        The log that needs the smallest copy comes first.
+        """
         self._is_due = asyncio.Event()
 
     def check(self) -> None:
@@ -52,7 +61,7 @@ class DiskSpace:
             self._is_due.set()
 
     def full_disks(self) -> tuple[FullDisk, ...]:
-        """The directories that are full now. Logs once when one gets full, and once when that is over."""
+        """Return the directories that are full now. Log an event when a directory gets full or has space again."""
         return tuple(disk for directory in self._directories if (disk := self._full_disk(directory)) is not None)
 
     def _full_disk(self, directory: LogDirectory) -> FullDisk | None:
@@ -108,7 +117,7 @@ class DiskSpace:
         return sorted(kept_bytes, key=kept_bytes.__getitem__)
 
     async def _free(self, log: PartitionLog, directory: LogDirectory) -> UnfreedLog | None:
-        """Shorten the log, if it still has a deletable part; returns the sizes if the copy does not fit on the disk."""
+        """Shorten the log if it still has a deletable part. If the copy does not fit on the disk, return its sizes."""
         await asyncio.sleep(0)
         try:
             cut = find_cut(log, self._deletion_ms())
@@ -134,7 +143,10 @@ class DiskSpace:
         await discarded
 
     def _on_failure(self, log: PartitionLog, error: RefusedError | OSError) -> None:
-        """The next round tries again, unless the disk has failed. A file may be gone with its segment or topic."""
+        """Handle an error of a shortening: leave a passing error to the next round, and fail the disk for any other.
+
+        A missing file counts as passing, because it may have been deleted with its segment or topic.
+        """
         if isinstance(error, RefusedError | FileNotFoundError) or error.errno in TRANSIENT_ERRORS:
             self._log.warning("segment not shortened", log=log.name, reason=str(error))
         else:
@@ -142,5 +154,5 @@ class DiskSpace:
 
 
 def reported_path(path: str) -> str:
-    """The path as a heartbeat can carry it: a file name need not be UTF-8."""
+    """Return the path in a form that a heartbeat can carry: valid UTF-8, which a file name need not be, and short."""
     return path.encode(errors="replace").decode()[:MAX_MESSAGE_CHARACTERS]

@@ -1,10 +1,10 @@
 """Has Linux run `fdatasync` for many files at once, without a thread of this process (io_submit(2), since 4.18).
 
-A thread syncs its files one after the other, and needs the interpreter's lock between any two of them. The kernel's
-own workers sync all files at the same time, so they share the flushes of the disk's cache, and report through a
-descriptor that the node's loop watches. Each of them makes the same call as `fdatasync`, with the same errors (S19).
+A thread syncs its files one after the other, and needs the interpreter's lock between any two of them. The kernel's own
+workers sync all files at the same time, so they share the flushes of the disk's cache. They report through a descriptor
+that the node's loop watches. Each worker makes the same call as `fdatasync`, with the same errors (S19).
 
-Where the system lacks or forbids this, no sync is accepted, and the flusher uses its threads.
+If the system lacks or forbids this interface, the queue accepts no sync, and the flusher uses its threads.
 """
 
 import asyncio
@@ -18,9 +18,9 @@ from typing import Any, Final
 from broker.event_log import logger
 
 RUNNING_MAX: Final = 64
-"""Each running sync occupies a worker of the kernel. More would not share more flushes."""
+"""The most syncs that run at once. Each occupies a kernel worker, and more would not share more flushes."""
 CALL_NUMBERS: Final = {"x86_64": (206, 207, 209, 208), "aarch64": (0, 1, 2, 4)}
-"""io_setup, io_destroy, io_submit and io_getevents, for which the C library has no functions."""
+"""The numbers of the system calls io_setup, io_destroy, io_submit and io_getevents, which the C library lacks."""
 
 # struct iocb: our own number, the operation, the file, the flags, and the descriptor that gets the signal
 _REQUEST: Final = struct.Struct("<Q8xH2xI32xII")
@@ -31,7 +31,10 @@ _SIGNALS_DESCRIPTOR: Final = 1
 
 
 class KernelSyncs:
-    """The `SyncQueue` of one log directory; used on the node's loop only. It is set up for its first sync."""
+    """The `SyncQueue` of one log directory, whose syncs the kernel runs. Use it only on the node's loop.
+
+    The kernel's context is set up at the first sync.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.on_results: Callable[[], None] = lambda: None
@@ -70,7 +73,7 @@ class KernelSyncs:
         self.on_results()
 
     def close(self) -> None:
-        """Release what the kernel holds; call it after the flusher is drained."""
+        """Release the kernel's context. Call this after the flusher has finished all its syncs."""
         context, self._context, self._may_set_up = self._context, None, False
         if context is not None:
             self._loop.remove_reader(context.signal)
@@ -81,7 +84,10 @@ class _Context:
     """The kernel's context for asynchronous I/O, and the memory through which it gets requests and returns results."""
 
     def __init__(self) -> None:
-        """Raises OSError, or ImportError in a build of Python without ctypes."""
+        """Set up the context.
+
+        Raise OSError if the system refuses, or ImportError if Python was built without ctypes.
+        """
         numbers = CALL_NUMBERS.get(os.uname().machine) if sys.platform == "linux" and sys.maxsize > 2**32 else None
         if numbers is None:
             raise OSError("only 64-bit Linux on x86 and ARM is known to run them itself")
@@ -103,14 +109,18 @@ class _Context:
             if self._call(set_up, RUNNING_MAX, ctypes.addressof(context_id), 0, 0, 0) < 0:
                 raise OSError(ctypes.get_errno(), f"io_setup: {os.strerror(ctypes.get_errno())}")
             undo.callback(self._call, self._destroy, context_id.value, 0, 0, 0, 0)
-            # A filter of system calls may forbid only this one, and no sync would ever be seen to end.
+            # A filter of system calls may forbid only io_getevents. No sync would then ever be seen to end, so the call
+            # is tried once here.
             if self._call(self._get_events, context_id.value, 0, RUNNING_MAX, self._results_at, 0) < 0:
                 raise OSError(ctypes.get_errno(), f"io_getevents: {os.strerror(ctypes.get_errno())}")
             undo.pop_all()
         self._id: int = context_id.value
 
     def submit(self, handles: list[int]) -> int:
-        """Begin the syncs, and return how many of them the kernel has accepted. It copies the requests at once."""
+        """Begin to sync these files, and return how many the kernel has accepted.
+
+        The kernel copies the requests at once, so their buffer can be used again.
+        """
         for at, handle in enumerate(handles):
             _REQUEST.pack_into(
                 self._requests, at * _REQUEST.size, handle, _FDATASYNC, handle, _SIGNALS_DESCRIPTOR, self.signal

@@ -1,9 +1,11 @@
-"""Compaction on this broker: which log is cleaned next, and how fast.
+"""Runs compaction on this broker: decides which log is cleaned next, and how fast.
 
-Overdue logs come first, then the dirtiest, as in Kafka's LogCleanerManager; one log is cleaned at a time. The loop
-plans and swaps in finished segments; a thread reads and writes, half a MiB at a time. Tombstones stay while a replica
-is out of sync: one that was down for longer than `delete.retention.ms` would otherwise bring the deleted key back. A
-log that can't be read is not cleaned again until a restart; damage is handled as if a reader had found it (S18).
+One log is cleaned at a time. Overdue logs come first and then the dirtiest, as in Kafka's LogCleanerManager. The loop
+plans the work and swaps in finished segments, and a thread reads and writes half a MiB at a time.
+
+Tombstones stay while a replica is out of sync, because a replica that was down for longer than `delete.retention.ms`
+would otherwise bring the deleted key back. A log that can't be read is not cleaned again until a restart. Damage is
+handled as if a reader had found it (S18).
 """
 
 import asyncio
@@ -34,14 +36,20 @@ from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 
 REST_S: Final = 0.0002
-"""Pause of the cleaner's thread after every 32 KiB: otherwise the loop gets the interpreter only every 5 ms."""
+"""How long the cleaner's thread pauses after every 32 KiB. Otherwise the loop would get to run only every 5 ms."""
 THROTTLE_S: Final = 1.0
 WRITTEN_WITHIN_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8, 1.6)
-"""Waits for a sync and a checkpoint; if the disk takes longer, the log is cleaned in the next round."""
+"""The successive pauses in which the cleaner waits for a log's sync and checkpoint.
+
+If the disk takes longer, the log is cleaned in the next round.
+"""
 
 
 class LogCleaning:
-    """Used on the node's loop. `settings` returns the current settings, which may change at run time."""
+    """The task that compacts this broker's logs. Use it on the node's loop.
+
+    `settings` returns the current settings, which may change while the node runs.
+    """
 
     def __init__(
         self,
@@ -77,7 +85,7 @@ class LogCleaning:
             goes_on = await self._clean(found)
 
     def close(self) -> None:
-        """Wait for the current step; cancel `run` first."""
+        """Wait until the cleaner's thread has finished its current step. Cancel `run` first."""
         self._executor.shutdown()
 
     async def _write_recovery_points(self) -> None:
@@ -102,7 +110,7 @@ class LogCleaning:
     # ---- the choice
 
     def _next(self) -> CleanableLog | None:
-        """The due log that needs cleaning most."""
+        """Return the log that needs cleaning most, or None if no log is due."""
         due = [
             found for log in self._directories.logs() if (found := self._cleanable(log)) is not None and found.is_due
         ]
@@ -119,10 +127,11 @@ class LogCleaning:
             return None
 
     def _terms(self, log: PartitionLog) -> tuple[int, bool] | None:
-        """The time by which the log is cleaned, and whether tombstones may go; None if the log must wait (S20).
+        """Return the time that the cleaning takes as the present, and whether it may remove tombstones (S20).
 
-        With a wrong clock, only records that later ones have replaced are removed, and only if their age does not
-        matter. The delete horizons that such a cleaning writes count from the time of the majority.
+        Return None if the log must wait. While this node's clock can't be trusted, a cleaning removes only records that
+        later records have replaced, and only in logs without `min.compaction.lag.ms`. The delete horizons that such a
+        cleaning writes count from the majority's time.
         """
         if (now_ms := self._clock_check.deletion_ms()) != NOTHING_IS_OLD_MS:
             return now_ms, self._drops_tombstones(log)
@@ -130,14 +139,14 @@ class LogCleaning:
         return None if majority_ms is None or log.config.min_compaction_lag_ms else (majority_ms, False)
 
     def _drops_tombstones(self, log: PartitionLog) -> bool:
-        """Whether every replica is in sync."""
+        """Whether tombstones may be removed from this log, which requires that every replica is in sync."""
         state = self._image().partition(*log.key)
         return state is not None and set(state.replicas) <= set(state.in_sync_replicas)
 
     # ---- cleaning
 
     async def _clean(self, found: CleanableLog) -> bool:
-        """Clean one log; returns False if the others should wait too."""
+        """Clean one log, and return whether the cleaner may go on with the next log in this round."""
         log = found.log
         if (terms := self._terms(log)) is None:
             return False
@@ -164,6 +173,8 @@ class LogCleaning:
         try:
             while True:
                 step = loop.run_in_executor(self._executor, cleaning.step)
+                # A cancellation can't stop the thread. The shield keeps `step` pending until the thread is done, so
+                # that the cleaning is discarded only after that.
                 done = await asyncio.shield(step)
                 if done is None:
                     break
@@ -198,7 +209,11 @@ class LogCleaning:
     # ---- results
 
     def _on_failure(self, log: PartitionLog, error: RefusedError | OSError) -> bool:
-        """Retry later for lack of space or descriptors; after other write errors the disk is not used again (S19)."""
+        """Handle an error of a cleaning, and return whether the cleaner may go on with the next log in this round.
+
+        A lack of space or file descriptors postpones all cleaning. After any other write error the disk is not used
+        again (S19).
+        """
         if isinstance(error, FileNotFoundError):
             return True  # its oldest segments were deleted meanwhile
         if isinstance(error, RefusedError) and error.code is ErrorCode.KAFKA_STORAGE_ERROR:

@@ -1,8 +1,9 @@
-"""The log directories of this broker and their maintenance: syncs, checkpoints, retention.
+"""The log directories of this broker and their maintenance: syncs, checkpoints and retention.
 
 A directory of another cluster or node is refused. Invariants:
-- a partition lies in one directory; a new one goes to the directory with the fewest (KIP-113);
-- S19: a failed directory is not used again; the others go on.
+
+- A partition lies in one directory. A new partition goes to the directory that has the fewest partitions (KIP-113).
+- S19: a directory that has failed is not used again, and the other directories go on.
 """
 
 import asyncio
@@ -35,14 +36,20 @@ from metadata.topic_names import INTERNAL_TOPICS
 from wire.errors import ErrorCode, RefusedError
 
 THREADS: Final = 4
-"""Per directory, so that the syncs of a slow disk leave threads for the others. They start when they are needed."""
+"""The number of sync threads for each directory, so that a slow disk leaves threads for the other disks.
+
+The threads start when they are needed.
+"""
 PARALLEL_SYNCS: Final = 2
-"""Per directory. More would not be faster, since a file system's journal commits for all at once, and each costs a
-thread switch: 4 take a fifth more CPU for a replicated GB than 2."""
+"""How many jobs of syncs run at the same time for each directory.
+
+More would not be faster, because a file system's journal commits for all files at once, and each job costs a thread
+switch. With 4, a replicated GB takes a fifth more CPU time than with 2.
+"""
 TICK_S: Final = 1.0
 CHECKPOINTED_AT_ONCE: Final = 200
 MEASURING_SHARE: Final = 0.005
-"""The share of the loop's time that measuring what is set aside may take."""
+"""The share of the loop's time that may be spent on measuring the size of the records that are set aside."""
 
 Task = Callable[[], object]
 
@@ -60,7 +67,7 @@ class DirectoryState(NamedTuple):
 
 
 class OwnerLoop:
-    """Runs tasks of other threads on the node's loop, once the directories are open."""
+    """Passes tasks from other threads to the node's loop. It holds them back until the directories are open."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -76,14 +83,14 @@ class OwnerLoop:
         self._loop.call_soon_threadsafe(task)
 
     def defer(self, task: Task) -> None:
-        """Run `task` after what the loop has at hand; called on the thread that owns the logs."""
+        """Run `task` after the work that the loop already has. Call this on the thread that owns the logs."""
         if self._held_back is None:
             self._loop.call_soon(task)
         else:
             self.post(task)
 
     def begin(self) -> None:
-        """Run the tasks posted so far, on the loop, which owns the logs from now on."""
+        """Make the loop the owner of the logs, and run the tasks that were held back so far."""
         with self._lock:
             tasks, self._held_back = self._held_back, None
         for task in tasks or ():
@@ -91,7 +98,10 @@ class OwnerLoop:
 
 
 class LogDirectories:
-    """One `LogDirectory` for each entry of log.dirs; used on the node's loop only."""
+    """All log directories of this broker, with one `LogDirectory` for each entry of `log.dirs`.
+
+    Use it only on the node's loop.
+    """
 
     def __init__(
         self,
@@ -110,11 +120,11 @@ class LogDirectories:
         self.directory_ids: tuple[UUID, ...] = ()
         self.proofs = Proofs(machine.new_id())
         self.set_aside: tuple[SetAsideRecords, ...] = ()
-        """What is set aside for good in each directory that has any (S21), as last measured."""
+        """The path and size of the set-aside records in each directory that has any, as last measured (S21)."""
         self.were_given_up = False
-        """Whether this start has set aside the logs of a quorum that the node had given up (V14)."""
+        """Whether this start has set logs aside because they belong to a second quorum that the node gave up (V14)."""
         self.are_compared = False
-        """Whether some disk of the cluster is slow, so that this broker must measure and report its own."""
+        """Whether some disk of the cluster is slow, so that this broker must measure and report its own disks."""
         self._sync_times: dict[LogDirectory, SyncTimes] = {}
         self._yields_if_slow = config.slow_disk_handover_enable
         self._measure_at_ms = 0.0
@@ -127,12 +137,16 @@ class LogDirectories:
         self._syncs = syncs
         self._deletion_ms = deletion_ms
         self._waits_for_clock = False
-        """Whether the last run of retention could not go by time. It is repeated as soon as it can."""
+        """Whether the last run of retention could not delete by age, because the clock was not trusted (S20).
+
+        Retention then runs again as soon as the clock is trusted.
+        """
         self._log = logger()
         self._recovery = machine.threads(1, "log-recovery")
         self._jobs = machine.job_threads(THREADS * len(config.log_directories), "fdatasync")
         self._owner_loop = OwnerLoop(loop)
         self._homes: dict[tuple[UUID, int], LogDirectory] = {}
+        """The directory in which each partition lies."""
         self._opened: list[LogDirectory] = []
         self._storages: dict[str, Storage] = {}
         self._sync_queues: list[KernelSyncs] = []
@@ -176,7 +190,7 @@ class LogDirectories:
         return directory
 
     def on_config_change(self, config: NodeConfig) -> None:
-        """Take over dynamic settings."""
+        """Apply the settings that can change while the node runs."""
         self._yields_if_slow = config.slow_disk_handover_enable
         for directory in self._directories:
             directory.producer_expiry.expiration_ms = config.producer_id_expiration_ms
@@ -184,9 +198,10 @@ class LogDirectories:
     # ---- start and stop
 
     async def open(self, config_of: Callable[[UUID, str], LogConfig]) -> None:
-        """Recover all directories in another thread; after a crash this reads all records since the last checkpoint.
+        """Open and recover all directories in another thread.
 
-        Raises RefusedError (in use by another process), ConfigError (another cluster's or node's), OSError.
+        After a crash this reads all records since the last checkpoint. Raise RefusedError if another process uses a
+        directory, ConfigError if a directory belongs to another cluster or node, or OSError.
         """
         self.directory_ids = tuple(
             self._machine.identify_directory(path, cluster_id=self._cluster_id, node_id=self._config.node_id)
@@ -219,17 +234,20 @@ class LogDirectories:
                 )
 
     def _set_all_aside(self, directory: LogDirectory) -> None:
-        """The proof changes last, so that the next start completes this after a crash."""
+        """Set all logs of a directory aside, because they belong to a quorum that the node has given up (V14).
+
+        The directory's proof changes last, so that the next start completes this work after a crash.
+        """
         for key in list(directory.logs):
             self._set_aside(directory, key, "unknown")
         self.proofs.start_empty(directory)
         self.were_given_up = True
 
     def _add_homes(self, directory: LogDirectory) -> None:
-        """Note the directory of each log.
+        """Record in `_homes` that this directory's partitions lie here.
 
-        A partition has two logs if a disk returns after the broker has run without it. Then the log that was used last
-        stays, unless it is empty.
+        A partition has two logs if a disk returns after the broker has run without it. The log that was used last then
+        stays, unless it is empty, and the other log is set aside.
         """
         for key in list(directory.logs):
             if (other := self._homes.get(key)) is None:
@@ -277,7 +295,7 @@ class LogDirectories:
             self._log.warning("disk is fast again", path=directory.path)
 
     def disk_speeds(self) -> tuple[DiskSpeed, ...]:
-        """The times of all directories that have one, if a disk of this broker or of another one is slow."""
+        """Return the sync times to report to the controller. Return nothing while no disk of the cluster is slow."""
         if not self.are_compared and not any(times.is_slow for times in self._sync_times.values()):
             return ()
         return tuple(
@@ -306,7 +324,8 @@ class LogDirectories:
         """Sync all logs and write checkpoints and clean-shutdown markers."""
         self.space.close()
         for directory in self._opened:
-            # S10: only a registration reports a crash to the controller.
+            # Only a registration reports a crash to the controller. So if this process found a crash and never
+            # registered, the directory must still look crashed to the next start (S10).
             directory.close(is_clean=directory.was_clean_shutdown or self.proofs.has_registered)
         self._opened.clear()
         for queue in self._sync_queues:
@@ -326,9 +345,10 @@ class LogDirectories:
         return [log for directory in self._directories for log in directory.logs.values()]
 
     def shortened_partitions(self, config_of: Callable[[UUID, str], LogConfig]) -> list[tuple[UUID, int]]:
-        """The partitions whose logs may have lost committed records while this node was down (G4).
+        """Return the partitions whose logs may have lost committed records while this node was down (G4).
 
-        Either the folder is an older copy, or the node has crashed and the topic counts records before they are synced.
+        Either the folder is an older copy, or the node has crashed and the topic acknowledges records before they are
+        synced.
         """
         return [
             key
@@ -347,7 +367,7 @@ class LogDirectories:
         return [log.key for log in self.logs() if log.damaged_from is not None]
 
     def log(self, topic_id: UUID, topic_name: str, partition: int, config: LogConfig) -> PartitionLog:
-        """The partition's log, created if missing; raises RefusedError(KAFKA_STORAGE_ERROR)."""
+        """Return the partition's log, and create it if it is missing. Raise KAFKA_STORAGE_ERROR if that fails."""
         key = (topic_id, partition)
         home = self._homes.get(key)
         if home is None:
@@ -377,7 +397,7 @@ class LogDirectories:
             home.delete_log(topic_id, partition)
 
     def remove_tail(self, key: tuple[UUID, int], folder: str) -> None:
-        """Delete a cut tail of this partition, whose records its log has again."""
+        """Delete a cut tail of this partition. Call it when the partition's log has the tail's records again."""
         self._homes[key].remove_tail(folder)
 
     def set_unknown_aside(self, topic_id: UUID, partition: int) -> None:
@@ -397,11 +417,14 @@ class LogDirectories:
         self.on_set_aside()
 
     def on_set_aside(self) -> None:
-        """Measure what is set aside at the next tick."""
+        """Note that records were set aside, so that their size is measured at the next tick."""
         self._measure_at_ms = 0.0
 
     def _measure_set_aside(self) -> None:
-        """Measure the size of what is set aside, and repeat that while there is any: an operator may delete it."""
+        """Measure the size of the set-aside records.
+
+        The measurement is repeated for as long as there are any, because an operator may delete them.
+        """
         began_ms, found = self._clock.monotonic_ms(), []
         for directory in self._opened:
             with contextlib.suppress(OSError):  # the next write or sync reports the error
@@ -444,7 +467,7 @@ class LogDirectories:
         return DirectoryState(path, directory.is_offline, total_bytes, usable_bytes, logs, set_aside_bytes, is_slow)
 
     def fullest_percent(self) -> int:
-        """How much of the fullest disk is used."""
+        """Return how many percent of the fullest disk are used."""
         percents = [0]
         for directory in self._opened:
             with contextlib.suppress(OSError):  # the next write or sync reports the error
@@ -453,7 +476,7 @@ class LogDirectories:
         return max(percents)
 
     def reasons(self) -> list[str]:
-        """What is wrong with this broker's disks, one line each; `space` knows the full ones."""
+        """Return one line for each offline directory and each damaged log. Full disks are reported by `space`."""
         offline = [_offline_reason(directory) for directory in self._directories if directory.is_offline]
         return offline + [self._damage_reason(log) for log in self.logs() if log.damaged_from is not None]
 

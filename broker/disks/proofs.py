@@ -1,12 +1,14 @@
 """Stores in each log directory the proof of how recent it is, so that a restored backup is noticed (S22).
 
-The controller compares the proof with its metadata when the broker registers, and answers with a verdict, which stays
-in the directory until it is carried out. `metadata/directory_proofs.py` defines both. Invariants:
-- The random id of this process (its incarnation) is on disk in every directory before it registers. So a directory that
-  lacks the registered incarnation is an older copy.
-- A verdict is on disk before the broker registers. A crash would otherwise lose it, since the proof looks current after
-  the registration.
-- Once this process is registered, a directory stores the position of each image before the broker acts on it.
+When the broker registers, the controller compares each proof with its metadata and answers with a verdict. The verdict
+stays in the directory until the broker has acted on it. `metadata/directory_proofs.py` defines proofs and verdicts.
+Invariants:
+
+- The random id of this process (its incarnation) is on disk in every directory before the process registers. So a
+  directory that lacks the registered incarnation is an older copy.
+- A verdict is on disk before the broker registers. A crash would otherwise lose the verdict, because the proof looks
+  current after the registration.
+- Once this process is registered, each directory stores the position of an image before the broker acts on that image.
 """
 
 import contextlib
@@ -30,7 +32,10 @@ _decoder = msgspec.msgpack.Decoder(DirectoryProof)
 
 
 class Proofs:
-    """The proofs of all log directories, in the order of `log.dirs`; used on the node's loop once they are open."""
+    """Reads and writes the proofs of all log directories, in the order of `log.dirs`.
+
+    Once the directories are open, use it only on the node's loop.
+    """
 
     def __init__(self, incarnation_id: UUID) -> None:
         self.incarnation_id = incarnation_id
@@ -38,9 +43,10 @@ class Proofs:
         """Whether this process was registered at some time."""
         self._proofs: dict[LogDirectory, DirectoryProof] = {}
         self._doubted: dict[LogDirectory, set[Key]] = {}
+        """For each directory whose verdict is not FITS, the logs for which `settle` has not been called yet."""
 
     def open(self, directory: LogDirectory) -> None:
-        """Read a directory's proof and add this process to it, durably; raises OSError, RefusedError."""
+        """Read a directory's proof, add this process's incarnation id, and sync it. Raise OSError or RefusedError."""
         proof = DirectoryProof(verdict=Verdict.UNPROVEN if directory.logs else Verdict.FITS)
         if (content := directory.open_proof()) is not None:
             with contextlib.suppress(msgspec.MsgspecError):
@@ -59,18 +65,18 @@ class Proofs:
         return self._proofs[directory].is_given_up
 
     def start_empty(self, directory: LogDirectory) -> None:
-        """Give a directory whose logs are all set aside the proof of a new one."""
+        """Store the proof of a new, empty directory in a directory whose logs have all been set aside."""
         self._store(directory, DirectoryProof(incarnation_ids=(self.incarnation_id,)), syncs=True)
 
     def all(self) -> tuple[DirectoryProof, ...]:
         return tuple(self._proofs.values())
 
     def broker_epoch_of(self, directory: LogDirectory) -> int:
-        """The last registration that the directory is known to have taken part in; -1 if none."""
+        """Return the broker epoch of the last registration that the directory is known to have been in, or -1."""
         return self._proofs[directory].broker_epoch
 
     def on_verdicts(self, verdicts: Sequence[Verdict]) -> None:
-        """Store the controller's verdicts, durably."""
+        """Store and sync the controller's verdict for each directory, if it is worse than the stored verdict."""
         for (directory, proof), verdict in zip(self._proofs.items(), verdicts, strict=False):
             if verdict > proof.verdict:
                 if verdict is Verdict.STALE:
@@ -79,14 +85,18 @@ class Proofs:
 
     @property
     def has_stale(self) -> bool:
-        """Whether some directory is older than the cluster believes."""
+        """Whether the controller has judged some directory to be an older copy, such as a backup."""
         return any(proof.verdict is Verdict.STALE for proof in self._proofs.values())
 
     def stale_logs(self) -> list[Key]:
         return [key for one, proof in self._proofs.items() if proof.verdict is Verdict.STALE for key in one.logs]
 
     def on_registered(self, broker_epoch: int, image: Image) -> None:
-        """Note the registration, which `image` has. The controller no longer counts on the stale logs."""
+        """Store this process's registration in each directory's proof. `image` must contain that registration.
+
+        The logs of a directory whose verdict is not FITS stay in doubt until `settle`. A verdict of STALE is lowered to
+        RECOVERED, because the controller has taken the stale replicas out of the in-sync and eligible replicas.
+        """
         self.has_registered = True
         for directory, proof in self._proofs.items():
             verdict = min(proof.verdict, Verdict.RECOVERED) if directory.logs else Verdict.FITS
@@ -101,20 +111,20 @@ class Proofs:
             self._store(directory, registered, syncs=verdict is not Verdict.FITS)
 
     def on_image(self, image: Image) -> None:
-        """Store the position of a new image."""
+        """Store the position of a new image in each directory's proof, once this process has registered."""
         if self.has_registered:
             position = position_of(image)
             for directory, proof in self._proofs.items():
                 self._store(directory, structs.replace(proof, position=position), syncs=False)
 
     def verdict_on(self, key: Key) -> Verdict:
-        """Return the verdict on this log's directory; FITS once `settle` was called for the log."""
+        """Return the verdict on this log's directory, or FITS if `settle` has been called for the log."""
         return next((self._proofs[one].verdict for one, keys in self._doubted.items() if key in keys), Verdict.FITS)
 
     def settle(self, key: Key) -> None:
-        """Note that a doubted log agrees with the cluster or is gone.
+        """Note that a log which was in doubt agrees with the cluster or is gone.
 
-        After its last one, a directory's verdict is FITS.
+        When no log of a directory is in doubt any more, the directory's verdict becomes FITS.
         """
         for directory in [one for one, keys in self._doubted.items() if key in keys]:
             self._doubted[directory].remove(key)

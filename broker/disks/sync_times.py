@@ -1,11 +1,12 @@
-"""Judge from the times of its syncs whether one log directory is slow, and when it is well again (pure, L4).
+"""Judges from the times of its syncs whether one log directory is slow, and when it is well again (pure, L4).
 
-Each second has a sample: its longest sync, which may be one that has not returned. A disk is slow when its samples have
-been over `SLOW_MS` for `WINDOW_S` seconds, so a single long sync or a paused process is not enough. Whether a slow disk
-makes anything move is decided by a comparison with the other brokers (`metadata/deciding/disk_speeds.py`).
+Each second gives one sample: the time of its longest sync, which may be a sync that has not returned yet. A disk is
+slow when its samples have been over `SLOW_MS` for `WINDOW_S` seconds, so a single long sync or a paused process is not
+enough. A comparison with the other brokers decides whether a slow disk makes any leadership move
+(`metadata/deciding/disk_speeds.py`).
 
-A disk without writes has no syncs. After a slow sync it therefore gets probes until it has shown which kind it is. A
-disk that is idle and not in doubt gets none.
+A disk without writes has no syncs. So after a slow sync the disk gets *probes*, which are small test syncs, until it
+has shown whether it is slow. An idle disk that is not in doubt gets no probes.
 """
 
 import math
@@ -14,31 +15,37 @@ from statistics import median_high
 from typing import Final
 
 SLOW_MS: Final = 500
-"""A hard disk beside two fast ones is many times slower than they are, and yet it is not ill."""
+"""A sync counts as slow above this time.
+
+The limit is absolute, because a healthy hard disk is many times slower than the fast disks beside it.
+"""
 WINDOW_S: Final = 10
 OUTLIERS_MAX: Final = 2
-"""So many seconds of the window may disagree with the others: a slow disk has lucky seconds, and a good one unlucky."""
+"""How many samples of the window may disagree with the others.
+
+Some are allowed because a slow disk has fast seconds, and a good disk has slow seconds.
+"""
 SAMPLES_MIN: Final = 3
-"""With fewer samples a disk reports no time for comparisons."""
+"""The fewest samples from which a disk reports a time for comparisons with other disks."""
 LATE_TICK_S_MAX: Final = 4
-"""A tick that comes late counts for up to so many seconds, since the node's loop itself may wait for the slow disk."""
+"""The most samples that one late tick adds. A tick may be late because the node's loop waits for the slow disk."""
 FIRST_WAIT_MS: Final = 10_000
-"""How long a disk must be well before it returns. The time doubles whenever the disk becomes slow again."""
+"""How long a slow disk must be well before it counts as fast again. The time doubles at each relapse."""
 WAIT_MS_MAX: Final = 1_800_000
 FORGIVEN_AFTER_MS: Final = 3_600_000
 
 
 class SyncTimes:
-    """The recent syncs of one log directory. `now_ms` is monotonic time."""
+    """Keeps the recent sync times of one log directory, and judges whether it is slow. `now_ms` is monotonic time."""
 
     def __init__(self) -> None:
         self.is_slow = False
-        """True from the verdict until the disk has been well for the whole wait."""
+        """Whether the disk counts as slow. Once true, it stays true until the disk has been well for the whole wait."""
         self.well_in_ms = 0
-        """What is left of the wait; 0 while the syncs are slow."""
+        """How much longer the disk must stay well before it counts as fast again. It is 0 while the syncs are slow."""
         self._samples_ms = deque[float](maxlen=WINDOW_S)
         self._longest_ms = -1.0
-        """Of the syncs that have ended since the last tick; negative without any."""
+        """The time of the longest sync that has ended since the last tick, or a negative number if none has."""
         self._slow_ms = 0.0
         self._wait_ms = 0
         self._ticked_ms: float | None = None
@@ -46,7 +53,7 @@ class SyncTimes:
 
     @property
     def sync_ms(self) -> int | None:
-        """The time of a typical sync; None if it is not known. A slow disk keeps its bad time until it has returned."""
+        """The median time of a sync, or None if it is not known. While `is_slow` is true, it keeps its slow value."""
         if self.is_slow:
             return math.ceil(self._slow_ms)
         return math.ceil(median_high(self._samples_ms)) if len(self._samples_ms) >= SAMPLES_MIN else None
@@ -58,8 +65,8 @@ class SyncTimes:
     def tick(self, now_ms: float, *, unfinished_ms: float | None, is_compared: bool) -> bool:
         """Take the sample of the last second, and return whether the disk needs a probe now.
 
-        `unfinished_ms`: the age of the oldest sync that has not returned. `is_compared`: another disk is slow, and is
-        judged against this one.
+        `unfinished_ms` is the age of the oldest sync that has not returned. `is_compared` says that another disk is
+        slow and is being compared with this disk.
         """
         samples_ms, longest_ms, self._longest_ms = self._samples_ms, self._longest_ms, -1.0
         seconds = 1 if self._ticked_ms is None else round((now_ms - self._ticked_ms) / 1000)
