@@ -1,7 +1,8 @@
-"""A broker's settings for DescribeConfigs: the value in force, its source, and the values that it overrides.
+"""Describes a broker's settings for DescribeConfigs: the value in force, its source, and the values that it overrides.
 
-Values are texts as in a configuration file. In order of precedence: dynamic ones for this broker, dynamic ones for all
-brokers, the node's configuration, the default. Pure. `metadata.broker_settings` has the dynamic settings.
+Values are texts, as in a configuration file. The sources in order of precedence are the dynamic settings for this
+broker, the dynamic settings for all brokers, the node's configuration, and the default. `metadata.broker_settings`
+lists the dynamic settings. The module is pure.
 """
 
 from collections.abc import Mapping
@@ -46,7 +47,7 @@ _DERIVED_FIELDS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerConfigEntry:
-    """A setting and its value in force; None if it has none, or if the value belongs to a synonym."""
+    """The description of one setting of a broker. `value` is None if the setting has no value under this name."""
 
     name: str
     value: str | None
@@ -60,14 +61,14 @@ class BrokerConfigEntry:
 def describe_broker(
     config: NodeConfig, broker_configs: Mapping[int, Configs], *, session_timeout_ms: int | None = None
 ) -> list[BrokerConfigEntry]:
-    """All settings of this broker, by name. `session_timeout_ms` is the cluster's default for the session."""
+    """Describe all settings of this broker, sorted by name. `session_timeout_ms` is the cluster's default session."""
     config = replace(config, broker_session_timeout_ms=session_timeout_ms)
     names = sorted({*KEYS, *DYNAMIC_SETTINGS})
     return [describe_setting(name, config, broker_configs) for name in names]
 
 
 def describe_cluster_wide(broker_configs: Mapping[int, Configs]) -> list[BrokerConfigEntry]:
-    """The dynamic settings of all brokers."""
+    """Describe the dynamic settings that are set for all brokers together."""
     configs = broker_configs.get(CLUSTER_WIDE, {})
     found = []
     for name, value in sorted(configs.items()):
@@ -77,7 +78,7 @@ def describe_cluster_wide(broker_configs: Mapping[int, Configs]) -> list[BrokerC
 
 
 def describe_setting(name: str, config: NodeConfig, broker_configs: Mapping[int, Configs]) -> BrokerConfigEntry:
-    """One setting of `KEYS` or `DYNAMIC_SETTINGS`."""
+    """Describe the setting `name`, which must be in `KEYS` or `DYNAMIC_SETTINGS`, with the values of all sources."""
     synonyms = []
     places = (
         (broker_configs.get(config.node_id, {}), ConfigSource.DYNAMIC_BROKER),
@@ -126,7 +127,7 @@ def _type(name: str) -> ConfigType:
 
 
 def _default(name: str, config: NodeConfig) -> str | None:
-    """The value in force if the setting is not set."""
+    """Return as text the value that applies if the setting is not set, or None if it has no default."""
     if name in _DERIVED_FIELDS:
         return _text(attrgetter(_DERIVED_FIELDS[name])(config))
     if name in _TOPIC_KEYS:

@@ -1,8 +1,8 @@
-"""Reads a node's configuration: `--set` overrides the environment, which overrides the file, then come defaults.
+"""Reads a node's configuration from `--set`, the environment, the file and the defaults, in this order of precedence.
 
-Unknown keys, invalid values and contradictory settings (`config_rules.py`) are refused with one line that names key,
-value, source and what is allowed. Imports nothing slow, since the command line checks a configuration before it starts
-a process.
+Unknown keys, invalid values and contradictory settings (`config_rules.py`) are refused with one line that names the
+key, the value, its source and what is allowed. The module imports nothing slow, because the command line checks a
+configuration before it starts a process.
 """
 
 import os
@@ -41,10 +41,10 @@ STORE_URL: Final = "remote.storage.url"
 def load_config(
     file: str | Path | None, environ: Mapping[str, str], overrides: Iterable[str]
 ) -> tuple[NodeConfig, list[str]]:
-    """Read and check a node's configuration; returns it with warnings, one line each. Raises ConfigError.
+    """Read and check a node's configuration, and return it with a list of one-line warnings. Raise ConfigError.
 
-    `overrides` are the `key=value` texts of `--set`. Relative paths in a file start at its folder, so that a data
-    directory can be moved as a whole; others start at the working directory.
+    `overrides` are the `key=value` texts of `--set`. Relative paths in a file start at the file's folder, so that a
+    data directory can be moved as a whole. Other relative paths start at the working directory.
     """
     warnings: list[str] = []
     settings: dict[str, Setting] = {}
@@ -70,7 +70,10 @@ def load_config(
 def _read_settings(
     file: Path | None, environ: Mapping[str, str], overrides: Iterable[str], warnings: list[str]
 ) -> list[Setting]:
-    """The setting that wins for each key, with the values of its variables; paths in the file become absolute."""
+    """Return for each key the setting from the source with the highest precedence.
+
+    Variables and placeholders in the values are replaced, and paths from the file are made absolute.
+    """
     folder = Path() if file is None else file.absolute().parent
     in_file = {setting.key: setting for setting in ([] if file is None else read_config_file(file))}
     others = {one.key: one for one in (*_from_environment(environ, warnings), *map(_from_override, overrides))}
@@ -97,7 +100,10 @@ def _read_settings(
 
 
 def _with_paths_from(folder: Path, setting: Setting) -> Setting:
-    """Make its paths absolute. A backslash is an escape, unless the path exists with the backslash in its name."""
+    """Return the setting with its paths made absolute, starting at `folder`.
+
+    A backslash counts as an escape, unless a path with that backslash in its name exists.
+    """
     paths = split_list(setting.value)
     if "\\" in setting.written:
         paths = [
@@ -134,7 +140,8 @@ def _from_environment(environ: Mapping[str, str], warnings: list[str]) -> list[S
         elif variable.startswith(kafka_only):
             warnings.append(f"{variable} (environment) is a setting of Kafka that has no effect here")
         else:
-            # Only a warning, since other programs use the same prefix; but it may be a typo.
+            # An unknown variable is not an error, because other programs use the same prefix. It gets a warning because
+            # it may be a typo.
             meant = _did_you_mean(variable, names)
             warnings.append(f"{variable} in the environment is no setting of a node and is ignored{meant}")
     return found
@@ -145,7 +152,10 @@ def _variable(key: str) -> str:
 
 
 def _key_of(variable: str) -> str:
-    """The key, by the rules of Kafka's images: `_` is a dot, `__` an underscore and `___` a hyphen."""
+    """Return the key that an environment variable sets.
+
+    As in Kafka's images, `_` is a dot, `__` is `_`, `___` is `-`.
+    """
     words = variable.removeprefix(ENVIRONMENT_PREFIX).replace("___", "-").replace("__", "\0")
     return words.replace("_", ".").replace("\0", "_").lower()
 
@@ -175,7 +185,10 @@ def _did_you_mean(name: str, known: Iterable[str]) -> str:
 
 
 def _parse(settings: Mapping[str, Setting]) -> tuple[dict[str, Any], dict[str, str]]:
-    """Values by field name of `NodeConfig` (of a part: within it), and topic defaults as text; only what is set."""
+    """Parse the settings that are set, and return their values by field of `NodeConfig`, and the topic defaults.
+
+    The values of a part are in a nested dict under the part's name. The topic defaults stay texts.
+    """
     values: dict[str, Any] = {}
     topic_defaults: dict[str, str] = {}
     for name, key in KEYS.items():

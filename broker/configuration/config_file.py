@@ -1,6 +1,7 @@
 """Reads configuration files, Kafka's `.properties` and `.toml`, into a flat list of settings with their source.
 
-Knows no keys. In TOML, the table `[log.segment]` with `bytes = 1` is the setting `log.segment.bytes=1`.
+The module does not check the keys. In TOML, the table `[log.segment]` with `bytes = 1` is the setting
+`log.segment.bytes=1`.
 """
 
 import re
@@ -17,8 +18,10 @@ _SECRET_KEY = re.compile(r"\.(password|secret|jaas\.config|keystore\.key|secret\
 _ESCAPED = {"n": "\n", "t": "\t", "r": "\r", "f": "\f"}
 _ASSIGNMENT = re.compile(r"(?P<key>(?:[^\s=:\\]|\\.)++)(?P<separator>\s*[=:]\s*|\s*)(?P<value>.*)")
 _KEY_ALONE = re.compile(r"[\w-]+(\.[\w-]+)+")
-"""A line that has only such a key sets an empty value. Any other line without a separator is never shown in an error,
-since it may be a part of a private key."""
+"""Matches a dotted key that stands alone on its line, and so sets an empty value.
+
+Any other line without a separator is refused, but is never shown in the error, because it may be part of a private key.
+"""
 
 
 class Setting(NamedTuple):
@@ -28,16 +31,16 @@ class Setting(NamedTuple):
     value: str
     source: str
     written: str = ""
-    """The value as a properties file has it, with its escapes; empty for other sources."""
+    """The value as it is written in a properties file, with its escapes. It is empty for other sources."""
 
 
 def refuse(setting: Setting, reason: str) -> ConfigError:
-    """The error for an invalid setting."""
+    """Return the ConfigError for an invalid setting, which names the setting, its source and `reason`."""
     return ConfigError(f"{shown(setting)}: {reason}")
 
 
 def shown(setting: Setting) -> str:
-    """The setting and its source for a message, without a value that may have a secret."""
+    """Format a setting and its source for a message. The value is left out if it may contain a secret."""
     is_secret = _SECRET_KEY.search(setting.key) or (setting.key.endswith(".url") and re.search("[@?]", setting.value))
     return f"{setting.key}{'' if is_secret else f'={setting.value}'} ({setting.source})"
 
@@ -49,7 +52,10 @@ def read_config_file(path: Path) -> list[Setting]:
 
 
 def read_text(path: Path) -> str:
-    """The text of a configuration file, with Unix newlines. Only TOML can't be in Latin-1, Java's encoding."""
+    """Return the text of a configuration file, with Unix newlines, or raise ConfigError.
+
+    A file that is not valid UTF-8 is read as Latin-1, which is Java's encoding, unless it is TOML.
+    """
     try:
         return decode_text(path.read_bytes(), or_latin_1=path.suffix.lower() != ".toml")
     except FileNotFoundError:
@@ -75,7 +81,10 @@ def properties_settings(text: str, path: Path) -> Iterator[Setting]:
 
 
 def _statements(text: str) -> Iterator[tuple[int, str]]:
-    """The lines that are no comments, each with those that continue it, and the number of its first."""
+    """Yield each statement of a properties file with the number of its first line.
+
+    Comments and blank lines are skipped, and lines that a backslash continues are joined.
+    """
     lines = text.split("\n")  # splitlines() would also split at characters that Latin-1 has
     pieces: list[str] = []
     first = 0
@@ -98,7 +107,7 @@ def _is_continued(line: str) -> bool:
 
 
 def unescaped(text: str) -> str:
-    """Replace Java's escapes in a properties file; characters above U+FFFF are two of them."""
+    """Replace Java's escapes in text from a properties file. A character above U+FFFF is written as two escapes."""
 
     def plain(match: re.Match[str]) -> str:
         code = match[1]
@@ -108,7 +117,7 @@ def unescaped(text: str) -> str:
 
 
 def escaped(text: str) -> str:
-    """The value as a properties file has it."""
+    """Return the text with its backslashes and line ends escaped, for a value in a properties file."""
     return text.replace("\\", "\\\\").replace("\n", "\\n").replace("\r", "\\r")
 
 

@@ -1,7 +1,8 @@
-"""All settings by key: a node's, the defaults for topics, and Kafka's others.
+"""Lists all settings by key: a node's own settings, its defaults for topics, and the keys that only Kafka has.
 
-A key that only Kafka has causes a warning, so that a Kafka user's file starts a node; other unknown keys are refused.
-If two keys set the same field, the later in `KEYS` wins, whatever their sources (`log.retention.ms` over `.hours`).
+A key that only Kafka has causes a warning, so that a Kafka user's file starts a node. Other unknown keys are refused.
+If two keys set the same field, the key that comes later in `KEYS` wins, whatever their sources. So `log.retention.ms`
+wins over `log.retention.hours`.
 """
 
 from collections.abc import Iterator
@@ -166,7 +167,7 @@ _COARSE: Final = {  # keys with another unit than the topic's setting
 
 
 def _topic_default_keys(config: TopicConfig) -> Iterator[Key]:
-    """The keys of the default for a topic's setting."""
+    """Yield the broker's keys that set the default of this topic setting, such as `log.retention.hours` and `.ms`."""
     if config.name in WITHOUT_BROKER_KEY:
         return
     for name, factor in _COARSE.get(config.name, {}).items():
@@ -186,7 +187,10 @@ _WITH_DEFAULTS: Final = [one for one in TOPIC_CONFIGS.values() if one.has_effect
 
 
 def _keeping_key(name: str, default_text: str = "") -> Key:
-    """A setting that only the controller reads, as text (`metadata/keeping.py`)."""
+    """Declare a setting of the cluster's upkeep (`metadata/keeping.py`).
+
+    It fills no field of `NodeConfig`, because only the controller reads it, as text.
+    """
     config = DYNAMIC_SETTINGS[name].config
     if config.choices:
         return Key(name, choice(*config.choices), config.documentation, default_text=default_text, kind="choice")
@@ -211,7 +215,7 @@ KEYS: Final = {
 
 
 def default_of(name: str) -> Any:
-    """A setting's default, for code that gets it as an argument."""
+    """Return the declared default of the setting `name`."""
     return KEYS[name].default
 
 
@@ -265,7 +269,7 @@ KAFKA_ONLY_KEYS: Final = {
 } - KEYS.keys()
 KAFKA_ONLY_PREFIXES: Final = ("listener.name.", "ssl.", "sasl.", "confluent.", "group.", "share.", "remote.log.")
 
-# Set by Kafka's start scripts and images; not settings.
+# Kafka's start scripts and images set these variables. They are not settings, and cause no warning.
 _SCRIPT_VARIABLES: Final = """
 KAFKA_HOME KAFKA_OPTS KAFKA_HEAP_OPTS KAFKA_JVM_PERFORMANCE_OPTS KAFKA_JMX_OPTS KAFKA_JMX_PORT KAFKA_GC_LOG_OPTS
 KAFKA_LOG4J_OPTS KAFKA_LOG4J_LOGGERS KAFKA_LOG4J_ROOT_LOGLEVEL KAFKA_TOOLS_LOG4J_LOGLEVEL KAFKA_DEBUG KAFKA_VERSION

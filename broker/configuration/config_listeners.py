@@ -1,9 +1,11 @@
-"""The Kafka listeners, from their settings: protocol, advertised address, and use for replication.
+"""Builds the Kafka listeners from their settings: protocol, advertised address, and use for replication.
 
-Combines `listeners`, `advertised.listeners`, `listener.security.protocol.map`, `inter.broker.listener.name` and
-`kafka.ssl.*`. Refuses unknown names and mechanisms, advertised wildcard addresses, and a replication listener that is
-reachable from other machines without client certificates (S9).
-Invariants: `advertised` has one entry for each listener, in the same order; the replication listener is one of them.
+It combines `listeners`, `advertised.listeners`, `listener.security.protocol.map`, `inter.broker.listener.name` and
+`kafka.ssl.*`. It refuses unknown names and mechanisms, advertised wildcard addresses, and a replication listener that
+other machines can reach without client certificates (S9).
+
+Invariants: `advertised` has one entry for each listener, in the same order. The replication listener is one of these
+listeners.
 """
 
 import socket
@@ -35,11 +37,15 @@ Settings = Mapping[str, Setting]
 
 
 class KafkaListeners(NamedTuple):
-    """`controllers`: the entries of `controller.listener.names`, which are for the peer link."""
+    """The entries of `listeners`, split by their use, with their advertised addresses, logins and TLS.
+
+    `controllers` are the entries that `controller.listener.names` names, which are for the peer link. `clients` are all
+    other entries.
+    """
 
     controllers: tuple[Listener, ...]
     advertised_controller: Listener | None
-    """The entry of `advertised.listeners` for the first of them, if there is one and it names a host."""
+    """The advertised address of the first controller listener, if `advertised.listeners` has one with a host."""
     clients: tuple[Listener, ...]
     advertised: tuple[Listener, ...]
     replication: str | None
@@ -50,7 +56,11 @@ class KafkaListeners(NamedTuple):
 def kafka_listeners(
     values: Mapping[str, Any], settings: Settings, shared: ListenerTls | None, warnings: list[str]
 ) -> KafkaListeners:
-    """All listeners. `values` by field name, `settings` by key for error messages, `shared` from `kafka.ssl.*`."""
+    """Build and check all Kafka listeners, or raise ConfigError.
+
+    `values` has the parsed values by field name, and `settings` has the settings by key, for error messages. `shared`
+    has the certificates of `kafka.ssl.*`.
+    """
     names = {name.upper() for name in values.get("controller_listener_names", ())}
     given: tuple[Listener, ...] = values.get("kafka_listeners", (DEFAULT_KAFKA,))
     listeners = tuple(listener.renamed(listener.name.upper()) for listener in given)
@@ -156,7 +166,7 @@ def _mechanisms(settings: ListenerSettings, *, has_tokens: bool) -> tuple[SaslMe
 def _advertised(
     given: tuple[Listener, ...], clients: tuple[Listener, ...], controllers: set[str], settings: Settings
 ) -> tuple[Listener, ...]:
-    """The advertised address of each listener, by name; the listener's own if none is set."""
+    """Return the advertised address of each listener, which is the listener's own address if none is set."""
     named = tuple(listener.renamed(listener.name.upper()) for listener in given)
     _check_each_once("advertised.listeners", named, settings)
     by_name = {listener.name: listener for listener in named if listener.name not in controllers}
@@ -174,13 +184,19 @@ def _advertised(
 
 
 def _with_host(advertised: Listener, listener: Listener, machine_name: Callable[[], str]) -> Listener:
-    """An address without a host means this machine's name, as in Kafka, unless the listener has one address only."""
+    """Return the advertised address with a host filled in if it has none.
+
+    That host is the listener's own host. If the listener binds all addresses, it is this machine's name, as in Kafka.
+    """
     host = advertised.host or (machine_name() if listener.host in ALL_ADDRESSES else listener.host)
     return replace(advertised, host=host, tls=listener.tls)
 
 
 def _machine_name() -> str:
-    """The full name of this machine. Without an answer the node does not guess one, which clients might not reach."""
+    """Return the full name of this machine, or raise ConfigError if the name server does not answer.
+
+    The node does not guess a name, because clients might not reach it.
+    """
     try:
         return look_up(socket.getfqdn)
     except TimeoutError as error:
@@ -191,7 +207,7 @@ def _machine_name() -> str:
 
 
 def _replication(name: str | None, clients: tuple[Listener, ...], settings: Settings) -> str | None:
-    """The replication listener; by default the one called PLAINTEXT, as in Kafka, else the first."""
+    """Return the name of the replication listener: `name` if set, else PLAINTEXT as in Kafka, else the first."""
     names = [listener.name for listener in clients]
     if name is None:
         return "PLAINTEXT" if "PLAINTEXT" in names else names[0] if names else None
@@ -203,8 +219,8 @@ def _replication(name: str | None, clients: tuple[Listener, ...], settings: Sett
 def check_kafka_reach(config: NodeConfig, way_out: str, warnings: list[str]) -> None:
     """Refuse listeners that other machines can reach, unless clients must log in or show a certificate.
 
-    Whether the cluster has access control does not matter here: only clients that an operator let in can do anything.
-    Brokers prove which node they are on every listener.
+    It does not matter here whether the cluster has access control, because only clients that an operator has let in can
+    do anything. Brokers prove which node they are on every listener. `way_out` is the advice at the end of the error.
     """
     for listener in config.kafka_listeners:
         if listener.is_loopback:
@@ -223,7 +239,10 @@ def check_kafka_reach(config: NodeConfig, way_out: str, warnings: list[str]) -> 
 
 
 def shared_tls(files: list[Path | None]) -> ListenerTls | None:
-    """The files of kafka.ssl.certificate, .key and .authorities, in this order."""
+    """Return the TLS files of `kafka.ssl.*`, or None if none is set.
+
+    `files` has the paths of `kafka.ssl.certificate`, `kafka.ssl.key` and `kafka.ssl.authorities`, in this order.
+    """
     certificate, key, authorities = files
     if not any(files):
         return None

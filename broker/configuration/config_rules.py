@@ -37,7 +37,10 @@ _CONSUMED: Final = (  # combined here; all other fields are taken over unchanged
 def assemble(
     values: Mapping[str, Any], topic_defaults: Mapping[str, str], settings: Mapping[str, Setting], warnings: list[str]
 ) -> NodeConfig:
-    """The checked configuration. `values` by field name, only what is set; `settings` by key for error messages."""
+    """Combine the parsed settings into a `NodeConfig` and check it, or raise ConfigError.
+
+    `values` has the values that are set, by field name. `settings` has the settings by key, for error messages.
+    """
     node_id: int = values.get("node_id", 1)
     _check_one_id(settings)
     if values.get("default_replication_factor") == 0:
@@ -99,7 +102,10 @@ def _roles(
 
 
 def _directories(values: Mapping[str, Any], node_id: int) -> dict[str, Any]:
-    """The node's folders, by default all in one; if only log.dirs is set, in its first entry."""
+    """Return the node's folders. By default they all lie in the node's directory.
+
+    If only `log.dirs` is set, the node's directory lies in the first log directory.
+    """
     logs = tuple(Path(path).absolute() for path in values.get("log_directories", ()))
     default = logs[0] / "__cluster_metadata" if logs else Path("kraft-data", f"node-{node_id}")
     node = Path(values.get("node_directory", default)).absolute()
@@ -116,9 +122,9 @@ def _peer(
     node_id: int,
     voters: Mapping[int, tuple[str, int]],
 ) -> dict[str, Any]:
-    """Where the peer link listens, and its address for other nodes.
+    """Return the address on which the peer link listens, and the address that it advertises to other nodes.
 
-    A listed voter has that address in the list of voters, and any other node may have it in `advertised.listeners`.
+    A voter may have the advertised address in `controller.quorum.voters`, and any other node in `advertised.listeners`.
     """
     own = voters.get(node_id)
     listens: tuple[str, int] | None = values.get("peer_listener")
@@ -248,9 +254,10 @@ def _check_ports(config: NodeConfig) -> None:
 
 
 def _with_both_families(config: NodeConfig) -> NodeConfig:
-    """Let `[::]` serve IPv4 too, as in Java, unless another listener has its port.
+    """Make a listener at `[::]` serve IPv4 too, as in Java, unless another listener has the same port.
 
-    An empty host gets a socket for each family, so ACLs and quotas see the addresses of IPv4 in their usual form.
+    Its host becomes empty, which gets one socket for each address family. So ACLs and quotas see IPv4 addresses in
+    their usual form.
     """
     peer_host, peer_port = config.peer_listener
     ports = [peer_port, *(one.port for one in (*config.http_listeners, *config.kafka_listeners))]
@@ -277,7 +284,11 @@ def _check_times(config: NodeConfig, settings: Mapping[str, Setting]) -> None:
 
 
 def _with_internal_replicas(config: NodeConfig, values: Mapping[str, Any]) -> NodeConfig:
-    """By default the offsets topic has as many replicas as other topics, and that of transactions as many as it."""
+    """Fill in the replication factors of the internal topics that are not set.
+
+    The offsets topic gets `default.replication.factor`, and the transactions' topic gets the factor of the offsets
+    topic.
+    """
     groups, transactions = config.groups, config.transactions
     if "topic_replication_factor" not in values.get("groups", {}):
         groups = replace(groups, topic_replication_factor=config.default_replication_factor)
@@ -287,7 +298,7 @@ def _with_internal_replicas(config: NodeConfig, values: Mapping[str, Any]) -> No
 
 
 def _with_stored_topics(config: NodeConfig, settings: Mapping[str, Setting]) -> NodeConfig:
-    """New topics are stored by default only if there is a store."""
+    """Without a store, switch off the default that new topics are stored. Refuse it if it was set explicitly."""
     if config.remote.url or not config.remote.stores_new_topics:
         return config
     if (setting := settings.get("log.remote.storage.enable")) is not None:
@@ -296,8 +307,10 @@ def _with_stored_topics(config: NodeConfig, settings: Mapping[str, Setting]) -> 
 
 
 def _with_request_bounds(config: NodeConfig, values: Mapping[str, Any]) -> NodeConfig:
-    """Limit the defaults to what all requests together may use. The limit for HTTP bodies follows that for Kafka
-    requests if only that is set.
+    """Fill in the size limits of one Kafka request and of one HTTP body, where they are not set.
+
+    A default is lowered to `queued.max.request.bytes`, which all requests share. If only `socket.request.max.bytes` is
+    set, it also limits HTTP bodies.
     """
     queued_bytes, frame_bytes = config.queued_max_request_bytes, config.socket_request_max_bytes
     body_bytes = config.http_body_max_bytes
@@ -309,7 +322,7 @@ def _with_request_bounds(config: NodeConfig, values: Mapping[str, Any]) -> NodeC
 
 
 def _check_bounds(config: NodeConfig, settings: Mapping[str, Setting]) -> None:
-    """Refuse a limit for one request above that for all together: such a request could never be read."""
+    """Refuse a limit for one request that exceeds the limit for all, because such a request could never be read."""
     bounds = {
         "socket.request.max.bytes": config.socket_request_max_bytes,
         "http.body.max.bytes": config.http_body_max_bytes,

@@ -24,12 +24,15 @@ _HOST_NAME: Final = re.compile(r"[a-z0-9_.-]{1,253}")
 
 
 class ConfigError(Exception):
-    """A node can't start with this setting, configuration file or data directory; the text is one line with the fix."""
+    """A node can't start with this setting, configuration file or data directory. The one-line message says the fix."""
 
 
 @dataclass(frozen=True, slots=True)
 class Listener:
-    """An address to listen on. `name` is the scheme (`http`, `https`) or Kafka's listener name; no host means all."""
+    """An address to listen on. An empty host means all addresses.
+
+    `name` is the scheme of an HTTP listener (`http`, `https`), or the name of a Kafka listener.
+    """
 
     name: str
     host: str
@@ -68,7 +71,10 @@ def format_endpoint(host: str, port: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Integer:
-    """Parses an integer within bounds, both included, and multiplies it by `factor` if positive (hours to ms)."""
+    """A parser for an integer from `minimum` to `maximum`, both included.
+
+    A positive value is multiplied by `factor`, for example to turn hours into milliseconds.
+    """
 
     minimum: int
     maximum: int
@@ -125,12 +131,15 @@ def split_list(text: str) -> list[str]:
 
 
 def split_texts(text: str) -> tuple[str, ...]:
-    """`split_list` for a value that never changes."""
+    """Return the items of a comma-separated list as a tuple, which a frozen configuration can hold."""
     return tuple(split_list(text))
 
 
 def listeners(*schemes: str) -> Callable[[str], tuple[Listener, ...]]:
-    """A parser for `NAME://host:port,...`; with `schemes`, only for these names, in lower case."""
+    """Return a parser for a list of `NAME://host:port`.
+
+    If `schemes` are given, only these names are allowed, and they are returned in lower case.
+    """
     example = f"{schemes[0]}://127.0.0.1:8082" if schemes else "PLAINTEXT://127.0.0.1:9092"
 
     def parse(text: str) -> tuple[Listener, ...]:
@@ -191,7 +200,7 @@ def voters(text: str) -> dict[int, tuple[str, int]]:
 
 
 def key_set_url(text: str) -> str:
-    """The address of the keys that sign tokens."""
+    """Parse the URL of the public keys that verify tokens, which must be `https://`, `http://` or `file:`."""
     parts = urlsplit(text)
     if (parts.scheme == "file" and parts.path) or (parts.scheme in ("https", "http") and parts.hostname):
         return text
@@ -199,7 +208,7 @@ def key_set_url(text: str) -> str:
 
 
 def http_url(text: str) -> str:
-    """Parse an address whose user and password may have any characters; returns it with these percent-encoded."""
+    """Parse an HTTP URL whose user and password may have any characters, and return it with both percent-encoded."""
     match = _WITH_LOGIN.fullmatch(text)
     if match is not None and not _AT_IN_PATH.fullmatch(text):
         user, password = (quote(unquote_to_bytes(match[name] or ""), safe="") for name in ("user", "password"))
@@ -212,7 +221,10 @@ def http_url(text: str) -> str:
 
 
 def principals(text: str) -> tuple[str, ...]:
-    """Kafka's list of principals: `User:admin;User:ops`. Semicolons separate, since distinguished names have commas."""
+    """Parse Kafka's list of principals, such as `User:admin;User:ops`.
+
+    Semicolons separate the principals, because distinguished names contain commas.
+    """
     names = tuple(name.strip() for name in text.split(";") if name.strip())
     if any(":" not in name for name in names):
         raise ValueError("principals as User:alice, separated by semicolons")

@@ -5,7 +5,7 @@ from metadata.topic_configs import ConfigEntry
 
 
 def warning_of(entry: ConfigEntry, config: NodeConfig) -> str | None:
-    """Why the value in force can't be fully used; None if it can."""
+    """Return a warning if this broker's settings keep a topic's setting from taking full effect, and else None."""
     if entry.config.name == "max.message.bytes" and int(entry.value) > config.socket_request_max_bytes:
         return (
             f"no request can carry a batch of {entry.value} bytes: "

@@ -1,7 +1,7 @@
-"""Declares settings at the fields that they fill.
+"""Declares settings at the dataclass fields that they fill.
 
-`setting` is the field's default value, with key, parser, default and meaning. The keys of configuration files
-(`config_keys.py`), DescribeConfigs and the manual's tables are made from these declarations.
+A field gets `setting(...)` as its default, with the key, parser, default value and meaning. The keys of configuration
+files (`config_keys.py`), DescribeConfigs and the manual's tables are all made from these declarations.
 """
 
 from collections.abc import Callable, Iterator
@@ -19,14 +19,18 @@ HIDDEN: Final = "password"
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """One setting. It fills `field` of `NodeConfig` or of its `part`, or is the default of a topic's setting."""
+    """The declaration of one setting, and where its value goes.
+
+    The value fills `field` of `NodeConfig`, or `field` of the part that `part` names. If `topic_key` is set, the value
+    is the default of that topic setting instead.
+    """
 
     name: str
     parse: Callable[[str], object]
     meaning: str
     default: object = None
     default_text: str = ""
-    """For the manual, if the default depends on other settings."""
+    """The default as the manual describes it, for a default that depends on other settings."""
     kind: str = ""
     part: str = ""
     field: str = ""
@@ -41,7 +45,7 @@ class Key:
 
     @property
     def default_value(self) -> object:
-        """The default as in a configuration file; None if there is none, or if it depends on other settings."""
+        """The default in the unit of a configuration file, or None if there is none or it depends on other settings."""
         if isinstance(self.parse, Integer) and isinstance(self.default, int):
             return self.default // self.parse.factor
         return self.default
@@ -50,17 +54,17 @@ class Key:
 def setting(
     name: str, parse: Callable[[str], object], default: object, meaning: str, *, default_text: str = "", kind: str = ""
 ) -> Any:
-    """A dataclass field's default that declares the setting `name`."""
+    """Return a dataclass field that declares the setting `name`, with its parser, default and meaning."""
     return field(default=default, metadata={KEY: Key(name, parse, meaning, default, default_text, kind)})
 
 
 def switch(name: str, meaning: str, *, default: bool) -> Any:
-    """`setting` for a boolean."""
+    """Return a dataclass field that declares the boolean setting `name`."""
     return setting(name, boolean, default, meaning)
 
 
 def dynamic_setting(name: str) -> Any:
-    """`setting` for one that can be changed at run time, as declared in `metadata.broker_settings`."""
+    """Return a dataclass field for a number that can change at run time, as `metadata.broker_settings` declares it."""
     config = DYNAMIC_SETTINGS[name].config
     return setting(name, Integer(config.minimum, config.maximum), int(config.default), config.documentation)
 

@@ -1,9 +1,10 @@
-"""Raises this process's limit of open files and fits the configuration to it.
+"""Raises this process's limit of open files, and fits the configuration to that limit.
 
-The soft RLIMIT_NOFILE is raised to the hard one (Kafka asks for 100,000). If the configuration needs more, its limits
+The soft RLIMIT_NOFILE is raised to the hard limit (Kafka asks for 100,000). If the configuration needs more, its limits
 are lowered with a warning, so that a full node refuses connections (429) instead of failing to open a segment.
-Invariant: max_connections + log_max_open_files + OTHERS of the result of `fit_to_limit` are at most the limit, unless
-it is below a node's minimum.
+
+Invariant: in the result of `fit_to_limit`, `max_connections + log_max_open_files + OTHERS` is at most the limit, unless
+the limit is below a node's minimum.
 """
 
 import dataclasses
@@ -13,7 +14,10 @@ from typing import Final
 from broker.configuration.node_config import NodeConfig
 
 OTHERS: Final = 200
-"""Listeners, peer link, connections to other nodes, journal, locks, and the interpreter's own files."""
+"""The descriptors reserved for everything except clients and segments.
+
+These are the listeners, the peer link, connections to other nodes, the journal, locks and the interpreter's own files.
+"""
 OPEN_FILES_MIN: Final = 16
 CONNECTIONS_MIN: Final = 16
 UNLIMITED: Final = 2**62
@@ -36,7 +40,11 @@ def _number(limit: int) -> int:
 
 
 def fit_to_limit(config: NodeConfig, limit: int, warnings: list[str]) -> NodeConfig:
-    """Lower the limits of the configuration to `limit`: at most a quarter for files, the rest for connections."""
+    """Return the configuration with `max.connections` and `log.max.open.files` lowered to fit into `limit`.
+
+    Files get a quarter of the descriptors, or more if connections leave more, and connections get the rest. A change
+    adds a warning.
+    """
     wanted = config.max_connections + config.log_max_open_files + OTHERS
     if wanted <= limit:
         return config

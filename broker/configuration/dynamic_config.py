@@ -16,7 +16,7 @@ from metadata.image import Configs, Image
 
 
 def with_dynamic_settings(config: NodeConfig, broker_configs: Mapping[int, Configs]) -> NodeConfig:
-    """`config` with the dynamic settings for this broker and for all."""
+    """Return `config` with the dynamic settings applied: first those for all brokers, then those for this broker."""
     changes: dict[str, Any] = {}
     of_parts: dict[str, dict[str, Any]] = {}
     for broker_id in (CLUSTER_WIDE, config.node_id):
@@ -29,7 +29,7 @@ def with_dynamic_settings(config: NodeConfig, broker_configs: Mapping[int, Confi
 
 
 class DynamicConfig:
-    """The configuration in force; used on the node's loop."""
+    """Holds the configuration in force as `current`, and updates it from each image. Use it on the node's loop."""
 
     def __init__(self, config: NodeConfig) -> None:
         self.current = config

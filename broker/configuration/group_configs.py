@@ -1,4 +1,4 @@
-"""The settings in force for a group, with their sources: its own values, then its presets, then this node's."""
+"""Describes the settings in force for a group. Its own values override its presets, which override this node's."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -11,11 +11,11 @@ from metadata.image import Image
 from metadata.topic_configs import ConfigEntry, ConfigSource, ConfigSynonym, TopicConfig
 
 PRESET_PREFIX: Final = "preset."
-"""Begins the name of a preset among the synonyms."""
+"""The prefix that marks a preset's name among the synonyms of a setting."""
 
 
 def describe_group(group_id: str, presets: Mapping[str, str], config: NodeConfig, image: Image) -> list[ConfigEntry]:
-    """All settings of groups, also for a group that does not exist. `Shares.presets_of` returns the presets."""
+    """Describe all settings of a group, even if the group does not exist. `presets` come from `Shares.presets_of`."""
     own = image.group_configs.get(group_id, {})
     entries = []
     for setting in GROUP_CONFIGS.values():
@@ -33,6 +33,7 @@ def describe_group(group_id: str, presets: Mapping[str, str], config: NodeConfig
 
 def _defaults(setting: TopicConfig, config: NodeConfig) -> tuple[ConfigSynonym, ...]:
     if setting.broker_key in KEYS:
-        # Groups use only the node's own value. A dynamic one of the same name is accepted, but has no effect.
+        # Groups use only the node's own value. A dynamic broker setting of the same name is accepted but has no effect,
+        # so no dynamic settings are passed here.
         return describe_setting(setting.broker_key, config, {}).synonyms
     return (ConfigSynonym(name=setting.name, value=setting.default, source=ConfigSource.DEFAULT),)

@@ -1,7 +1,7 @@
-"""Puts the name of the machine into settings, so that all pods of a StatefulSet can have the same ones.
+"""Puts the name of the machine into settings, so that all pods of a StatefulSet can have the same settings.
 
-`{hostname}` is the name up to its first dot, and `{ordinal}` the number at the end of that: `kraft-2` and `2`. They
-count only in the node's id and in advertised addresses, where no valid value has braces.
+`{hostname}` is the name up to its first dot, such as `kraft-2`, and `{ordinal}` is the number at its end, such as `2`.
+The placeholders are replaced only in the node's id and in advertised addresses, where no valid value has braces.
 """
 
 import re
@@ -19,7 +19,10 @@ KEYS_WITH_PLACEHOLDERS: Final = (
 
 
 def with_host_name(key: str, value: str, host_name: str) -> str:
-    """Return the value of a setting with its placeholders replaced; raises ConfigError if the name has no number."""
+    """Return the value of a setting with its placeholders replaced.
+
+    Raise ConfigError if the value has `{ordinal}` and the host name does not end with a number.
+    """
     if key not in KEYS_WITH_PLACEHOLDERS:
         return value
     name = host_name.partition(".")[0]

@@ -1,4 +1,4 @@
-"""Values that are defaults in Kafka and that a node can't take literally, so that a file which lists them starts it."""
+"""Adapts those defaults of Kafka that a node can't take literally, so that a file which lists them still starts it."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -19,7 +19,10 @@ _LOCAL_ADDRESSES: Final = (_ALL_ADDRESSES, "PLAINTEXT://localhost:9092", "PLAINT
 
 
 def adapt_kafka_defaults(settings: Mapping[str, Setting], warnings: list[str]) -> dict[str, Setting]:
-    """The settings by key, with such values removed or replaced; warns where a node then differs from Kafka."""
+    """Return the settings without the Kafka defaults that a node can't take literally, or with replacements for them.
+
+    A warning is added wherever the node then behaves differently from Kafka.
+    """
     found = {key: setting for key, setting in settings.items() if _NOT_SET.get(key) != setting.value}
 
     def text(key: str) -> str:

@@ -16,7 +16,7 @@ from broker.configuration.tls_choice import PROTOCOLS, SUITES
 from metadata.integers import MAX_INT32, MAX_INT64
 
 PART: Final = "listener"
-"""Marks these keys among the parts of a configuration; `NodeConfig` has the results, not the values."""
+"""The `part` of all keys in `LISTENER_KEYS`. `NodeConfig` has no such part, only what is derived from the values."""
 OAUTHBEARER: Final = "sasl.oauthbearer."
 REAUTHENTICATION: Final = "connections.max.reauth.ms"
 MAPPING_RULES: Final = "ssl.principal.mapping.rules"
@@ -86,7 +86,7 @@ LISTENER_KEYS: Final = {key.name: key for key in (
 
 
 class ListenerKey(NamedTuple):
-    """`listener.name.NAME.KEY`, taken apart; `listener` and `mechanism` in capitals."""
+    """The pieces of a key `listener.name.NAME.[MECHANISM.]KEY`. `listener` and `mechanism` are in capitals."""
 
     listener: str
     mechanism: str
@@ -94,13 +94,13 @@ class ListenerKey(NamedTuple):
 
 
 def split_listener_key(name: str) -> ListenerKey | None:
-    """None if this is no setting of one listener."""
+    """Split a key of the form `listener.name.NAME.KEY` into its pieces, or return None for any other key."""
     match = _LISTENER_KEY.fullmatch(name)
     return match and ListenerKey(match["listener"].upper(), (match["mechanism"] or "").upper(), match["key"])
 
 
 def listener_key(name: str) -> ListenerKey | None:
-    """None if this is no setting of one listener, or one without effect."""
+    """Split a listener's key as `split_listener_key` does, but return None too if a node does not use the key."""
     at = split_listener_key(name)
     if at is None or at.key.startswith(OAUTHBEARER):
         return at
@@ -123,7 +123,7 @@ def _kind(name: str) -> str:
 
 
 class ListenerSettings:
-    """The settings of one Kafka listener: its own by key, those for all listeners, and the defaults."""
+    """Looks up the settings of one Kafka listener: first its own, then those for all listeners, then the defaults."""
 
     def __init__(self, listener: str, settings: Mapping[str, Setting]) -> None:
         self.listener = listener
@@ -141,7 +141,7 @@ class ListenerSettings:
         return LISTENER_KEYS[key].parse(default) if isinstance(default, str) else default
 
     def by_mechanism(self, key: str) -> dict[SaslMechanism, Any]:
-        """The values for single mechanisms."""
+        """Return the values of `key` that this listener has set for single SASL mechanisms, by mechanism."""
         return {
             SaslMechanism(mechanism): _parse(setting, key)
             for (mechanism, name), setting in self._by_mechanism.items()
@@ -149,7 +149,10 @@ class ListenerSettings:
         }
 
     def refuse(self, key: str, reason: str) -> ConfigError:
-        """The error for an invalid value, which may be the default."""
+        """Return the ConfigError for an invalid value of `key`.
+
+        It names the value's source, unless that is the default.
+        """
         setting = self.own.get(key) or self.common.get(key)
         return ConfigError(f"{key}: {reason}") if setting is None else refuse(setting, reason)
 
@@ -166,7 +169,7 @@ def _parse(setting: Setting, key: str) -> Any:
 
 
 def warn_of_unused(protocols: Mapping[str, str], settings: Mapping[str, Setting], warnings: list[str]) -> None:
-    """Name the settings that concern no listener; `protocols` by listener."""
+    """Add a warning for each listener setting that applies to no listener. `protocols` has each listener's protocol."""
     for at, setting in _own_settings(settings):
         if at.listener not in protocols:
             warnings.append(f"{setting.key} ({setting.source}) has no effect: listeners has no {at.listener}")

@@ -1,7 +1,7 @@
-"""The certificates of encrypted Kafka listeners, from `kafka.ssl.*` or from Kafka's own settings for PEM stores.
+"""Finds the certificates of encrypted Kafka listeners, in `kafka.ssl.*` or in Kafka's own settings for PEM stores.
 
-A listener's own store (`listener.name.NAME.ssl.keystore.location`) precedes `kafka.ssl.*`, and that precedes the stores
-for all listeners. Refuses Java's stores, with the commands that convert them.
+A listener's own store (`listener.name.NAME.ssl.keystore.location`) takes precedence over `kafka.ssl.*`, which takes
+precedence over the stores for all listeners. Java's key stores are refused, with the commands that convert them.
 """
 
 from collections.abc import Mapping
@@ -28,7 +28,7 @@ class ClientAuth(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Pem:
-    """Certificates or a key in PEM, in a file or as text. As a string it is the setting, without the text."""
+    """Certificates or a key in PEM, given as a file or as text. `str` shows the setting, but never the PEM text."""
 
     setting: str
     path: Path | None = None
@@ -41,11 +41,11 @@ class Pem:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListenerTls:
     certificate: Pem
-    """The chain that clients see."""
+    """The certificate chain that the listener presents to clients."""
     key: Pem
     key_password: str = field(default="", repr=False)
     authorities: Pem | None = None
-    """Sign the certificates of clients and other brokers."""
+    """The authorities that sign the certificates of clients and other brokers."""
     client_auth: ClientAuth = ClientAuth.NONE
     choice: TlsChoice = field(default_factory=TlsChoice)
 
@@ -53,7 +53,7 @@ class ListenerTls:
 def listener_tls(
     settings: ListenerSettings, *, protocol: str, is_replication: bool, shared: ListenerTls | None
 ) -> ListenerTls:
-    """The certificates of one listener. `shared` are those of `kafka.ssl.*`."""
+    """Return the TLS settings of one listener, or raise ConfigError. `shared` has the files of `kafka.ssl.*`."""
     keys = _key_store(settings.own) or (shared and (shared.certificate, shared.key)) or _key_store(settings.common)
     if keys is None:
         raise ConfigError(
@@ -89,7 +89,11 @@ def tls_choice(settings: ListenerSettings) -> TlsChoice:
 
 
 def _client_auth(settings: ListenerSettings, protocol: str, *, is_replication: bool) -> ClientAuth:
-    """As in Kafka, only a listener's own setting asks for certificates where clients log in (KIP-684)."""
+    """Return whether the listener asks clients for certificates.
+
+    As in Kafka, a SASL_SSL listener does so only if its own setting says so (KIP-684). Without any setting, only a
+    replication listener with the protocol SSL requires them.
+    """
     key = "ssl.client.auth"
     own, common = settings.own.get(key), settings.common.get(key)
     if own is None and protocol == "SASL_SSL":
@@ -120,7 +124,7 @@ def _text(settings: Mapping[str, Setting], key: str) -> Pem | None:
 
 
 def _store(settings: Mapping[str, Setting], prefix: str) -> Pem | None:
-    """The file of a store; refuses one that is not PEM."""
+    """Return the file of a key store or trust store, or None if none is set. Refuse a file that is not PEM."""
     location, kind = settings.get(f"{prefix}.location"), settings.get(f"{prefix}.type")
     if location is None or not location.value:
         return None

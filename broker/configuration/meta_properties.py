@@ -1,9 +1,10 @@
-"""The identity files of a data directory: `meta.properties`, and `formation.properties` for a new quorum.
+"""Reads and writes the identity files of a data directory: `meta.properties`, and `formation.properties`.
 
-`meta.properties` (Kafka's name and keys) binds a directory to a cluster, a node and a directory id; other nodes refuse
-it. `formation.properties` has the directory ids of the first voters, so that they can trust each other before the
-quorum has committed anything (an empty voter must not vote, S16). Both are written atomically: temporary file, sync,
-rename, sync of the folder.
+`meta.properties` has Kafka's name and keys. It binds a directory to a cluster, a node and a directory id, so that other
+nodes refuse the directory. `formation.properties` has the directory ids of a new quorum's first voters. With it they
+can trust each other before the quorum has committed anything, although an empty voter must otherwise not vote (S16).
+
+Both files are written atomically: a temporary file is written, synced and renamed, and then the folder is synced.
 """
 
 import base64
@@ -87,7 +88,7 @@ def write_meta_properties(directory: Path, identity: MetaProperties) -> None:
 
 
 def name_journal(directory: Path, identity: MetaProperties) -> None:
-    """Write a metadata directory's `meta.properties` with the id of its journal, which Kafka's tools read there."""
+    """Make a metadata directory's `meta.properties` show the id of its journal, because Kafka's tools read it there."""
     with contextlib.suppress(ConfigError):
         if read_meta_properties(directory) == identity:
             return
@@ -96,7 +97,7 @@ def name_journal(directory: Path, identity: MetaProperties) -> None:
 
 
 def check_meta_properties(directory: Path, identity: MetaProperties, *, node_id: int, cluster_id: str | None) -> None:
-    """Refuse a directory of another node or cluster; `cluster_id` None: any cluster."""
+    """Raise ConfigError if the directory belongs to another node or cluster. A `cluster_id` of None accepts any."""
     if identity.node_id != node_id:
         raise ConfigError(
             f"{directory} belongs to node {identity.node_id}, but node.id is {node_id}; "
@@ -109,7 +110,10 @@ def check_meta_properties(directory: Path, identity: MetaProperties, *, node_id:
 
 
 def identify_directory(path: Path, *, cluster_id: str, node_id: int) -> uuid.UUID:
-    """The id of a log directory, which is formatted if new, as on a replaced disk; raises ConfigError."""
+    """Return the id of a log directory. A new directory, as on a replaced disk, is formatted first.
+
+    Raise ConfigError if the directory can't be used, or belongs to another node or cluster.
+    """
     try:
         make_folder(path)
         identity = read_meta_properties(path)
@@ -126,7 +130,7 @@ def identify_directory(path: Path, *, cluster_id: str, node_id: int) -> uuid.UUI
 
 
 def read_formation(directory: Path) -> Formation | None:
-    """The first voters; None if the directory does not belong to the cluster's formation."""
+    """Return the first voters from `formation.properties`, or None if the directory has no such file."""
     path = directory / FORMATION_PROPERTIES
     if (found := read_properties(path)) is None:
         return None
@@ -151,7 +155,10 @@ def write_formation(directory: Path, formation: Formation) -> None:
 
 
 def forget_formation(directory: Path) -> None:
-    """Delete the formation once the quorum has it: a directory that loses its journal must not form a cluster (S16)."""
+    """Delete `formation.properties`, once the quorum's own state has the first voters.
+
+    Otherwise a directory that loses its journal could form the cluster a second time (S16).
+    """
     (directory / FORMATION_PROPERTIES).unlink(missing_ok=True)
     _sync_folder(directory)
 
@@ -206,7 +213,7 @@ def write_properties(path: Path, title: str, lines: list[str]) -> None:
 
 
 def make_folder(folder: Path) -> None:
-    """Create a folder with its parents so that a power cut can't take them, and all that is in them, away (S1)."""
+    """Create a folder with its parents, and sync their names, so that a power cut can't remove them (S1)."""
     missing = [path for path in (folder, *folder.parents) if not path.exists()]
     folder.mkdir(parents=True, exist_ok=True)
     for made in missing:

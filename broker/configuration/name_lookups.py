@@ -8,13 +8,19 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 LOOKUP_TIMEOUT_S: Final = 60.0
-"""As long as a node waits for the name of one of its listeners, because it does not start without the answer."""
+"""How long a look-up may take.
+
+A node waits as long for the name of one of its listeners, because it can't start without the answer.
+"""
 
 Answer = TypeVar("Answer")
 
 
 def look_up(ask: Callable[[], Answer]) -> Answer:
-    """Return what `ask` returns, or raise what it raises; raises TimeoutError after `LOOKUP_TIMEOUT_S`."""
+    """Run the look-up `ask` in a thread, and return its result or raise its error.
+
+    Raise TimeoutError if it has not ended after `LOOKUP_TIMEOUT_S`.
+    """
     answers: list[Answer] = []
     errors: list[Exception] = []
 

@@ -313,5 +313,8 @@ class NodeConfig:
 
     @property
     def is_voter(self) -> bool:
-        """Whether `controller.quorum.voters` names this node. It decides who votes only until the quorum's log does."""
+        """Whether `controller.quorum.voters` names this node.
+
+        Once the quorum's log names the voters, the log decides.
+        """
         return self.node_id in self.voters

@@ -21,7 +21,7 @@ from metadata.integers import MAX_INT32, MAX_INT64
 
 
 def group_default(name: str) -> Any:
-    """Declare the node's default for a setting of groups that is a number."""
+    """Return a dataclass field that declares the node's default for the numeric group setting `name`."""
     config = GROUP_CONFIGS[name]
     parse = Integer(config.minimum, config.maximum)
     return setting(config.broker_key, parse, int(config.default), f"Default of `{name}`.")
@@ -64,9 +64,9 @@ class GroupSettings:
         "Most members of share groups that fetch from this node. Kafka's default is 2,000.",
     )
     member_metadata_bytes_max: int = 1 << 20
-    """Limit for one member's metadata of all its protocols: some ten thousand topics."""
+    """The most bytes of metadata that one member may have in all its protocols, enough for some ten thousand topics."""
     group_metadata_bytes_max: int = 8 << 20
-    """Limit for the metadata of all members, which must fit into one record of the offsets topic."""
+    """The most bytes of metadata of all members together, which must fit into one record of the offsets topic."""
     offset_metadata_bytes_max: int = setting(
         "offset.metadata.max.bytes", Integer(0, 1 << 20), 4_096,
         "Largest metadata of a committed offset.",

@@ -1,7 +1,8 @@
-"""The settings that Kafka changes at run time, and a node only with a restart or for the whole cluster.
+"""Handles settings that Kafka changes at run time, but that a node changes only with a restart or for all brokers.
 
-A request may set them to the value in force, or delete them: tools write back what they have read, and make Kafka load
-a renewed certificate by setting its path again. The controller refuses any other value, since it would have no effect.
+A request may set such a setting to the value that is in force, or delete it. That is allowed because tools write back
+what they have read, and because they make Kafka load a renewed certificate by setting its path again. The controller
+refuses any other value, because it would have no effect.
 """
 
 from collections.abc import Mapping
@@ -47,9 +48,9 @@ _DEFAULTS: Final = {
     "ssl.truststore.password": None,
     "ssl.truststore.type": "PEM",
 }
-"""By name, the value in force if DescribeConfigs has none."""
+"""The settings that need a restart, each with the value that is in force if DescribeConfigs shows none."""
 _OF_JAVA_STORES: Final = ("ssl.keystore.password", "ssl.truststore.password")
-"""PEM stores have no password, so any value changes nothing; it is not stored."""
+"""The passwords of Java's key stores. Any value is accepted and not stored, because PEM stores have no password."""
 
 
 def without_settled(

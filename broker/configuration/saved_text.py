@@ -21,10 +21,11 @@ class NotTextError(ValueError):
 
 
 def decode_text(content: bytes, *, or_latin_1: bool = False) -> str:
-    """The text, with Unix newlines: in the encoding that its byte-order mark names, else in UTF-8.
+    """Decode a file's content by its byte-order mark, or else as UTF-8, and return the text with Unix newlines.
 
-    `or_latin_1`: what has no mark and is not valid UTF-8 is Latin-1. Raises NotTextError, also for UTF-16 without a
-    mark, which would pass for UTF-8 with a NUL beside each letter.
+    With `or_latin_1`, content that has no mark and is not valid UTF-8 is read as Latin-1. Raise NotTextError if the
+    content can't be decoded. That includes UTF-16 without a mark, which would otherwise pass for UTF-8 with a NUL
+    beside each letter.
     """
     marked = next((name for mark, name in _ENCODINGS.items() if content.startswith(mark)), None)
     try:

@@ -9,7 +9,7 @@ from metadata.integers import MAX_INT32
 
 
 def store_url(text: str) -> str:
-    """The URL of a store, or the absolute path of its folder; empty for none."""
+    """Parse `remote.storage.url`: return a store's URL, a folder's absolute path, or "" if there is no store."""
     if "://" not in text and not text.lower().startswith("s3:") and "\0" not in text:
         return text and os.path.abspath(text)  # noqa: PTH100 - it also removes `..`, without following links
     from archive.store_url import parse_store_url  # noqa: PLC0415 - a cluster without a store imports nothing of it

@@ -1,6 +1,6 @@
-"""The versions and cipher suites that a listener offers: those of Kraft which Kafka's two settings allow.
+"""Chooses the TLS versions and cipher suites of a listener: those that Kraft has and that Kafka's two settings allow.
 
-No value is refused. What can't hold is named in `unmet`.
+No value is refused. A restriction that can't be applied is reported in `TlsChoice.unmet`.
 """
 
 from collections.abc import Collection
@@ -21,7 +21,10 @@ _SUITES_1_2: Final = {
         "AES_256_CBC_SHA384": "AES256-SHA384",
     }.items()
 }
-"""OpenSSL's names by the standard's, which Java uses; the suites of `kraft.tls.contexts.CIPHERS`."""
+"""Maps the standard names of cipher suites, which Java uses, to OpenSSL's names.
+
+It has the suites of `kraft.tls.contexts.CIPHERS`.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,13 +32,16 @@ class TlsChoice:
     has_1_2: bool = True
     has_1_3: bool = True
     ciphers: tuple[str, ...] = ()
-    """Of TLS 1.2, by OpenSSL's names; empty: all."""
+    """The allowed cipher suites of TLS 1.2, by OpenSSL's names. An empty tuple allows all that Kraft has."""
     unmet: tuple[tuple[str, str], ...] = ()
-    """Keys with the reason why their value does not hold."""
+    """The settings that can't be applied as they are written, as pairs of the key and the reason."""
 
 
 def choose_tls(protocols: Collection[str], suites: Collection[str]) -> TlsChoice:
-    """An empty list allows all. As in Java, a version is off if none of its suites is allowed."""
+    """Return what a listener offers for these values of `ssl.enabled.protocols` and `ssl.cipher.suites`.
+
+    An empty list allows everything. As in Java, a version is off if none of its suites is allowed.
+    """
     versions = {name.upper() for name in protocols} & {"TLSV1.2", "TLSV1.3"}
     unmet = []
     if protocols and not versions:

@@ -16,14 +16,17 @@ _PLAIN: Final = re.compile(r"[+-]?\d*")
 
 
 def without_unit(key: str, value: str) -> str:
-    """The value as a plain number: milliseconds for `*.ms`, bytes for `*.bytes`. Those of other keys are unchanged."""
+    """Return the value with its unit converted: to milliseconds for a key `*.ms`, and to bytes for `*.bytes`.
+
+    The values of other keys are returned unchanged.
+    """
     if _PLAIN.fullmatch(value) or not key.endswith((".ms", ".bytes")):
         return value
     return str(_milliseconds(value) if key.endswith(".ms") else _size(value))
 
 
 def parse_bytes_per_s(text: str) -> int:
-    """Bytes a second."""
+    """Parse a rate such as `50MB` or `10MiB/s`, and return it in bytes a second."""
     match = _SIZE.fullmatch(text.strip())
     if match is None or (number := _bytes(match)) < 1:
         raise ValueError("a rate in bytes a second, such as 50MB, 10MiB/s or 500k")

@@ -1,8 +1,8 @@
-"""The users that a cluster gets when it is formed.
+"""Creates the users that a cluster gets when it is formed.
 
-They come from `kafka-storage format --add-scram`, from JAAS settings, and from `first.users.directory`.
-Each voter that forms the cluster keeps their credentials in a file until the cluster has a controller. A node that
-joins a cluster drops them. Invariant: a later start neither revives nor resets a user.
+These users come from `kafka-storage format --add-scram`, from JAAS settings, and from `first.users.directory`. Each
+voter that forms the cluster keeps their credentials in a file until the cluster has a controller. A node that joins an
+existing cluster drops that file. Invariant: a later start neither revives a deleted user nor resets a password.
 """
 
 import asyncio
@@ -30,7 +30,10 @@ POLL_S: Final = 0.02
 
 
 def plan_users(directory: Path, users: Users) -> None:
-    """Add to the users of a directory that is not formatted yet; raises OSError, ConfigError."""
+    """Add these users to the file of first users, in a directory that is not formatted yet.
+
+    Raise OSError or ConfigError if the file can't be read or written.
+    """
     planned = _read(directory)
     for name, credentials in users.items():
         planned[name] = {**planned.get(name, {}), **credentials}
@@ -40,7 +43,10 @@ def plan_users(directory: Path, users: Users) -> None:
 
 
 def passwords_in(folder: str) -> dict[str, str]:
-    """Read `first.users.directory`: a file for each user, with the password in its first line. Raises ConfigError."""
+    """Return the password of each user in `first.users.directory`, or raise ConfigError.
+
+    The folder has one file for each user, with the password in its first line.
+    """
     try:
         # Kubernetes keeps hidden folders beside the files of a Secret.
         files = [path for path in Path(folder).iterdir() if not path.name.startswith(".")] if folder else []
@@ -67,10 +73,11 @@ def drop_users(directory: Path) -> None:
 
 
 async def create_users(directory: Path, admin: Admin, known: Callable[[], Users | None], *, is_forming: bool) -> None:
-    """Create the planned users and delete their file. `known`: the cluster's users; None before this node knows them.
+    """Create the planned users in the cluster, and then delete their file.
 
-    Without `is_forming` an earlier start was interrupted, and users may have been deleted since. Then they are created
-    only in a cluster that has none.
+    `known` returns the cluster's users, or None while this node does not know them. If `is_forming` is false, the file
+    is left from an interrupted earlier start, and an operator may have deleted users since. The planned users are then
+    created only if the cluster has no user at all.
     """
     try:
         planned = _read(directory)

@@ -1,14 +1,13 @@
 """Decides whether this node has formed a second quorum by mistake, beside the cluster to which it belongs (V14).
 
-The file of a cluster's first node names only that node as a voter, also after the cluster has grown. If the node starts
-with an empty disk while the others can't reach it, it forms a new quorum with the same cluster id. The mistake shows
-when one of the others dials it as a member of the older quorum. The node then gives up its own quorum and records.
+The configuration of a cluster's first node names only that node as a voter, even after the cluster has grown. If the
+node starts with an empty disk while the other nodes can't reach it, it forms a new quorum with the same cluster id. The
+mistake shows when another node dials it as a member of the older quorum. The node then gives up its own quorum and its
+records.
 
-That throws acknowledged records out of service, so the rule is narrow. A quorum that has more voters, or that an
-operator has recovered, never gives up. A copy or an earlier generation of this quorum has the same origin, and is
-therefore not older.
-
-Pure: no disk, no clock, no network.
+That takes acknowledged records out of service, so the rule is narrow. A quorum that has several voters, or that an
+operator has recovered, never gives up. A copy or an earlier generation of this quorum has the same origin, and
+therefore does not count as older. The module is pure.
 """
 
 from kraft.peers.origins import is_formed_earlier
@@ -17,7 +16,10 @@ from metadata.image import Image
 
 
 def claim_to_obey(status: QuorumStatus, image: Image) -> MemberClaim | None:
-    """Return the claim of an older quorum for which this node must give up its own quorum, or None."""
+    """Return an older quorum's claim that this node is its member, if this node must give up its own quorum for it.
+
+    Return None if there is no such claim.
+    """
     has_formed_alone = image.first_voters_count == 1 and status.generation == 0
     if not has_formed_alone or status.voter_ids != [status.node_id]:
         return None

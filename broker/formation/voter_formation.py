@@ -37,19 +37,20 @@ OFFER_TIMEOUT_S: Final = 2.0
 POLL_S: Final = 0.01
 WAITING_LOG_S: Final = 10.0
 LISTENING_S: Final = 1.0
-"""Twice the longest pause between two dials of a node."""
+"""How long a new node listens for the nodes of a running cluster: twice their longest pause between two dials."""
 
 
 def cluster_of_records(config: NodeConfig) -> str | None:
-    """The cluster whose records are in the log directories; None if these are new."""
+    """Return the id of the cluster to which the log directories belong, or None if they are all new."""
     found = (read_meta_properties(directory) for directory in config.log_directories)
     return next((identity.cluster_id for identity in found if identity is not None), None)
 
 
 async def is_dialed_by_cluster(config: NodeConfig, cluster_id: str) -> bool:
-    """Whether nodes of a running cluster with this id look for this node; raises OSError if it can't listen.
+    """Listen for a moment, and return whether nodes of a running cluster with this id connect to this node.
 
-    The file of a cluster's first node names only that node, also after the cluster has grown.
+    The configuration can't show that the cluster exists, because that of a cluster's first node names only that node,
+    even after the cluster has grown. Raise OSError if the node can't listen.
     """
     identity = MetaProperties(cluster_id, config.node_id, LOST_METADATA)
     links = PeerTransport(quorum_config_of(config, identity, None), wake=lambda: None)
@@ -69,7 +70,7 @@ def _has_link_to_running_cluster(links: PeerTransport) -> bool:
 
 
 class VoterFormation:
-    """One start of a voter that is not formatted; `run` returns when it is."""
+    """Takes an unformatted voter through its first start. `run` returns when its directory is formatted."""
 
     def __init__(self, config: NodeConfig, cluster_id: str) -> None:
         """Read or make this voter's directory id; raises OSError, ConfigError."""
@@ -83,7 +84,10 @@ class VoterFormation:
         self._links.requests.set_handler(Channel.FORMATION, self._on_offer)
 
     def _stored_directories(self) -> dict[int, UUID]:
-        """What an earlier start has stored, or else a new id for this voter, which is stored before others see it."""
+        """Return the directory ids that an earlier start has stored, or else make a new id for this voter.
+
+        A new id is stored before any other voter sees it.
+        """
         directory = self._config.node_directory
         make_folder(directory)
         stored = read_formation(directory)
@@ -112,7 +116,7 @@ class VoterFormation:
             await self._links.stop()
 
     def reasons(self) -> list[str]:
-        """Why this voter still waits, for operators."""
+        """Return the reasons why this voter still waits, as texts for operators."""
         return reasons_to_wait(self._voters - {self._config.node_id}, self._known, self._hellos())
 
     def _hellos(self) -> dict[int, UUID]:

@@ -1,8 +1,8 @@
 """Hands the partitions on this broker's full disks to in-sync replicas that have space (S19).
 
-It acts only when the controller's answer to a heartbeat names the full disk: by then the controller no longer gives the
-partitions back. A partition stays if all its in-sync replicas are full. A broker with one full log directory counts as
-full, since other brokers do not know in which of its directories a partition is.
+The broker acts only when the controller's answer to a heartbeat names the full disk, because from then on the
+controller does not give the partitions back. A partition stays if all its in-sync replicas are full. A broker with one
+full log directory counts as full, because other brokers do not know in which of its directories a partition lies.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ PAUSE_S: Final = 1.0
 
 
 class FullDiskHandover:
-    """The handover of one broker."""
+    """The task that moves leaderships away from this broker while one of its disks is full."""
 
     def __init__(self, node: NodeContext, handover: LeadershipHandover, reconciler: Reconciler) -> None:
         self._node = node
@@ -31,7 +31,7 @@ class FullDiskHandover:
         self._is_due = asyncio.Event()
 
     def on_troubles(self, troubles: ClusterTroubles) -> None:
-        """Take the controller's summary from the answer to a heartbeat."""
+        """Learn which disks are full from a heartbeat's answer, and wake `run` if one of them is on this broker."""
         self._disks = full_disks_of(troubles)
         if any(disk.broker_id == self._node.broker_id for disk in self._disks):
             self._is_due.set()
@@ -61,6 +61,8 @@ class FullDiskHandover:
                 continue
             in_sync = [broker_id for broker_id in state.replicas if broker_id in state.in_sync_replicas]
             able = [broker_id for broker_id in in_sync if broker_id in with_space]
+            # Coordinators may write into a disk's reserve. So an internal topic also moves to a full broker, if that
+            # broker has some of its reserve left and this disk has not.
             if not able and disk.refuses_coordinators and replica.topic in INTERNAL_TOPICS:
                 able = [broker_id for broker_id in in_sync if broker_id in with_reserve]
             if able:

@@ -28,18 +28,25 @@ from metadata.requests import ElectLeadersRequest, PartitionName
 from wire.errors import RefusedError
 
 SHUTDOWN_HANDOVER_S: Final = 6.0
-"""For all steps of a stop together."""
+"""The longest time that all steps of a handover before a stop may take together."""
 HOLD_S: Final = 1.0
+"""The longest wait for the in-sync replicas to get the writes that are under way."""
 PAUSE_S: Final = 2.0
-"""Clients wait at most this long, since the controller or another broker may be slow or gone."""
+"""The longest pause of the clients during a stop. The controller or another broker may be slow or gone."""
 GRACE_S: Final = 1.0
-"""Twice the 0.5 s after which librdkafka repeats a request to a group's coordinator."""
+"""How long a stopping broker stays listed after its handover, so that it can refuse its former clients.
+
+It is twice the 0.5 s after which librdkafka repeats a request to a group's coordinator.
+"""
 POLL_S: Final = 0.02
 ELECTION_TIMEOUT_S: Final = 10.0
 
 
 class Clients(Protocol):
-    """The Kafka clients of this broker. HTTP clients need no care: nodes forward their requests."""
+    """The Kafka clients of this broker, as a handover controls them.
+
+    HTTP clients are left out, because nodes forward their requests to the next leader.
+    """
 
     def pause(self) -> None:
         """Handle no request and send no answer until `resume`."""
@@ -50,7 +57,7 @@ class Clients(Protocol):
 
 
 class LeadershipHandover:
-    """The handover of one broker."""
+    """Gives this broker's leaderships to other replicas, after it has answered the writes under way."""
 
     def __init__(self, node: NodeContext, reconciler: Reconciler) -> None:
         self.clients: Clients | None = None
@@ -60,7 +67,10 @@ class LeadershipHandover:
         self._log = logger()
 
     async def before_stop(self, heartbeats: Heartbeats, *, controller_id: Callable[[], int | None]) -> None:
-        """Take the steps of a stop; gives up after `SHUTDOWN_HANDOVER_S`, and when the quorum has no leader."""
+        """Hand all leaderships over before the broker stops, in the steps that the module's docstring lists.
+
+        Give up after `SHUTDOWN_HANDOVER_S`, or when the quorum has no leader.
+        """
         self._is_for_good = True
         began_s = asyncio.get_running_loop().time()
 
@@ -86,7 +96,7 @@ class LeadershipHandover:
     async def _move_leaderships(
         self, heartbeats: Heartbeats, controller_id: Callable[[], int | None], *, deadline_s: float
     ) -> None:
-        """Return when this broker and all brokers in service name the new leaders."""
+        """Have the controller move the leaderships, and wait until all brokers in service know the new leaders."""
         await self._quiesce()
         heartbeats.request_shutdown(delays_fence=True)
         await _until(lambda: controller_id() is None or not self._reconciler.hold_writes(), deadline_s)
@@ -97,7 +107,7 @@ class LeadershipHandover:
         )
 
     async def _quiesce(self) -> None:
-        """Refuse writes where others can lead; return when the in-sync replicas have all earlier writes."""
+        """Refuse writes to the partitions that others can lead, and wait until their earlier writes are replicated."""
         await wait_until_replicated(self._reconciler.hold_writes())
 
     async def relieve(self) -> None:
@@ -106,7 +116,11 @@ class LeadershipHandover:
         self._log.warning("requests wait: leaderships handed over", partitions=moved)
 
     async def transfer(self, by_successor: Mapping[int | None, Sequence[Replica]]) -> int:
-        """Have each broker elected for its partitions (None: any broker); returns how many partitions moved."""
+        """Hand these partitions to their successors, and return how many of them have moved.
+
+        A key of None lets the controller choose the successor. The partitions refuse writes during the handover. A
+        partition that has not moved accepts them again, unless the broker is stopping.
+        """
         held = [replica for replicas in by_successor.values() for replica in replicas]
         for replica in held:
             replica.hold_writes()

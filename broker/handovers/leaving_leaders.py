@@ -1,9 +1,10 @@
 """Lets a leader answer its writes before a move takes its replica away, so that the move fails none of them.
 
-Such a move ends as soon as the leader reports its last new replica as in sync: the controller elects another leader,
-and then removes the old one. A removed replica no longer learns what is committed, so the outcome of the writes that
-still wait there would be unknown (S15). Therefore the leader first refuses new writes, which clients repeat at the next
-leader, and sends its report when the in-sync replicas have all earlier ones. Both waits are bounded.
+Such a move ends as soon as the leader reports the last new replica as in sync. The controller then elects another
+leader and removes the old leader's replica. A removed replica does not learn what is committed, so the outcome of the
+writes that still wait there would be unknown (S15). Therefore the leader first refuses new writes, which clients repeat
+at the next leader. It sends its report when the in-sync replicas have all earlier writes. The wait for the replicas and
+the refusal of writes both have a time limit.
 
 A move that adds no replica ends without a report, so the writes under way at that moment may get an unknown outcome.
 """
@@ -22,24 +23,27 @@ from metadata.requests import InSyncReplicasChange
 from metadata.topic_configs import min_in_sync_replicas
 
 HELD_S: Final = 2.0
-"""If no other leader is elected by then, this one takes writes again."""
+"""How long a leader refuses writes after its report. If no successor is elected by then, it accepts them again."""
 
 Key = tuple[UUID, int]
 
 
 class LeavingLeaders:
-    """The leaders on one broker whose replicas move away."""
+    """Delays the report that would end a move away from this broker, until the leader's writes are replicated."""
 
     def __init__(self, node: NodeContext, reconciler: Reconciler, *, is_stopping: Callable[[], bool]) -> None:
         self._is_stopping = is_stopping
         self._node = node
         self._reconciler = reconciler
         self._held_epochs: dict[Key, int] = {}
-        """The partition epoch in which each was held. A report is repeated while no controller answers, and writes
-        must go on meanwhile, so a partition is held only once in an epoch."""
+        """For each partition, the partition epoch in which its writes were last held.
+
+        Writes are held only once in an epoch, because a report is repeated while no controller answers, and writes must
+        go on meanwhile.
+        """
 
     async def before_report(self, changes: Sequence[InSyncReplicasChange]) -> None:
-        """Return when these changes of in-sync replicas can be requested without failing a write."""
+        """Wait until these changes of the in-sync replicas can be requested without failing a write."""
         replicas = self._reconciler.replicas
         self._held_epochs = {key: epoch for key, epoch in self._held_epochs.items() if key in replicas}
         held: list[Replica] = []

@@ -1,8 +1,9 @@
-"""Hands a partition to its preferred leader when the cluster has moved its replicas by itself.
+"""Hands a partition to its preferred leader after the cluster has moved the partition's replicas by itself.
 
-The leader does it, not the controller, so that it first answers the writes in progress: growth fails no write. An
-election can lose a race with another change of its partition, such as the new minimum at the end of a growth, so it is
-tried a few times. If the leader restarts or all attempts fail, the controller's periodic election follows.
+The leader starts this, and not the controller, so that it can first answer the writes in progress. That way the growth
+of a cluster fails no write. An election can lose a race with another change of its partition, such as the new
+`min.insync.replicas` at the end of a growth, so it is tried a few times. If the leader restarts or all attempts fail,
+the controller's periodic election of preferred leaders does the work later.
 """
 
 import asyncio
@@ -18,12 +19,12 @@ from metadata.delta import Delta
 from metadata.image import Image
 
 GATHER_S: Final = 0.2
-"""Moves end in bursts, and one election serves many partitions."""
+"""How long the handover waits for further moves to end, so that one election serves many partitions."""
 ATTEMPTS_MAX: Final = 5
 
 
 class PreferredHandover:
-    """The handover of one broker."""
+    """The task that hands this broker's partitions to their preferred leaders when their automatic moves end."""
 
     def __init__(self, node: NodeContext, handover: LeadershipHandover, reconciler: Reconciler) -> None:
         self._handover = handover
@@ -31,7 +32,7 @@ class PreferredHandover:
         self._node = node
         self._moving: set[tuple[UUID, int]] = set()
         self._attempts_left: dict[tuple[UUID, int], int] = {}
-        """The partitions whose move has ended, and that this broker may still have to hand over."""
+        """The number of attempts left for each partition whose move has ended and that may still need a handover."""
         self._is_due = asyncio.Event()
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
@@ -57,7 +58,10 @@ class PreferredHandover:
                 self._is_due.set()
 
     def _successors(self) -> dict[int | None, list[Replica]]:
-        """Begin an attempt: return the replicas to hand over, and forget the partitions that need no further one."""
+        """Count one attempt, and return the replicas to hand over, grouped by their preferred leader.
+
+        Partitions that need no further attempt are forgotten.
+        """
         image, due, self._attempts_left = self._node.image, self._attempts_left, {}
         successors: dict[int | None, list[Replica]] = {}
         for key, attempts_left in sorted(due.items()):

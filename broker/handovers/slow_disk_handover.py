@@ -1,11 +1,12 @@
 """Keeps a slow disk from delaying the whole cluster (L4).
 
 While some broker reports a slow disk, all brokers report the times of their syncs, and the answers to their heartbeats
-have them all. Then this part has two duties. On the slow broker it gives up the leadership of the quorum and of the
-partitions. On the other brokers it has the leaders take the slow one out of their in-sync replicas.
+carry all these times. This part then has two duties. On the slow broker, it gives up the leadership of the quorum and
+of the partitions. On the other brokers, it makes the leaders take the slow broker out of their in-sync replicas.
 
-The slow broker goes on fetching, so it stays close, and joins again as soon as it is well or is needed. The verdict on
-a disk lives in its own broker, not in the controller, because the slow broker may be the controller and must resign.
+The slow broker goes on fetching, so it stays close behind and joins again as soon as it is well or is needed. Each
+broker judges its own disks, and the controller does not, because the slow broker may be the controller and must then
+resign.
 """
 
 import asyncio
@@ -25,13 +26,23 @@ from wire.errors import RefusedError
 
 PAUSE_S: Final = 1.0
 RESIGNS_EVERY_MS: Final = 10_000
-"""The faster voters may be unable to win an election. Then a slow controller is better than none."""
+"""The shortest time between two resignations of a slow leader of the quorum.
+
+The faster voters may be unable to win an election, and then a slow controller is better than none.
+"""
 REMEMBERED_MS: Final = 5_000
-"""A new controller knows no disk until its broker's next heartbeat. The slow broker must not join meanwhile."""
+"""How long the reported sync times of a broker stay valid after the controller last passed them on.
+
+A new controller knows nothing about a disk until that broker's next heartbeat, and the slow broker must not rejoin the
+in-sync replicas meanwhile.
+"""
 
 
 class SlowDiskHandover:
-    """The handover of one broker. `consider` has a leader request the change of its in-sync replicas that is due."""
+    """The task that acts on slow disks, on this broker or on another.
+
+    `consider` makes a leader request the change of its in-sync replicas that is due.
+    """
 
     def __init__(
         self,
@@ -46,13 +57,13 @@ class SlowDiskHandover:
         self._directories = directories
         self._consider = consider
         self._reports: dict[int, tuple[float, list[DiskSpeed]]] = {}
-        """By broker: when the controller has last named its disks, and those disks."""
+        """For each broker, the time at which the controller last reported its disks, and the speeds of those disks."""
         self._full_ids: set[int] = set()
         self._resigns_at_ms = self._compares_until_ms = 0.0
         self._is_due = asyncio.Event()
 
     def on_troubles(self, troubles: ClusterTroubles) -> None:
-        """Take the controller's summary from the answer to a heartbeat."""
+        """Learn the speeds of the cluster's disks from a heartbeat's answer, and wake `run` if a disk is slow."""
         if not (troubles.disk_speeds or self._reports or self._directories.are_compared):
             return
         now_ms, named = self._node.clock.monotonic_ms(), dict[int, tuple[float, list[DiskSpeed]]]()
@@ -64,7 +75,8 @@ class SlowDiskHandover:
         if self.speeds:
             self._compares_until_ms = now_ms + REMEMBERED_MS
             self._is_due.set()
-        # The reports outlast the last slow disk, so that every leader learns at once that it is well.
+        # Brokers keep reporting for a while after the last slow disk has recovered, so that every leader learns of the
+        # recovery at once.
         self._directories.are_compared = now_ms < self._compares_until_ms
         self._full_ids = {disk.broker_id for disk in full_disks_of(troubles)}
 
@@ -80,7 +92,7 @@ class SlowDiskHandover:
             await asyncio.sleep(PAUSE_S)
 
     async def _give_quorum_up(self) -> None:
-        """Resign if enough faster voters are connected to commit without this node."""
+        """Resign as the quorum's leader if a majority of the voters is connected and has much faster disks."""
         node, now_ms = self._node, self._node.clock.monotonic_ms()
         if not node.quorum.is_leader or now_ms < self._resigns_at_ms:
             return
@@ -93,7 +105,10 @@ class SlowDiskHandover:
                 await hand_quorum_over(node.quorum)
 
     def _review_partitions(self) -> dict[int | None, list[Replica]]:
-        """Have this broker's leaders consider their slow followers, and return the partitions to hand over."""
+        """Return the led partitions to hand over because this broker is slow, grouped by their faster successor.
+
+        The leader of any other partition with a slow replica is made to reconsider its in-sync replicas.
+        """
         node, image, speeds = self._node, self._node.image, self.speeds
         faster_ids = {
             broker.broker_id

@@ -1,12 +1,11 @@
-"""Decides whether a broker that has come into service may be counted on again, so that the next one may stop (L5).
+"""Decides whether a broker that has come into service has caught up, so that the next broker may be stopped (L5).
 
 A broker serves clients before its replicas are in sync. If another broker stops during that time, partitions have too
 few in-sync replicas for writes. So a rolling restart must wait until each replica has been in sync once.
 
 Orchestrators also use this answer to choose the nodes that get clients. Therefore nothing that happens to other nodes
-later changes it: a replica that has caught up stays counted until this broker is fenced.
-
-Pure: no disk, no clock, no network.
+later changes the answer: a replica that has caught up counts as caught up until this broker is fenced. The module is
+pure.
 """
 
 from uuid import UUID
@@ -18,22 +17,29 @@ Key = tuple[UUID, int]
 
 
 class CatchingUp:
-    """The replicas of one broker that have not been in sync since it came into service."""
+    """Tracks which replicas of this broker have not been in sync since the broker came into service."""
 
     def __init__(self, broker_id: int) -> None:
         self._broker_id = broker_id
         self._behind: list[Key] | None = None
-        """None until `reasons` is first called in this period of service, so a node without probes pays nothing."""
+        """The partitions whose replica here has not been seen in sync yet.
+
+        It is None until `reasons` is first called in this period of service, so that a node without probes pays
+        nothing.
+        """
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
-        """Begin again if this broker is fenced, since it then leaves the in-sync replicas."""
+        """Forget what has caught up if this broker is fenced, because it then leaves the in-sync replicas."""
         if self._broker_id in delta.changed_brokers:
             broker = image.brokers.get(self._broker_id)
             if broker is None or broker.fenced:
                 self._behind = None
 
     def reasons(self, image: Image) -> list[str]:
-        """Say which replicas still catch up; empty if none does. Call it only while the broker is in service."""
+        """Return a text that names the replicas that are still catching up, or an empty list if there is none.
+
+        Call this method only while the broker is in service.
+        """
         if self._behind is None:
             topics = image.topics.values()
             self._behind = [(topic.topic_id, index) for topic in topics for index in range(len(topic.partitions))]
@@ -47,7 +53,11 @@ class CatchingUp:
         return [f"not in sync yet: {image.topics[topic_id].name}-{index}{others}"]
 
     def _is_behind(self, state: Partition | None) -> bool:
-        """A replica that a move adds does not count: the partition keeps its former replicas until it is in sync."""
+        """Whether this broker has a replica of the partition that is not in sync.
+
+        A replica that a move adds does not count, because the partition keeps its former replicas until the new replica
+        is in sync.
+        """
         return (
             state is not None
             and self._broker_id in state.replicas

@@ -1,10 +1,10 @@
-"""The health of the cluster, computed from one image, with reasons that an operator can act on.
+"""Computes the health of the cluster from one image, with reasons that an operator can act on (pure).
 
-Pure. The states are Kafka's: leaderless (offline), under-replicated, under or at `min.insync.replicas`, reassigning. A
-replica that is being added does not count as missing.
+The states of partitions are Kafka's: leaderless (offline), under-replicated, under or at `min.insync.replicas`, and
+reassigning. A replica that a move is adding does not count as missing.
 
-Invariant (H3): a command that a reason advises stands in backticks and helps as it is written.
-The fault campaigns run it.
+Invariant (H3): a command that a reason advises stands in backticks, and helps when it is typed as written. The fault
+campaigns run these commands.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -38,17 +38,17 @@ from metadata.locations import Locations, location_of, spread_of
 from metadata.topic_names import INTERNAL_TOPICS, OFFSETS_TOPIC, is_internal, is_schema_log
 
 NAMED_MAX: Final = 5
-"""How many partitions a reason names; the lists have all."""
+"""How many partitions the text of a reason names at most. The lists in `Health` have all partitions."""
 
 NamedPartition = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """The cluster is healthy if there are no reasons against it. Partitions are sorted by (topic name, partition),
-    internal topics last.
+    """The health of the cluster as one node sees it. The cluster is `healthy` if `reasons` is empty.
 
-    `at_min_in_sync`, `reassigning` and `on_one_machine` are information, not reasons.
+    Partitions are sorted by topic name and number, with internal topics last. `at_min_in_sync`, `reassigning` and
+    `on_one_machine` are only information, and do not make the cluster unhealthy.
     """
 
     healthy: bool
@@ -62,13 +62,16 @@ class Health:
     offline_replicas: list[tuple[str, int, int]]
     """(topic name, partition, broker id) of replicas on fenced brokers."""
     on_one_machine: list[NamedPartition]
-    """All their replicas are on the same machine, although brokers on others are in service."""
+    """The partitions whose replicas are all on one machine, although brokers on other machines are in service."""
     notices: list[str] = field(default_factory=list)
     """What an operator should know, although nothing is wrong now."""
     bytes_waiting_for_store: int | None = None
-    """None while no topic is stored."""
+    """How many bytes still have to be uploaded to the store, or None while no topic is stored."""
     keeping: list[str] = field(default_factory=list)
-    """What the cluster moves by itself or waits for, and what it would need to outlast the loss of a node."""
+    """Lines about the cluster's automatic upkeep.
+
+    They say what the cluster moves by itself or waits for, and what it would need to survive the loss of a node.
+    """
 
 
 def health_of(
@@ -80,9 +83,9 @@ def health_of(
     broker_defaults: Mapping[str, str] | None = None,
     wanted_voters: int = 0,
 ) -> Health:
-    """The health of the cluster by `image`, and of this node's disks. Looks at every partition.
+    """Compute the health of the cluster from `image` and from what this node knows besides. It visits every partition.
 
-    `broker_defaults`: the brokers' default values of topic settings, by topic key.
+    `broker_defaults` has the brokers' defaults for topic settings, by the name of the topic setting.
     """
     troubles = view.troubles if view.has_controller_session else NO_TROUBLES
     full_disks = known_full_disks(troubles, view)
@@ -136,14 +139,14 @@ def health_of(
 
 
 def _can_take_over(image: Image, unwritable: Iterable[NamedPartition]) -> bool:
-    """Whether the logs of the groups and of the schema registry take writes, which a take-over needs."""
+    """Whether a take-over could work now. It needs writable logs for the groups' offsets and the schema registry."""
     topics = (image.topics[image.topic_ids[name]] for name in {name for name, _ in unwritable})
     return not any(topic.name == OFFSETS_TOPIC or is_schema_log(topic.topic_id) for topic in topics)
 
 
 @dataclass(slots=True)
 class _Survey:
-    """The findings of a walk over all partitions, and the brokers that could help."""
+    """Collects the troubled partitions during a walk over all partitions, and the brokers that they depend on."""
 
     image: Image
     troubles: ClusterTroubles
@@ -217,7 +220,7 @@ class _Survey:
             yield f"{_counted(self.under_replicated, 'is', 'are')} under-replicated{self._catching_up_hint()}"
 
     def _candidates_hint(self) -> str:
-        """Which fenced brokers could lead the leaderless partitions; empty if an election is due."""
+        """Return a hint that names the fenced brokers for which leaderless partitions wait, or "" if there is none."""
         waiting_for = self.candidates & self.fenced
         if not waiting_for:
             return ""
@@ -247,7 +250,10 @@ def _names(partitions: list[NamedPartition]) -> str:
 
 
 def _lost_reason(partitions: list[NamedPartition]) -> str:
-    """Partitions without a replica that has all committed records: only an operator may accept the loss (L2)."""
+    """Return the reason for partitions in which no replica has all committed records.
+
+    It advises an unclean election, because only an operator may accept the loss (L2).
+    """
     topics = {topic for topic, _ in partitions}
     name = _names(partitions) if len(partitions) == 1 else topics.pop() if len(topics) == 1 else ""
     return (
@@ -263,7 +269,7 @@ def _nodes_are(node_ids: list[int]) -> str:
 
 
 def growth_advice(image: Image, *, voters: Collection[int], wanted_voters: int, generation: int) -> Iterator[str]:
-    """What to type in a cluster that has grown by nodes, while its votes or its records are still on one of them."""
+    """Yield advice for a cluster that has gained nodes but still has only one voter, or topics with one replica."""
     staying = sorted(one.broker_id for one in image.brokers.values() if one.mark not in ("drained", "lost"))
     if len(voters) == 1 and len(staying) > 1 and wanted_voters <= 1:
         steps = ["add a node"] if len(staying) < GROWN_REPLICAS else []

@@ -1,7 +1,7 @@
-"""This broker's report in each heartbeat, and the controller's summary of all reports.
+"""Builds this broker's report for each heartbeat, and keeps the controller's summary of all brokers' reports.
 
-Both are advice, mostly for operators (`cluster_health.py`); no invariant depends on them. A broken link is reported
-after `LASTING_MS`, since links break at every restart and brokers notice it at different times.
+Both are only advice, mostly for operators (`cluster_health.py`), and no invariant depends on them. A broken link is
+reported only after `LASTING_MS`, because links break at every restart and brokers notice that at different times.
 """
 
 from collections.abc import Callable
@@ -36,7 +36,7 @@ LASTING_MS: Final = 2_000
 
 
 class Condition:
-    """The condition of one broker."""
+    """Gathers what this broker knows of its own troubles and the cluster's, for heartbeats and for health."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class Condition:
         wrong_clock: Callable[[], WrongClock | None] = lambda: None,
     ) -> None:
         self.requests_wait_ms: Callable[[], float] = lambda: 0.0
-        """How long the oldest client request has waited to be handled; the owner of the listeners sets it."""
+        """Returns how long the oldest client request has waited to be handled. The owner of the listeners sets it."""
         self._broker_id = node.broker_id
         self._disk_percent = disk_percent
         self._node = node
@@ -125,7 +125,7 @@ class Condition:
         )
 
     def standstill(self) -> str | None:
-        """Why this node serves nothing until an operator acts (S22), or None."""
+        """Return the reason why this node serves nothing until an operator acts, or None if it is not stopped (S22)."""
         if self._troubles.ahead and self._session.is_live(self._clock.monotonic_ms()):
             return hold_reason(self._troubles.ahead)
         return self._refusal()
@@ -137,9 +137,9 @@ class Condition:
         return Unserved(broker_id=self._broker_id, reason=reasons[0][:MAX_MESSAGE_CHARACTERS], count=len(reasons))
 
     def _peers(self) -> tuple[tuple[int, ...], tuple[int, ...]]:
-        """The peers that have been connected for at least `LASTING_MS`, and those that have not been for as long.
+        """Return the peers that have been connected for at least `LASTING_MS`, and those disconnected for that long.
 
-        Called with every heartbeat, so that changes are noticed early.
+        Every heartbeat calls this method, so that changes are noticed early.
         """
         now_ms, connected, before = self._clock.monotonic_ms(), self._quorum.connected_ids, self._links
         self._links, linked, unreached = {}, list[int](), list[int]()

@@ -12,7 +12,7 @@ def readiness_reasons(
     is_in_service: bool,
     has_disk: bool,
 ) -> list[str]:
-    """Empty if the node is ready."""
+    """Return the reasons why this node should get no traffic. The list is empty if the node is ready."""
     reasons = []
     if not has_listeners:
         reasons.append("listeners are not open yet")
@@ -32,5 +32,8 @@ def readiness_reasons(
 
 
 def has_committed_directory(status: QuorumStatus) -> bool:
-    """False for a voter with a new, empty directory: it does not count until it has caught up (S16)."""
+    """Whether the quorum accepts this node's metadata directory.
+
+    The result is False only for a voter with a new, empty directory, which does not count until it has caught up (S16).
+    """
     return all(voter.directory_ok for voter in status.voters if voter.node_id == status.node_id)

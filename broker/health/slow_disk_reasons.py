@@ -10,13 +10,13 @@ from metadata.image import SAFEGUARDS_METADATA_VERSION, Image
 
 
 def known_disk_speeds(troubles: ClusterTroubles, view: NodeView) -> DiskSpeeds:
-    """The disks of this node, which it knows without a controller, and those of the others by `troubles`."""
+    """Return the speeds of all disks: this node's own from `view`, and the other nodes' from `troubles`."""
     others = (disk for disk in troubles.disk_speeds or () if disk.broker_id != view.node_id)
     return DiskSpeeds((*view.disk_speeds, *others))
 
 
 def slow_disk_reasons(speeds: DiskSpeeds, image: Image) -> Iterator[str]:
-    """One reason for each slow log directory, or one for all if every running node has one."""
+    """Yield one reason for each slow log directory, or a single reason if the disks of all running nodes are slow."""
     slow = [disk for disk in speeds.disks if disk.is_slow and not disk.well_in_ms]
     running = {broker.broker_id for broker in image.brokers.values() if not broker.fenced}
     if len(running) > 1 and running <= {disk.broker_id for disk in slow} and not speeds.passed_over():

@@ -1,7 +1,7 @@
 """Advice for operators about running nodes in trouble, hanging transactions, and a quorum without a leader (pure).
 
-The advice is never to start a node that other nodes still reach: that node runs, but is disconnected, hangs or has no
-disk.
+The advice is never to start a node that other nodes still reach. Such a node is running already, but it is
+disconnected, hangs or has no disk.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -33,30 +33,30 @@ _LOSS_TEXTS: Final[dict[LossCause, str]] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeView:
-    """What a node knows beyond its image."""
+    """What a node knows about itself and the cluster besides its image. Health is computed from both."""
 
     node_id: int
     voters: Collection[int]
     unreached: Collection[int] = ()
-    """Peers that it has not been connected to for a while."""
+    """The peers to which this node has had no connection for a while."""
     has_committed_directory: bool = True
     has_controller_session: bool = True
     troubles: ClusterTroubles = NO_TROUBLES
-    """The controller's last summary; outdated without a session."""
+    """The controller's last summary of all brokers' reports. It is out of date if the node has no session."""
     full_disks: Collection[FullDisk] = ()
-    """The node's own, which it knows without a controller."""
+    """This node's own full disks, which it knows without a controller."""
     disk_speeds: Collection[DiskSpeed] = ()
-    """The node's own too."""
+    """The sync times of this node's own disks."""
     set_aside: Collection[SetAsideRecords] = ()
-    """The node's own too."""
+    """The records that are set aside in this node's own log directories."""
     store: StoreReport | None = None
-    """The node's own; None while no topic is stored."""
+    """This node's own report about the store, or None while no topic is stored."""
     unserved: Unserved | None = None
-    """Why the node's own clients have waited for over a minute."""
+    """The reason why this node's own clients have waited for over a minute, or None if they have not."""
     wrong_clock: WrongClock | None = None
-    """The node's own, which it knows without a controller."""
+    """How far this node's own clock is from the majority's, or None unless it is known to be wrong."""
     standstill: str | None = None
-    """Why the node serves nothing until an operator acts."""
+    """The reason why this node serves nothing until an operator acts, or None."""
     refused_links: Collection[str] = ()
     generation: int = 0
     """How often the quorum was recovered."""
@@ -91,7 +91,7 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[str]:
 
 
 def expiry_notices(troubles: ClusterTroubles) -> list[str]:
-    """One notice for each share group that has lost jobs within the last hour (Q2)."""
+    """Return a notice for each share group whose unfinished jobs were removed from the log in the last hour (Q2)."""
     return [
         f"share group {one.group_id!r} has lost {'' if one.expired_count_min == one.expired_count else 'up to '}"
         f"{one.expired_count} {'job' if one.expired_count == 1 else 'jobs'} of {one.partition}: retention, a trim or "
@@ -102,7 +102,7 @@ def expiry_notices(troubles: ClusterTroubles) -> list[str]:
 
 
 def dropped_job_notices(troubles: ClusterTroubles) -> list[str]:
-    """One notice for each share group that has dropped jobs within the last hour (Q2)."""
+    """Return a notice for each share group that has given up jobs without a dead letter in the last hour (Q2)."""
     return [
         f"share group {queue.group_id!r} has dropped {queue.dropped_count} "
         f"{'job' if queue.dropped_count == 1 else 'jobs'} of {queue.partition}: it gave them up without a dead letter; "
@@ -114,7 +114,7 @@ def dropped_job_notices(troubles: ClusterTroubles) -> list[str]:
 
 
 def moved_group_notices(troubles: ClusterTroubles) -> list[str]:
-    """One notice for each consumer group that was moved back within the last hour (G4)."""
+    """Return a notice for each consumer group whose offset was moved back in the last hour after a loss (G4)."""
     return [
         f"group {moved.group_id!r} was moved back from offset {moved.from_offset} to {moved.to_offset} of "
         f"{moved.partition}{', and in other partitions too' if moved.has_more else ''}: the log has lost its records "
@@ -144,7 +144,10 @@ def loss_notices(losses: Iterable[Loss]) -> Iterator[str]:
 
 
 def refused_link_notices(view: NodeView) -> list[str]:
-    """One notice for each node that claims to be of this cluster, and is of another quorum or a second process."""
+    """Return a notice for each node whose link was refused although it claims to be of this cluster.
+
+    Such a node belongs to another quorum, or is a second process with the same node id.
+    """
     return [
         f"node {view.node_id} has no link to another node: {reason}. Stop the one that is a restored copy, or has "
         "begun a cluster of its own. To let it join, move its metadata directory away (after a cluster of its own, its "
@@ -154,7 +157,7 @@ def refused_link_notices(view: NodeView) -> list[str]:
 
 
 def known_full_disks(troubles: ClusterTroubles, view: NodeView) -> list[FullDisk]:
-    """The full disks of this node, and those of the others by `troubles`."""
+    """Return the full disks of all nodes: this node's own from `view`, and the other nodes' from `troubles`."""
     others = (disk for disk in full_disks_of(troubles) if disk.broker_id != view.node_id)
     return sorted((*view.full_disks, *others), key=lambda disk: disk.broker_id)
 
@@ -165,7 +168,10 @@ def known_store_reports(troubles: ClusterTroubles, view: NodeView) -> list[Store
 
 
 def store_reasons(reports: Iterable[StoreReport], *, can_take_over: bool) -> Iterator[str]:
-    """Each trouble once, with the nodes that have it. A take-over that would fail now comes with its condition (H3)."""
+    """Yield one reason for each distinct trouble with the store, with the nodes that have that trouble.
+
+    If a reason advises a take-over that would fail now, it also says what must be done first (H3).
+    """
     nodes: dict[str, list[str]] = {}
     for report in reports:
         for trouble in report.troubles:
@@ -189,7 +195,7 @@ def unserved_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[str]
 
 
 def clock_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[str]:
-    """One reason for each node whose clock is far from the majority's, or one for all if there is no majority (S20)."""
+    """Yield a reason for each node whose clock is far from the majority's, and one if no majority agrees (S20)."""
     clocks = {clock.broker_id: clock.ahead_ms for clock in troubles.wrong_clocks or ()}
     if undecided := [str(node_id) for node_id, ahead_ms in clocks.items() if ahead_ms is None]:
         yield (
@@ -207,7 +213,7 @@ def clock_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[str]:
 
 
 def _span(span_ms: int) -> str:
-    """A span of two minutes or more, rounded to the largest unit of which it has two."""
+    """Format a duration of at least two minutes, in the largest of days, hours and minutes that fits into it twice."""
     for unit, unit_ms in (("days", 86_400_000), ("hours", 3_600_000)):
         if span_ms >= 2 * unit_ms:
             return f"{round(span_ms / unit_ms):,} {unit}"
@@ -235,7 +241,10 @@ def _size(size_bytes: int) -> str:
 
 
 def hanging_advice(cause: str, partition: str, producer_id: int) -> str:
-    """Say what is wrong with a transaction and what helps, without its id, which only some clients may see."""
+    """Return a text that says why a transaction hangs and what helps.
+
+    The text leaves out the transactional id, because only some clients may see it.
+    """
     match cause:
         case HangingCause.ORPHANED:
             command = f"kraft transaction abort --partition {partition} --producer-id {producer_id}"
@@ -250,7 +259,10 @@ def hanging_advice(cause: str, partition: str, producer_id: int) -> str:
 
 
 def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[str]:
-    """The state of the quorum as this node sees it. A majority that can communicate has a leader or elects one."""
+    """Yield the reasons why the quorum does not work for this node: it has no leader, or the node can't reach it.
+
+    The advice relies on the rule that a majority of voters that can communicate has a leader or elects one.
+    """
     unreached = sorted(set(view.voters) & set(view.unreached))
     has_lost_leader = leader_id in view.unreached and not view.has_controller_session
     if (leader_id is None or has_lost_leader) and 2 * len(unreached) >= len(view.voters):

@@ -1,4 +1,4 @@
-"""The place of a node's directory, and the file `place.properties`, by which a node notices that it is a copy (R6).
+"""Notices that a node's directory is a copy, by comparing its *place* with the file `place.properties` (R6).
 
 A copy has all ids and tokens of its original, so only the file system can show the difference. The place consists of
 the real paths of the node's directory and its metadata directory, and of the inode of `meta.properties`, a file that is
@@ -25,16 +25,19 @@ _ELSEWHERE: Final = "elsewhere"
 
 
 class Placement(IntEnum):
-    """Where a node's directory is, compared with where it has used the store. The numbers are sent to other nodes."""
+    """Whether a node's directory is still in the place from which it used the store. The numbers go to other nodes."""
 
     NEW = 0
-    """It has never used the store, so its place is no evidence."""
+    """The node has never used the store, so its place proves nothing."""
     SAME = 1
     MOVED = 2
 
 
 class Place(Protocol):
-    """The place of one node. After an OSError a change still holds until the process ends."""
+    """Knows whether one node's directory has moved, and records its place.
+
+    If a change can't be written and raises OSError, it still holds until the process ends.
+    """
 
     @property
     def placement(self) -> Placement: ...
@@ -50,7 +53,10 @@ class NodePlace:
     """The `Place` of a real directory. A directory without a record gets one, with its present place."""
 
     def __init__(self, config: NodeConfig) -> None:
-        """Raises ConfigError if the file can't be read."""
+        """Read `place.properties`, and bring it up to date unless the directory looks like a copy.
+
+        Raise ConfigError if the file can't be read.
+        """
         self._path = config.node_directory / PLACE_PROPERTIES
         self._stored = read_properties(self._path) or {}
         self._present = {"place": _place_of(config), "address": "{}:{}".format(*config.advertised_peer)}
@@ -67,7 +73,10 @@ class NodePlace:
 
     @property
     def may_be_drill(self) -> bool:
-        """Whether both place and address have changed, as they must for a copy that runs beside a living node."""
+        """Whether this node may be a copy for a drill, because both its place and its address have changed.
+
+        Both must change for a copy that runs beside the living original.
+        """
         return all(self._record[key] != value for key, value in self._present.items())
 
     def adopt(self) -> None:
@@ -90,9 +99,10 @@ def _place_of(config: NodeConfig) -> str:
 
 
 def _inode_of(path: Path) -> tuple[int, bytes]:
-    """The number and the generation of a file's inode, each as far as it is known.
+    """Return the number and the generation of a file's inode, with 0 or empty bytes for what is not known.
 
-    Two new disks give their first files the same numbers, but ext4, XFS and others give them different generations.
+    Two new disks give their first files the same inode numbers, but ext4, XFS and others give them different
+    generations.
     """
     number, generation = 0, b""
     with contextlib.suppress(OSError), path.open("rb") as file:

@@ -1,12 +1,12 @@
-"""`kraft quorum recover` when no majority of the voters is left (decision 0020).
+"""Carries out `kraft quorum recover` when no majority of the voters is left (decision 0020).
 
-The node that gets the command asks all survivors for their logs' standing, and passes the command to the one with the
-best log. That node checks everything again, stops all survivors from leading, and writes one snapshot, in which it is
-the only voter of a new generation. Then it starts again. The others find the new generation when they dial it, set
-their journals aside and join it, just as the lost nodes do if they return.
+The node that gets the command asks all survivors how far their metadata logs reach (their `Standing`), and passes the
+command to the survivor with the best log. That node checks everything again, stops all survivors from leading, and
+writes one snapshot in which it is the only voter of a new generation. Then it starts again. The other nodes find the
+new generation when they dial it, set their journals aside and join it. The lost nodes do the same if they return.
 
-Invariant: the snapshot is the only step that counts. A recovery that is interrupted before it can be repeated, and one
-that is interrupted after it completes by itself.
+Invariant: only the snapshot makes the recovery take effect. A recovery that is interrupted before the snapshot can be
+repeated, and a recovery that is interrupted after it completes by itself.
 """
 
 import asyncio
@@ -29,17 +29,20 @@ from wire.errors import ErrorCode, RefusedError
 
 ANSWER_TIMEOUT_S: Final = 5.0
 SETTLING_S: Final = 4.0
-"""Survivors forget a leader that has just died within this time."""
+"""How long a recovery waits for the survivors to forget a leader that has just died."""
 POLL_S: Final = 0.1
 RESTART_AFTER_S: Final = 0.1
-"""The time for the answer to leave."""
+"""How long the recovering node waits before it restarts, so that its answer can leave first."""
 
 ListLogs = Callable[[int, bool], Awaitable[NodeLogs]]
-"""Asks a node for its logs; with True the node stops leading first."""
+"""Asks the given node which logs it has. If the second argument is True, that node stops leading first."""
 
 
 class LostMajority:
-    """Used on the node's loop. `on_recovered` gets the reason for which the node must start again."""
+    """Recovers a quorum that has lost the majority of its voters. Use it on the node's loop.
+
+    After a recovery, `on_recovered` is called with the reason for which the node must start again.
+    """
 
     def __init__(
         self,
@@ -58,11 +61,17 @@ class LostMajority:
         self._running = asyncio.Lock()
 
     async def best_survivor(self) -> int:
-        """The node that is to carry out the recovery; raises RefusedError(ELECTION_NOT_NEEDED) if none is needed."""
+        """Return the id of the survivor with the best metadata log, which must carry out the recovery.
+
+        Raise RefusedError(ELECTION_NOT_NEEDED) if no recovery is needed.
+        """
         return best_standing(await self._survivors()).node_id
 
     async def begin_generation(self, question: BeginGeneration) -> RecoveryReport:
-        """Recover the quorum from this node's log; raises RefusedError with nothing changed, or OutcomeUnknown."""
+        """Begin a new generation of the quorum from this node's log, or only plan it in a dry run.
+
+        Raise RefusedError if nothing was changed, or OutcomeUnknown.
+        """
         async with self._running:
             survivors = await self._survivors()
             own = best_standing(survivors)
@@ -91,7 +100,10 @@ class LostMajority:
         asyncio.get_running_loop().call_later(RESTART_AFTER_S, self._on_recovered, restart)
 
     async def _survivors(self) -> list[Standing]:
-        """The standing of all nodes that answer, once each has looked for the others and has no leader."""
+        """Return the standing of all nodes that answer, once each has looked for the others and found no leader.
+
+        Raise RefusedError if a majority answers, or if the nodes have not settled after `SETTLING_S`.
+        """
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + SETTLING_S
         while True:
@@ -116,7 +128,10 @@ class LostMajority:
 
 
 def _with_all_entries(log: WholeLog) -> Image:
-    """The image after the log's last entry. One that is not known to be committed may have been acknowledged."""
+    """Return the image after applying all entries of the log, including those that are not known to be committed.
+
+    Such entries are kept because the lost majority may have committed and acknowledged them.
+    """
     image = codec.decode_snapshot(log.state)
     for index, command in log.commands:
         image = apply(image, index, codec.decode_proposal(command)).image

@@ -1,8 +1,9 @@
-"""`kraft quorum recover`, and this node's answers to the questions of `broker/peer_questions.py` (S22).
+"""Carries out `kraft quorum recover`, and answers the questions of `broker/peer_questions.py` (S22).
 
-Any node takes the command, registered or not, and passes it to the controller, or to `lost_majority.py` if there is
-none. The controller asks all connected nodes for their logs, and commits the plan of `recovery_plan.py`. An interrupted
-recovery can be repeated, since the controller accepts no other change until the recovery's last command is committed.
+Any node takes the command, registered or not. It passes the command to the controller, or to `lost_majority.py` if
+there is no controller. The controller asks all connected nodes for their logs, and commits the plan of
+`recovery_plan.py`. An interrupted recovery can be repeated, because the controller accepts no other change until the
+recovery's last command is committed.
 """
 
 import asyncio
@@ -43,7 +44,7 @@ LIST_TIMEOUT_S: Final = 10.0
 
 
 class Recovery:
-    """Used on the node's loop."""
+    """This node's part in recoveries: it starts them, and answers other nodes' questions. Use it on the node's loop."""
 
     def __init__(
         self,
@@ -54,7 +55,7 @@ class Recovery:
         registration: Callable[[], Registration | None],
         stop_leading: Callable[[], None],
     ) -> None:
-        """`registration` is None until the log directories are open."""
+        """`registration` returns None until the log directories are open."""
         self._stop_leading = stop_leading
         self._lost_majority = LostMajority(
             node.quorum,
@@ -71,10 +72,11 @@ class Recovery:
         self._registration = registration
 
     async def recover(self, *, lost: Sequence[int] | None, dry_run: bool, timeout_s: float) -> RecoveryReport:
-        """Let the cluster go on with its older metadata, or without the nodes `lost`, which only a dry run may omit.
+        """Let the cluster go on with its older metadata, or without the nodes in `lost`, and return the report.
 
-        Raises RefusedError: ELECTION_NOT_NEEDED if the cluster needs no recovery or `lost` is wrong, else
-        BROKER_NOT_AVAILABLE. Raises OutcomeUnknownError.
+        A recovery from a lost majority must name the lost nodes, except in a dry run. Raise RefusedError with
+        ELECTION_NOT_NEEDED if the cluster needs no recovery or `lost` is wrong, and with BROKER_NOT_AVAILABLE for any
+        other refusal. Raise OutcomeUnknownError if the recovery may be incomplete.
         """
         named = None if lost is None and dry_run else tuple(lost or ())
         with audited(None if dry_run else {"change": "recover the quorum", "lost": named}):
@@ -91,7 +93,10 @@ class Recovery:
                 raise OutcomeUnknownError(ErrorCode.REQUEST_TIMED_OUT, message) from None
 
     def _followed_leader_id(self) -> int | None:
-        """The leader, unless it has just lost its majority and does not know yet."""
+        """Return the quorum's leader, or None if there is none or this node is not connected to a majority of voters.
+
+        A leader that has just lost its majority does not know that yet, and must not be asked to recover.
+        """
         quorum = self._quorum
         if quorum.leader_id is None:
             return quorum.foreign_leader_id
@@ -161,7 +166,10 @@ class Recovery:
         return LeaderBatch(log_start_offset=replica.log.log_start_offset, batch=batch_at(replica.log, question.offset))
 
     def _earlier_recovery(self, lost: Sequence[int] | None) -> RecoveryReport | None:
-        """The report for a command that is repeated after it has recovered the quorum without these nodes."""
+        """Return a report that says "already done" if exactly the nodes `lost` are marked as lost, and else None.
+
+        An operator can so repeat the command after it has succeeded.
+        """
         brokers = self._node.image.brokers
         silent = tuple(sorted(one.broker_id for one in brokers.values() if one.mark == "lost"))
         if not lost or set(lost) != set(silent):
@@ -199,7 +207,7 @@ class Recovery:
 
 
 def _last_epoch(log: PartitionLog) -> int:
-    """The epoch of the last record, also if retention has deleted it."""
+    """Return the latest leader epoch of the log, or -1. It is known even if retention has deleted all records."""
     latest = log.leader_epochs.latest
     return NO_EPOCH if latest is None else latest
 

@@ -1,8 +1,8 @@
 """Replaces variables in settings by what Kafka's config providers would find (KIP-421): `${NAME:PATH:KEY}`.
 
-`config.providers=NAME` and `config.providers.NAME.class` declare a provider. The three that come with Kafka are built
-in. Text that names no declared provider is no variable. Kafka keeps a variable without a value as text; here it is an
-error, since that text could become a password or a folder.
+`config.providers=NAME` and `config.providers.NAME.class` declare a provider. The three providers that come with Kafka
+are built in. Text that names no declared provider is not a variable, and stays as it is. Kafka also leaves a variable
+without a value as it is. Here that is an error, because the text could become a password or a folder.
 """
 
 import os
@@ -24,7 +24,7 @@ def is_of_providers(key: str) -> bool:
 
 
 class ConfigProviders:
-    """The providers that `settings` declare, by key; relative paths start at `folder`."""
+    """Resolves variables with the providers that `settings` declare. Relative paths start at `folder`."""
 
     def __init__(self, settings: Mapping[str, Setting], environ: Mapping[str, str], folder: Path) -> None:
         self._settings = {key: setting.value for key, setting in settings.items() if is_of_providers(key)}
@@ -33,7 +33,7 @@ class ConfigProviders:
         self._folder = folder
 
     def resolve(self, setting: Setting) -> Setting:
-        """The setting with the values of its variables; raises ConfigError if one has none."""
+        """Return the setting with its variables replaced by their values. Raise ConfigError if a variable has none."""
 
         def value_of(variable: re.Match[str]) -> str:
             if variable["provider"] not in self._names:

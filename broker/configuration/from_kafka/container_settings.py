@@ -1,10 +1,10 @@
-"""The settings of a node in a container, where Kraft stands in for the image `apache/kafka`.
+"""Completes the settings of a node in a container, where Kraft stands in for the image `apache/kafka`.
 
-That image's variables are `KAFKA_*` for settings, `CLUSTER_ID`, and names of files in `/etc/kafka/secrets`. What is set
-neither by the environment nor by a mounted file gets a default here: listeners on all addresses of the container,
-advertised to the host as `localhost` and to other containers by the container's name.
+That image's variables are `KAFKA_*` for settings, `CLUSTER_ID`, and names of files in `/etc/kafka/secrets`. A setting
+that neither the environment nor a mounted file has gets a default here. By default the node listens on all addresses of
+the container, and advertises itself to the host as `localhost` and to other containers by the container's name.
 
-Values that don't parse are left as they are: `config.py` refuses them with their name.
+Values that can't be parsed are left as they are, so that `config.py` refuses them with their name.
 """
 
 from collections.abc import Mapping
@@ -23,7 +23,7 @@ from broker.configuration.host_placeholders import KEYS_WITH_PLACEHOLDERS, with_
 from broker.configuration.saved_text import NotTextError, decode_text
 
 SHARED_CLUSTER_ID: Final = "5L6g3nShT-eMCtK--X86sw"
-"""The id of a cluster of several voters without a CLUSTER_ID, as in `apache/kafka`. A single voter makes its own."""
+"""The id of a cluster with several voters and no CLUSTER_ID, as in `apache/kafka`. A single voter makes its own id."""
 DATA_DIRECTORY: Final = "/var/lib/kafka/data"
 SECRETS: Final = "/etc/kafka/secrets"
 HTTP_PORT: Final = 8082
@@ -39,8 +39,10 @@ _BOOTSTRAP: Final = "controller.quorum.bootstrap.servers"
 
 
 class ContainerSettings:
-    """Settings by key; `environ` is the node's environment. An empty value counts as not set, since compose files pass
-    on what is undefined.
+    """Reads a container's settings by key, from its environment or else its mounted file, and sets them in `environ`.
+
+    `environ` becomes the node's environment. An empty value counts as not set, because compose files pass undefined
+    variables on as empty.
     """
 
     def __init__(self, environ: Mapping[str, str], in_file: Mapping[str, str]) -> None:
@@ -88,7 +90,7 @@ class ContainerSettings:
 
     @property
     def announcement(self) -> str:
-        """Return the line that names the ports which other containers reach; empty if there are none."""
+        """The log line that names the ports which other containers can reach, or "" if there are none."""
         own = (*self.listeners("listeners"), *self.listeners("http.listeners", "http", "https"))
         ports = ", ".join(f"{one.port} ({one.name})" for one in own if one.host in _ALL_ADDRESSES)
         trust = "; they need no login, so publish them only to networks that you trust" * self.has_open_listener
@@ -108,7 +110,10 @@ class ContainerSettings:
 
 
 def container_settings(environ: Mapping[str, str], in_file: Mapping[str, str], host_name: str) -> ContainerSettings:
-    """Complete the settings. `in_file` has the mounted ones by key; `environ` overrides them."""
+    """Return a container's settings, with defaults for what is not set.
+
+    `in_file` has the settings of the mounted file by key, and `environ` overrides them.
+    """
     settings = ContainerSettings(environ, in_file)
     _read_image_variables(settings)
     for key in KEYS_WITH_PLACEHOLDERS:  # the defaults below depend on the node's id and on its advertised listeners
@@ -151,7 +156,10 @@ def _read_image_variables(settings: ContainerSettings) -> None:
 
 
 def _set_listeners(settings: ContainerSettings, host_name: str) -> None:
-    """Listen where the advertised listeners say, by default for the host and for containers; advertise all of them."""
+    """Fill in `listeners` and `advertised.listeners`, each from the other where it is missing.
+
+    If neither is set, the node gets one listener for the host and one for other containers.
+    """
     if not settings["listeners"] and not settings["advertised.listeners"]:
         settings["advertised.listeners"] = f"NETWORK://{host_name}:19092,HOST://localhost:9092"
     public = settings.listeners("advertised.listeners")
@@ -170,7 +178,7 @@ def _set_listeners(settings: ContainerSettings, host_name: str) -> None:
 
 
 def _set_peer_listener(settings: ContainerSettings, host_name: str) -> None:
-    """A port for the peer link, unless the voter list or a controller listener has one."""
+    """Choose a free port for the peer link, unless a setting, the voter list or a controller listener names one."""
     own = settings.listeners("listeners")
     has_listener = bool(settings.controller_names & {one.name.upper() for one in own})
     if settings["peer.listeners"] or has_listener or settings.node_id in map(str, settings.voter_ids):
@@ -184,7 +192,10 @@ def _set_peer_listener(settings: ContainerSettings, host_name: str) -> None:
 
 
 def _set_http_listener(settings: ContainerSettings, host_name: str) -> None:
-    """Open the HTTP API to other containers only if a Kafka listener lets them in without a login, too."""
+    """Set the default HTTP listener and its advertised address.
+
+    The HTTP API is open to other containers only if a Kafka listener lets them in without a login too.
+    """
     host = _EVERYWHERE if settings.has_open_listener else "127.0.0.1"
     settings.default("http.listeners", f"http://{host}:{HTTP_PORT}")
     own = settings.listeners("http.listeners", "http", "https")

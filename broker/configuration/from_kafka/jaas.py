@@ -1,7 +1,7 @@
-"""The users of Kafka's PLAIN login module, which a new cluster begins with: `user_NAME="PASSWORD"` in JAAS syntax.
+"""Reads the users of Kafka's PLAIN login module, with which a new cluster begins: `user_NAME="PASSWORD"` in JAAS.
 
-They stand in a setting that ends in `sasl.jaas.config`, or in the sections `KafkaServer` and `LISTENER.KafkaServer` of
-the file that `KAFKA_OPTS` names. No message has a password.
+They are in a setting that ends in `sasl.jaas.config`, or in the sections `KafkaServer` and `LISTENER.KafkaServer` of
+the file that `KAFKA_OPTS` names. No error message shows a password.
 """
 
 import re
@@ -28,7 +28,10 @@ def is_jaas(key: str) -> bool:
 
 
 def jaas_users(settings: Iterable[Setting], environ: Mapping[str, str]) -> dict[str, str]:
-    """Passwords by user; raises ConfigError for a text that is no JAAS, and for a user with two passwords."""
+    """Return each user's password from the JAAS settings and the JAAS file of `KAFKA_OPTS`.
+
+    Raise ConfigError if a text is not valid JAAS, or if a user has two different passwords.
+    """
     texts = [(f"{one.key} ({one.source})", one.value) for one in settings]
     if named := _FILE_OPTION.search(environ.get("KAFKA_OPTS", "")):
         texts.append((f"{named[1]} (KAFKA_OPTS)", read_text(Path(named[1]))))
@@ -53,7 +56,7 @@ def _entries(text: str, source: str) -> Iterator[tuple[str, str]]:
 
 
 def _tokens(text: str, source: str) -> Iterator[tuple[bool, str]]:
-    """Yield each token with whether it is punctuation, not a word or a quoted text. The last token is always `;`."""
+    """Yield each token of a JAAS text as (whether it is punctuation, its text). The last token is always `;`."""
     for found in _TOKEN.finditer(text):
         if found.lastgroup == "stray":
             raise ConfigError(f"{source}: a quotation mark is not closed")

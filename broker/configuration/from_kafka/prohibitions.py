@@ -1,6 +1,7 @@
-"""Kafka's settings that forbid something. A node enforces each of them or reports an error: it never just ignores one.
+"""Handles Kafka's settings that forbid something. A node enforces each of them or reports it, and never ignores one.
 
-None of them stops a node or changes its listeners, since a file that starts Kafka must start a node.
+A setting that is not enforced neither stops a node nor changes its listeners, because a file that starts Kafka must
+start a node.
 """
 
 import re
@@ -22,7 +23,11 @@ _KAFKAS_AUTHORIZER: Final = re.compile(r"(org\.apache\.)?kafka\..*")
 
 
 class _Unenforced(NamedTuple):
-    """A setting that no node enforces. `harmless`: the values, besides none, that ask for what a node does anyway."""
+    """A setting of Kafka that a node does not enforce, with the `reason` that is reported.
+
+    `harmless` is a pattern of the values that ask for what a node does anyway. These and the empty value are not
+    reported.
+    """
 
     reason: str
     harmless: str = ""
@@ -65,7 +70,7 @@ def is_only_reported(key: str) -> bool:
 
 
 def with_valid_values(settings: Mapping[str, Setting], unmet: list[str]) -> dict[str, Setting]:
-    """The settings, with the safest reading of each prohibition that is invalid; adds these to `unmet`."""
+    """Return the settings with each invalid prohibition replaced by its safest reading, and note it in `unmet`."""
     found = dict(settings)
     if (setting := found.get(DELETION)) is not None and (expected := _expected(boolean, setting.value)):
         unmet.append(f"{shown(setting)}: expected {expected}; it counts as false")
@@ -78,7 +83,7 @@ def with_valid_values(settings: Mapping[str, Setting], unmet: list[str]) -> dict
 
 
 def unmet_prohibitions(settings: Mapping[str, Setting], config: NodeConfig) -> Iterator[str]:
-    """One line for each setting that forbids what this node allows, with what to do."""
+    """Yield one line for each setting that forbids something that this node allows, with what to do about it."""
     for key, setting in settings.items():
         rule = _unenforced(key)
         if rule is not None and setting.value and not re.fullmatch(rule.harmless, setting.value, re.IGNORECASE):
@@ -116,7 +121,7 @@ def _unenforced(key: str) -> _Unenforced | None:
 
 
 def _expected(parse: Callable[[str], object], text: str) -> str:
-    """What the parser expected instead; empty if the text is valid."""
+    """Return what the parser expected instead of `text`, or "" if the text is valid."""
     try:
         parse(text)
     except ValueError as error:
