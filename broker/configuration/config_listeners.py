@@ -1,8 +1,8 @@
 """Builds the Kafka listeners from their settings: protocol, advertised address, and use for replication.
 
 It combines `listeners`, `advertised.listeners`, `listener.security.protocol.map`, `inter.broker.listener.name` and
-`kafka.ssl.*`. It refuses unknown names and mechanisms, advertised wildcard addresses, and a replication listener that
-other machines can reach without client certificates (S9).
+`kafka.ssl.*`. It refuses unknown names and mechanisms, and advertised wildcard addresses. It also refuses a listener
+that other machines can reach without a login or a client certificate, including the replication listener (S9).
 
 Invariants: `advertised` has one entry for each listener, in the same order. The replication listener is one of these
 listeners.
