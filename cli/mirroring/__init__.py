@@ -1,1 +1,4 @@
-"""`kraft mirror`: reads another cluster as a consumer of committed records, and writes here with its offsets."""
+"""`kraft mirror`: reads the committed records of another cluster, and writes them to Kraft at the same offsets.
+
+In this package, "there" means the source cluster, and "here" means the Kraft cluster that gets the copy.
+"""

@@ -1,4 +1,4 @@
-"""Adds the source's ACLs to this cluster's, and names the users that they need. It removes none."""
+"""Adds the source's ACLs to this cluster, and names the users that the operator must create. It removes no ACL."""
 
 from typing import Final
 
@@ -27,10 +27,11 @@ class AclCopier:
         self._copied: set[Acl] = set()
 
     async def copy(self) -> None:
-        """Raises Failure."""
+        """Create the source's ACLs that this run has not copied yet. Raises Failure if any can't be copied."""
         acls, refused = await self._read()
         new = sorted(acls - self._copied, key=lambda acl: (acl.entry.permission is Permission.ALLOW, acl))
-        for some in runs(new, ENTRIES_AT_ONCE):  # those that deny come first, so no moment allows too much
+        # The ACLs that deny come first, so that the cluster never allows more than the source does.
+        for some in runs(new, ENTRIES_AT_ONCE):
             await self._target.change(CALLS.batch_create_acls({"data": [acl_document(acl) for acl in some]}))
         if new:
             await self._advise(acls, new)
@@ -39,7 +40,7 @@ class AclCopier:
             raise Failure(f"{count(len(refused), 'ACL')} of the source can't be copied, such as {refused[0]}")
 
     async def _read(self) -> tuple[set[Acl], list[str]]:
-        """The source's ACLs, and texts about those that this cluster does not know."""
+        """Return the source's ACLs, and a description of each ACL that Kraft can't represent."""
         answer = await self._source.ask_any(ApiKey.DESCRIBE_ACLS, _ALL_ACLS)
         if answer.error_code == ErrorCode.SECURITY_DISABLED:
             self._troubles.notice_once("The source has no access control, so there are no ACLs to copy.")

@@ -1,6 +1,7 @@
-"""Names the settings of the source's brokers that decide about records, and that no topic or group can carry (M5).
+"""Reports the broker settings that differ from the source's and affect records, but can't be set on a topic (M5).
 
-They are not copied, because here they would hold for all topics and groups, also for those that are no mirrors.
+They can't be set on a group either. They are not copied, because they would also apply to the topics and groups of this
+cluster that are not mirrored.
 """
 
 import contextlib
@@ -24,11 +25,14 @@ DEFAULTS: Final = {
     "group.share.delivery.count.limit": "5",
     "group.share.partition.max.record.locks": "2000",
 }
-"""This cluster's, for a user who may not read its settings."""
+"""The settings to compare, with Kraft's defaults. A default is assumed if this cluster's value can't be read."""
 
 
 async def name_broker_settings(source: Source, target: Target, troubles: Troubles) -> None:
-    """Compare one broker of each side. A failure is only a notice, since the mirror can work without these rights."""
+    """Compare the settings of one broker of each cluster, and print a notice for each difference.
+
+    If the source refuses to show its settings, that is only a notice too, because the mirror works without this right.
+    """
     try:
         values_there = await _read_source(source)
     except Failure as failure:

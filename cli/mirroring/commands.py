@@ -34,6 +34,7 @@ _ADDRESS: Final = re.compile(r"(?:\w+://)?(?:\[(?P<v6>[^\]]+)\]|(?P<host>[^\s:/@
 
 
 def source_addresses(text: str) -> list[Address]:
+    """Parse the value of --from, a list of `host:port` with commas. Raises click.BadParameter."""
     addresses = []
     for one in text.split(","):
         found = _ADDRESS.fullmatch(one.strip())
@@ -75,6 +76,8 @@ def _source_options(function: Callable[..., None]) -> Callable[..., None]:
 
 
 class _CommandWithCommands(KraftCommand, click.Group):
+    """A command that runs by itself and also has subcommands, which its help lists after the options."""
+
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         super().format_options(ctx, formatter)
         self.format_commands(ctx, formatter)
@@ -110,8 +113,9 @@ def mirror(
     """Copy a running Kafka to this cluster, and follow it: committed records at their offsets, settings and groups.
 
     Mirrored topics are read-only until they are promoted. The command changes nothing at the source, and keeps no
-    state: after any failure, run it again. A partition in trouble is named, others go on, and the exit code is 1.
-    A group keeps the offsets that were set here. Offsets and settings that stay different are named.
+    state, so after any failure you can run it again. If a partition can't be copied, the command reports it, goes on
+    with the other partitions, and ends with exit code 1. It never replaces a group's offsets that were set in this
+    cluster, and it reports the offsets and settings that stay different from the source's.
 
     \b
       kraft mirror --from kafka:9092 --from-config client.properties
@@ -188,7 +192,10 @@ async def _mirror(source: Source, target: Target, choices: MirrorChoices, *, nee
 
 
 def _cancel_on_signals(task: "asyncio.Future[None]") -> list[int]:
-    """Returns the list of the signals that have come. After the first one, another ends the process at once."""
+    """Cancel `task` at the first SIGINT or SIGTERM. A second signal ends the process at once.
+
+    Returns a list, to which the number of the signal is added when it arrives.
+    """
     loop, received = asyncio.get_running_loop(), list[int]()
     numbers = (signal.SIGINT, signal.SIGTERM) if threading.current_thread() is threading.main_thread() else ()
 
@@ -219,8 +226,9 @@ def promote(
 ) -> None:
     """Make mirrored topics writable, when their producers at the source have stopped. This can't be undone.
 
-    It refuses (exit code 4) while a partition there has an open transaction, or has grown in the last two seconds.
-    Then it copies the last records and the groups' offsets. It may run beside the mirror, and be repeated.
+    The command refuses with exit code 4 if a partition at the source has an open transaction, or grows during a wait
+    of two seconds. Otherwise it copies the last records and the groups' offsets. You can run it while `kraft mirror`
+    is running, and you can repeat it.
 
     \b
       kraft mirror promote --from kafka:9092 orders payments
@@ -255,6 +263,7 @@ async def _promote(
     choices: MirrorChoices,
     group_pattern: re.Pattern[str] | None,
 ) -> list[dict[str, Any]]:
+    """Promote the topics, and return a row of output for each. With --force, `source` is None and nothing is copied."""
     rows = await promotion.find_topics(target, names)
     mirrors = {name: row for name, row in rows.items() if "mirror_source" in row}
     if source is not None:

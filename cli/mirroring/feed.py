@@ -1,6 +1,7 @@
-"""Carries out the writes of one `PartitionMirror`, and replaces it whenever the end of the log here is in doubt.
+"""Carries out the writes of a `PartitionMirror`, and replaces that object whenever the local log's end is in doubt.
 
-Each write names the end that it expects, so a repeat, a killed mirror or a second one writes nothing twice (M1).
+Each write names the offset at which it expects the log to end. So nothing is written twice, even if a request is
+repeated, the command is killed and run again, or a second mirror runs at the same time (M1).
 """
 
 import asyncio
@@ -22,38 +23,38 @@ from wire.record_batch import iterate_batches
 PAUSE_FIRST_S: Final = 0.1
 PAUSE_MAX_S: Final = 2.0
 HERE: Final = "here"
-"""The side of a partition's troubles in this cluster."""
+"""The `side` under which `Troubles` keeps a partition's failures in this cluster."""
 
 
 class Routes(PartitionReader, PartitionWriter, Protocol):
-    """The requests of one partition here; they raise Failure."""
+    """The requests that read and write one partition of this cluster. They raise Failure."""
 
 
 class Destination(Protocol):
-    """A partition of this cluster."""
+    """The partition of this cluster to which a feed writes."""
 
     @property
     def leader_id(self) -> int | None: ...
 
     def turn(self) -> AbstractAsyncContextManager[Routes]:
-        """Wait until the partition may send a request."""
+        """Wait until a client is free, and provide the partition's requests for the length of the block."""
         ...
 
 
 @dataclass(slots=True)
 class Totals:
-    """What all feeds have written and found."""
+    """The counters and events that all feeds of a run share."""
 
     size_bytes: int = 0
     records_count: int = 0
     changed: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when a feed has begun or written."""
+    """Set when a feed has found the end of its log, or has finished a write."""
     topics_are_stale: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when a topic here seems to be promoted or deleted."""
+    """Set to make the run compare the topics again, as when a topic seems to have been promoted or deleted."""
 
 
 def new_backoff() -> Backoff:
-    """Return the pauses of a mirror between its attempts at the source or at this cluster."""
+    """Return a new backoff, for the pauses between attempts at the source or at this cluster."""
     return Backoff(PAUSE_FIRST_S, PAUSE_MAX_S)
 
 
@@ -70,27 +71,30 @@ class PartitionFeed:
         troubles: Troubles,
         totals: Totals,
     ) -> None:
-        """`topic_id`: at the source."""
+        """`topic_id` is the id that the topic has at the source."""
         self.topic = topic
         self.topic_id = topic_id
         self.partition = partition
         self.name = f"{topic}-{partition}"
         self.destination = destination
         self.mirror: PartitionMirror | None = None
-        """None until the end of the log here is known."""
+        """The state of the copy, or None while the end of the local log is not known."""
         self.leader = Leader()
-        """At the source."""
+        """The partition's leader at the source."""
         self.goal: int | None = None
-        """Where to stop, if the command stops by itself."""
+        """The offset at which copying stops. Only `--once` and a promotion set a goal."""
         self.evens_end = False
-        """Whether the log must end exactly at the goal."""
+        """Whether the local log must end exactly at `goal`, even if the last offsets have no records to copy."""
         self.is_stopped = False
         self.fetch_due_s = 0.0
         self.fetch_backoff = new_backoff()
         self.fetch_wait_ms = 0
         """How long a fetch must wait for this partition's records, if the source needs time to read them."""
         self.served_round = 0
-        """The last fetch in which the partition did not lose its turn to others."""
+        """The number of the last fetch that brought this partition's records, or found that it had no new records.
+
+        The partitions with the lowest numbers come first in a fetch, so that busy partitions can't starve the others.
+        """
         self._troubles = troubles
         self._totals = totals
         self._is_writing = False
@@ -102,6 +106,7 @@ class PartitionFeed:
 
     @property
     def has_read_all(self) -> bool:
+        """Whether the partition has a goal and has been fetched up to it. Writes may still be queued."""
         mirror, goal = self.mirror, self.goal
         return mirror is not None and mirror.stable_offset is not None and goal is not None and mirror.position >= goal
 
@@ -111,7 +116,7 @@ class PartitionFeed:
         return not self._is_writing and not self._has_news.is_set()
 
     def wake(self) -> None:
-        """Call it when the mirror has taken an answer of the source."""
+        """Start writing if there is something to write. Call it after `mirror` has taken an answer of the source."""
         if self.mirror is not None and self.mirror.stable_offset is not None and not self._is_writing:
             if self._next_write(self.mirror) is None:
                 self._troubles.clear(self.name, side=HERE)
@@ -119,12 +124,15 @@ class PartitionFeed:
                 self._has_news.set()
 
     def stop(self, error: StoppedError) -> None:
-        """Fetch no more; what is queued is still written."""
+        """Stop fetching this partition, and report the error as its trouble. Queued batches are still written."""
         self.is_stopped = True
         self._troubles.note(self.name, Failure(str(error)))
 
     async def run(self, end_offset: int) -> None:
-        """`end_offset`: where the log is believed to end. Returns only after `stop`."""
+        """Write what is fetched until the task is cancelled. After a failure, begin again at the end of the log.
+
+        `end_offset` is a guess at that end, which the leader corrects. After `stop`, a failure ends this method.
+        """
         backoff = new_backoff()
         while not self.is_stopped:
             pause_s = 0.0
@@ -137,7 +145,9 @@ class PartitionFeed:
             except Failure as failure:
                 end_offset = end_offset if self.mirror is None else self.mirror.end_offset
                 if failure.exit_code in {ExitCode.NOT_FOUND, ExitCode.CONFLICT}:
-                    failure.exit_code = ExitCode.UNAVAILABLE  # the feed will be ended
+                    # The topic seems to be deleted or promoted. That needs no operator, because the next comparison of
+                    # the topics ends this feed.
+                    failure.exit_code = ExitCode.UNAVAILABLE
                     self._totals.topics_are_stale.set()
                 self._troubles.note(self.name, failure, side=HERE)
                 pause_s = backoff.take_s()
@@ -146,7 +156,9 @@ class PartitionFeed:
             await asyncio.sleep(pause_s)
 
     async def _resume(self, end_offset: int) -> PartitionMirror:
+        """Return a new `PartitionMirror`. Raises ExpectedOffsetError unless the local log ends at `end_offset`."""
         async with self.destination.turn() as routes:
+            # This writes nothing. It checks the log's end, and waits until the log is committed up to there.
             await routes.end_at(end_offset, end_offset)
             if not end_offset:
                 return PartitionMirror(start_offset=0, end_offset=0, last=None)
@@ -168,10 +180,12 @@ class PartitionFeed:
             self._is_writing = False
 
     async def _write_next(self, mirror: PartitionMirror) -> bool:
+        """Carry out the mirror's next write. Returns False if there is nothing to write."""
         if not mirror.queued_bytes and self._next_write(mirror) is None:
             return False
         async with self.destination.turn() as routes:
-            write = self._next_write(mirror)  # with what has arrived meanwhile
+            # The write is chosen only after the wait for a client, so that it includes what was fetched meanwhile.
+            write = self._next_write(mirror)
             match write:
                 case None:
                     return False
@@ -182,7 +196,8 @@ class PartitionFeed:
                 case EndAt():
                     await routes.end_at(mirror.end_offset, write.end_offset)
                 case StartAt():
-                    await routes.end_at(mirror.end_offset, mirror.end_offset)  # fails unless it is still the mirror
+                    # A trim would succeed on any topic. This empty write fails unless the topic is still the mirror.
+                    await routes.end_at(mirror.end_offset, mirror.end_offset)
                     await routes.start_at(write.start_offset)
         mirror.on_written(write)
         self._totals.changed.set()

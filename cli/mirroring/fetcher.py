@@ -1,8 +1,9 @@
-"""Fetches committed records from one broker of the source, for all mirrored partitions that it leads.
+"""Fetches committed records from one broker of the source, for all mirrored partitions that this broker leads.
 
-Fetches name the leader epoch and the epoch of the last batch, so the source shows a truncation (KIP-320). They have no
-session, so idle ones wait long. An answer counts only for the `PartitionMirror`, the offset and the leader that it was
-asked for (M1).
+Each fetch names the leader epoch and the epoch of the last batch that was read, so that the source reports a truncation
+(KIP-320). The mirror uses no fetch session, so every request lists all its partitions, and an idle fetch waits long.
+
+An answer is dropped if the partition's `PartitionMirror`, fetch offset or leader has changed since the request (M1).
 """
 
 import asyncio
@@ -25,26 +26,33 @@ from wire.messages.list_offsets import EARLIEST_TIMESTAMP, LATEST_TIMESTAMP
 
 FETCH_BYTES: Final = 4 << 20
 QUEUED_BYTES_MAX: Final = 24 << 20
-"""For all leaders here together. Each has its part, so one that does not answer holds up no other."""
+"""The limit on the bytes that are fetched but not yet written.
+
+Each leader in this cluster gets an equal share, so that a leader which does not answer holds up no other leader.
+"""
 WAIT_MS: Final = 2_000
-"""The longest wait for records, and so for a partition that becomes ready meanwhile."""
+"""How long an idle fetch waits for records. A partition that becomes ready meanwhile has to wait as long."""
 SHORT_WAIT_MS: Final = 50
-"""While a partition is left out of the fetch that may be ready soon."""
+"""The wait of a fetch that leaves out a partition which may be ready soon, and of a run that stops by itself."""
 REMOTE_WAITS_MS: Final = (500, 2_000, 8_000, 20_000)
-"""The waits, one after another, for a partition that has records of which none come.
+"""The rising waits of the fetches for a partition that has unread records, but whose answers bring none.
 
 Before 3.8, Kafka cancels a read from its remote tier when the fetch's wait is over, and the next fetch starts again.
 """
 ROUND_S: Final = 0.2
-"""Between fetches that leave nothing behind: each partition with records costs a request and a sync here."""
+"""The least time between fetches once the mirror has caught up.
+
+The pause lets records gather, because each partition with new records costs a request and a sync in this cluster.
+"""
 ANSWER_S: Final = 40.0
-"""A source with tiered storage may take long."""
+"""The timeout of a fetch. It is long, because a source with tiered storage may answer slowly."""
 _CHOICE_S: Final = 2e-6
-"""About what it costs to look at one partition."""
+"""Roughly the time that `Fetcher._choose` takes for each partition."""
 IDS_SINCE: Final = 13
+"""The first version of Fetch that names topics by their ids."""
 READ_COMMITTED: Final = 1
 AT_SOURCE: Final = "source"
-"""The side of a partition's troubles at the source."""
+"""The `side` under which `Troubles` keeps a partition's failures at the source."""
 
 
 @dataclass(kw_only=True)
@@ -54,14 +62,17 @@ class FetchContext:
     source: Source
     troubles: Troubles
     has_goals: bool
-    """Whether each partition stops at the end that it first sees."""
+    """Whether each partition is copied only up to the last stable offset that the source first reports for it."""
     on_loss: Callable[[PartitionFeed, range], None]
+    """Called with the offsets that the source has deleted before they were copied."""
     written: asyncio.Event
     feeds: dict[tuple[str, int], PartitionFeed] = field(default_factory=dict)
     leaders_are_stale: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class _Asked(NamedTuple):
+    """A partition in a request, with the state that the partition had when the request was built."""
+
     feed: PartitionFeed
     mirror: PartitionMirror
     leader: Leader
@@ -69,6 +80,7 @@ class _Asked(NamedTuple):
 
     @property
     def is_current(self) -> bool:
+        """Whether the partition still has that state, so that the answer applies to it."""
         feed = self.feed
         return feed.mirror is self.mirror and feed.leader == self.leader and self.mirror.fetch_offset == self.offset
 
@@ -76,7 +88,7 @@ class _Asked(NamedTuple):
 class Fetcher:
     def __init__(self, context: FetchContext, broker_id: int) -> None:
         self.feeds: list[PartitionFeed] = []
-        """Those that the broker leads."""
+        """The feeds of the partitions that this broker of the source leads."""
         self._context = context
         self._broker_id = broker_id
         self._rounds = itertools.count(1)
@@ -102,11 +114,16 @@ class Fetcher:
 
     async def _wait_for_writes(self) -> None:
         self._context.written.clear()
+        # Every write sets the event. This pause keeps `_choose` from taking more than about a tenth of the time.
         await asyncio.sleep(len(self._context.feeds) * _CHOICE_S * 10)
         await wait_for_event(self._context.written, ROUND_S)
 
     def _choose(self) -> tuple[list[_Asked], bool]:
-        """The partitions to fetch, first those that have waited longest; and whether one must wait for this cluster."""
+        """Return the partitions to fetch, with those first that have waited longest for records.
+
+        The second result is true if a partition was left out because it waits for this cluster: the end of its log is
+        not known yet, or too many bytes are queued for its leader.
+        """
         full, now_s = _full_leaders(self._context.feeds.values()), self._loop.time()
         asked, is_any_left_out = [], False
         for feed in sorted(self.feeds, key=lambda feed: feed.served_round):
@@ -119,7 +136,10 @@ class Fetcher:
         return asked, is_any_left_out
 
     async def _round(self, asked: list[_Asked], wait_ms: int) -> float | None:
-        """Returns how long after its beginning the next round should begin; None: at once."""
+        """Fetch once, and give the answers to the partitions. If some partitions lack their goal, read only the goals.
+
+        Returns the seconds from the start of this round to the start of the next round, or None to go on at once.
+        """
         if self._context.has_goals and (new := [one for one in asked if one.feed.goal is None]):
             for one, offset in (await self._offsets(new, LATEST_TIMESTAMP, committed_only=True)).items():
                 one.feed.goal = offset
@@ -149,7 +169,10 @@ class Fetcher:
         return None if is_behind else ROUND_S
 
     async def _of_same_topics(self, answered: list[tuple[_Asked, PartitionData]]) -> list[tuple[_Asked, PartitionData]]:
-        """Before Kafka 3.1 a fetch names its topics, and another topic may have the name by now."""
+        """Return the answers, with an error in place of each answer whose topic has another id at the source by now.
+
+        Before Kafka 3.1, a fetch has only the names of its topics. So it may have read a new topic of the same name.
+        """
         names = {one.feed.topic for one, data in answered if data.records or data.error_code}
         ids = await self._context.source.topic_ids(names) if names else {}
         other = PartitionData(error_code=ErrorCode.INCONSISTENT_TOPIC_ID)
@@ -159,7 +182,7 @@ class Fetcher:
         ]
 
     def _take(self, answered: Iterable[tuple[_Asked, PartitionData]]) -> bool:
-        """Give the partitions their answers; returns whether a fetch at once would bring more."""
+        """Give each partition its answer. Returns whether to fetch again at once, because there is more to read."""
         round_number, is_behind = next(self._rounds), False
         for one, data in answered:
             feed, mirror = one.feed, one.mirror
@@ -184,6 +207,7 @@ class Fetcher:
         return is_behind
 
     async def _find_bounds(self, asked: list[_Asked]) -> None:
+        """Read the earliest and latest offsets of partitions whose position may be outside the source's log."""
         starts = await self._offsets(asked, EARLIEST_TIMESTAMP)
         for one, end_offset in (await self._offsets(list(starts), LATEST_TIMESTAMP)).items():
             try:
@@ -193,12 +217,13 @@ class Fetcher:
                 continue
             if lost:
                 self._context.on_loss(one.feed, lost)
+            # The bounds have not moved the fetch offset, so pause before the same fetch is tried again.
             if one.is_current:
                 self._fail(one, refusal(ErrorCode.OFFSET_OUT_OF_RANGE, needs=""))
             one.feed.wake()
 
     async def _offsets(self, asked: list[_Asked], timestamp: int, *, committed_only: bool = False) -> dict[_Asked, int]:
-        """The offsets of those partitions that have answered."""
+        """Ask the source for the earliest or latest offsets. Partitions that fail or change meanwhile are left out."""
         by_led = {one.feed.led: one for one in asked}
         answers = await self._context.source.list_offsets(
             self._broker_id, by_led, timestamp, committed_only=committed_only
@@ -212,6 +237,7 @@ class Fetcher:
         return found
 
     def _fail(self, one: _Asked, failure: Failure) -> None:
+        """Note the failure and delay the partition's next fetch, unless its feed has ended or has a new leader."""
         feed, context = one.feed, self._context
         if feed.leader == one.leader and context.feeds.get((feed.topic, feed.partition)) is feed:
             context.troubles.note(feed.name, failure, side=AT_SOURCE)
@@ -235,7 +261,7 @@ def _adjust_waits(answered: Iterable[tuple[_Asked, PartitionData]], wait_ms: int
 
 
 def _full_leaders(feeds: Iterable[PartitionFeed]) -> set[int | None]:
-    """The leaders here whose partitions have queued their part."""
+    """Return the ids of this cluster's leaders for which more than their share of `QUEUED_BYTES_MAX` is queued."""
     queued = Counter[int | None]()
     for feed in feeds:
         if feed.mirror is not None:

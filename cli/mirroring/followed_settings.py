@@ -1,8 +1,8 @@
-"""Which settings of the source's topics and groups a mirror copies (pure).
+"""Decides which settings of the source's topics and groups a mirror copies. Pure.
 
-M5: a setting that decides which records a topic keeps or takes, or which a group gets, is the same here or is named.
-The tables have a rule for each setting of Kafka 2.8 to 4.3 and of Kraft, and a test fails for a new one without a rule.
-A setting of a later Kafka is treated as `NAMED`.
+M5: if a setting decides which records a topic keeps or accepts, or which records a group gets, the mirror either copies
+it or reports it. The tables have a rule for each setting of Kafka 2.8 to 4.3 and of Kraft, and a test fails if a new
+setting has no rule. A setting of a later Kafka is treated as `NAMED`.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,16 +19,27 @@ from wire.messages.describe_configs import DescribeConfigsResourceResult
 
 
 class Rule(Enum):
+    """How the mirror treats a setting of the source."""
+
     IN_FORCE = auto()
-    """Copied also if it comes from the brokers' defaults, because the defaults here could differ."""
+    """The value is copied even if it is a default of the source's brokers, because Kraft's default could differ."""
     SWITCH = auto()
-    """As `IN_FORCE`, for a flag that is off unless the topic has it. While it is off, it is deleted here."""
+    """The setting is a flag that is off by default. It is copied like `IN_FORCE`, with one exception.
+
+    If the flag is off and the source's topic does not set it, the setting is deleted from the mirrored topic.
+    """
     OWN = auto()
-    """Copied if the topic or group has it itself. It changes no record's fate."""
+    """The value is copied only if it is set on the topic or group itself.
+
+    Such a setting does not affect which records are kept or delivered.
+    """
     TRANSLATED = auto()
-    """It has another name here."""
+    """The value is copied to the settings that have the same meaning in Kraft, under other names."""
     NAMED = auto()
-    """Not copied, and named if the source has changed it. It is about that cluster's disks, replicas or protocols."""
+    """The value is not copied, because it is about the source's own disks, replicas or protocols.
+
+    The mirror reports the setting if the source has changed it from its default.
+    """
 
 
 def _rules(keys_by_rule: Mapping[Rule, str]) -> dict[str, Rule]:
@@ -85,23 +96,29 @@ GROUP_RULES: Final = _rules(
 )
 _TIMESTAMP_LIMITS: Final = ("message.timestamp.before.max.ms", "message.timestamp.after.max.ms")
 _OWN_SOURCES: Final = frozenset({1, 8})
-"""Kafka's DYNAMIC_TOPIC_CONFIG and DYNAMIC_GROUP_CONFIG."""
+"""Kafka's codes for a value that is set on the topic or group itself: DYNAMIC_TOPIC_CONFIG and DYNAMIC_GROUP_CONFIG."""
 _BUILT_IN_DEFAULT: Final = 5
-"""Kafka's DEFAULT_CONFIG."""
+"""Kafka's code DEFAULT_CONFIG, for a value that is set neither on the topic or group nor on the brokers."""
 
 
 class FollowedSettings(NamedTuple):
+    """What the mirror does with the settings of one topic or group. `values` has the settings to copy."""
+
     values: dict[str, str]
     left_out: list[str]
-    """The keys to name."""
+    """The settings that are not copied, and that the mirror must report."""
     switched_off: list[str]
-    """The keys that a topic must not have here."""
+    """The flags that are off at the source, and must be deleted from the mirrored topic."""
     own: set[str]
-    """The keys that the topic or group has itself."""
+    """The settings that are set on the source's group itself and are not defaults. It stays empty for a topic."""
 
 
 def followed_topic_settings(entries: Iterable[DescribeConfigsResourceResult]) -> FollowedSettings:
-    """A value in force that this cluster refuses is among the values: the topic is not mirrored without it."""
+    """Sort the settings that the source describes for a topic into those to copy, to report and to delete.
+
+    The value of an `IN_FORCE` setting is included even if Kraft would refuse it. The topic then fails to be mirrored,
+    instead of being mirrored without that setting.
+    """
     followed, translated = FollowedSettings({}, [], [], set()), {}
     for entry in entries:
         key, value, rule = entry.name, entry.value, TOPIC_RULES.get(entry.name)
@@ -124,7 +141,9 @@ def followed_topic_settings(entries: Iterable[DescribeConfigsResourceResult]) ->
 
 
 def _translate(translated: Mapping[str, str], values: dict[str, str]) -> None:
-    # Before 3.6 Kafka has one limit for both directions. Until 3.9 that one holds for a direction without a limit.
+    """Add to `values` the Kraft settings that correspond to the source's `TRANSLATED` settings."""
+    # Before 3.6, Kafka has one limit for timestamps in the past and in the future. Until 3.9, that limit still applies
+    # to a direction that has no limit of its own.
     if (limit_ms := translated.get("message.timestamp.difference.max.ms")) is not None:
         values.update({key: limit_ms for key in _TIMESTAMP_LIMITS if values.get(key) in (None, str(MAX_INT64))})
     if (size_bytes := translated.get("internal.segment.bytes")) is not None:
@@ -132,7 +151,7 @@ def _translate(translated: Mapping[str, str], values: dict[str, str]) -> None:
 
 
 def _as_taken_here(config: TopicConfig, value: str) -> str:
-    """Spell a value so that this cluster takes it, with the same effect."""
+    """Return the source's value of a setting in a form that Kraft accepts and that has the same effect."""
     try:
         if config.type is ConfigType.DOUBLE:
             return f"{Decimal(value):f}"  # release 0.2.0 takes no exponent
@@ -145,7 +164,11 @@ def _as_taken_here(config: TopicConfig, value: str) -> str:
 
 
 def followed_group_settings(entries: Iterable[DescribeConfigsResourceResult], *, is_share: bool) -> FollowedSettings:
-    """The values are in canonical text. The source describes the settings of share groups for every name."""
+    """Sort the settings that the source describes for a group into those to copy, in canonical form, and to report.
+
+    The source describes the settings of share groups for every group name, so `is_share` says whether their defaults
+    apply to this group.
+    """
     followed = FollowedSettings({}, [], [], set())
     for entry in entries:
         key, rule = entry.name, GROUP_RULES.get(entry.name, Rule.NAMED)
@@ -163,7 +186,7 @@ def followed_group_settings(entries: Iterable[DescribeConfigsResourceResult], *,
 
 
 def _is_changed(entry: DescribeConfigsResourceResult, configs: Mapping[str, TopicConfig]) -> bool:
-    """Whether the topic or group has the setting itself, or the source's brokers have another default than ours."""
+    """Whether the topic or group sets this itself, or the source's brokers set another value than Kraft's default."""
     if entry.config_source in _OWN_SOURCES:
         return True
     config = configs.get(entry.name)

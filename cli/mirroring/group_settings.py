@@ -1,8 +1,10 @@
-"""Gives the source's groups their settings here, and names those that stay different (M5).
+"""Copies the settings of the source's groups to this cluster, and reports the settings that stay different (M5).
 
-A share group gets a value only where the one in force here differs, or where it has the value itself at the source. So
-a group without special settings keeps following this cluster's defaults. A value that a group has here already is not
-replaced, because an operator may have chosen it, unless it is the one that this run has last seen at the source.
+A share group gets a value only if another value applies to it in this cluster, or if the value is set on the group
+itself at the source. So a group without special settings keeps following this cluster's defaults.
+
+A value that a group already has in this cluster is not replaced, because an operator may have chosen it. The exception
+is the value that this run last saw at the source, so that changes at the source are followed.
 """
 
 import time
@@ -30,9 +32,12 @@ if TYPE_CHECKING:
 GROUPS_AT_ONCE: Final = 100
 ROUND_S: Final = 4.0
 _LISTS_GROUPS_SINCE: Final = 1
-"""The version of ListConfigResources in Kafka 4.1."""
+"""The first version of ListConfigResources that can list groups. It came with Kafka 4.1."""
 _OF_THE_GROUP: Final = frozenset({ConfigSource.GROUP, ConfigSource.PRESET})
-"""A preset counts too: the group may be running with it, or an operator has chosen the presets for all groups."""
+"""The origins of a value that count as the group's own in this cluster, so that the mirror does not replace it.
+
+A preset counts, because the group may be running with it, or an operator has chosen the presets for all groups.
+"""
 
 
 class _ValueHere(NamedTuple):
@@ -49,7 +54,7 @@ class GroupSettingsFollower:
         self._troubles = troubles
         self._is_selected = is_selected
         self._followed: dict[str, dict[str, str]] = {}
-        """By group, the source's values that were last dealt with."""
+        """The source's settings of each group, as they were when this run last copied or reported them."""
         self._share_ids: set[str] = set()
         self._due_s = 0.0
 
@@ -58,9 +63,10 @@ class GroupSettingsFollower:
         return self._followed.get(group_id, {}).get(SHARE_START)
 
     async def follow(self, share_ids: Collection[str]) -> None:
-        """Follow these share groups, and all groups with settings. Raises Failure for a reason that may pass.
+        """Copy the settings of these share groups, and of all selected groups that have settings at the source.
 
-        It does nothing if it has done so within `ROUND_S`, unless a share group is new.
+        It does nothing if it has run within the last `ROUND_S`, unless a share group is new. It raises Failure for a
+        temporary problem, and prints a warning for a group whose settings are refused.
         """
         if time.monotonic() < self._due_s and self._share_ids.issuperset(share_ids):
             return
@@ -78,7 +84,10 @@ class GroupSettingsFollower:
         self._share_ids, self._due_s = set(share_ids), time.monotonic() + ROUND_S
 
     async def _groups_with_settings(self) -> list[str]:
-        """Also those that have no member or offset yet. `broker_settings.py` names the right that this needs."""
+        """Return the selected groups that have settings at the source, including groups without members or offsets.
+
+        The list is empty before Kafka 4.1, and if the user lacks the right. `broker_settings.py` reports that right.
+        """
         for connection in map(self._source.connection, self._source.broker_ids):
             if connection.version(ApiKey.LIST_CONFIG_RESOURCES) >= _LISTS_GROUPS_SINCE:
                 request = ListConfigResourcesRequest([config_resources.GROUP])
@@ -89,7 +98,8 @@ class GroupSettingsFollower:
 
     async def _follow(self, result: DescribeConfigsResult, *, is_share: bool) -> None:
         if result.error_code:
-            # A Kraft asks the coordinator for a group's presets. Waiting mends no other refusal.
+            # A source that is itself a Kraft cluster asks the group's coordinator for its presets, so a missing
+            # coordinator is temporary. Every other refusal is lasting.
             refused = refusal(result.error_code, needs="DescribeConfigs on the group")
             raise refused if result.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE else Failure(refused.message)
         group_id, wanted = result.resource_name, followed_group_settings(result.configs, is_share=is_share)
@@ -102,6 +112,7 @@ class GroupSettingsFollower:
             self._followed[group_id] = wanted.values
 
     def _changes(self, group_id: str, wanted: FollowedSettings, values_here: dict[str, _ValueHere]) -> dict[str, str]:
+        """Return the settings to write for a group, and warn of each different value that the group keeps instead."""
         earlier, changes = self._followed.get(group_id, {}), {}
         for key, value in wanted.values.items():
             here = values_here.get(key, _ValueHere(GROUP_CONFIGS[key].default, ConfigSource.DEFAULT))

@@ -1,8 +1,10 @@
-"""Copies the offsets of the source's groups, for the partitions that are mirrored.
+"""Copies the offsets that the source's groups have in the mirrored partitions.
 
-M4: an offset is capped at the end of the copy, so it passes no record that the group has not read, and the coordinator
-takes it only if it is ahead, and the group has neither members here nor an offset that was set here. What stays
-different is named. M3: an offset has no leader epoch; with the source's, a Java consumer would read nothing.
+Invariants:
+- M4: an offset is capped at the end of the copy, so that the group skips no record that it has not read. The
+  coordinator takes the offset only if it moves the group forward, and if the group has neither members in this cluster
+  nor an offset that was set here. The command reports the offsets that stay different.
+- M3: a copied offset has no leader epoch, because with the source's epoch a Java consumer would read nothing.
 """
 
 import asyncio
@@ -39,16 +41,20 @@ from wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGro
 GROUPS_AT_ONCE: Final = 100
 REFUSED_PAUSE_S: Final = 5.0
 MANY_GROUPS_SINCE: Final = 8
+"""The first version of OffsetFetch that can ask for several groups."""
 GROUP_NOT_EMPTY: Final = 40905
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 ALL_GROUPS: Final = "the groups"
 ALL_SETTINGS: Final = "the settings of groups"
 GUESSED: Final = -1
-"""In place of a sent offset: the source had none, and the partition has been dealt with."""
+"""The entry in `GroupCopier._sent` for a partition in which a share group has no start offset at the source.
+
+It means that the mirror has dealt with the partition, so that it guesses a start only once.
+"""
 _NEEDS: Final = "Describe on the group"
 
 _Entry = tuple[str, int, int, int, str]
-"""Topic, partition, error code, offset and metadata."""
+"""One partition in an answer of the source: topic, partition, error code, offset and metadata."""
 
 
 class SourceOffset(NamedTuple):
@@ -57,10 +63,13 @@ class SourceOffset(NamedTuple):
 
 
 class SourceGroup(NamedTuple):
+    """A group of the source, with its offsets in the mirrored partitions."""
+
     group_id: str
     is_stopped: bool
+    """Whether the group has no members at the source."""
     is_share: bool
-    """Its offsets are then the first unfinished ones."""
+    """Whether this is a share group. Each of its offsets is then the offset of the first unfinished job."""
     offsets: dict[Key, SourceOffset]
     unstarted: list[Key]
     """The partitions that a share group reads, and for which the source has stored no start offset."""
@@ -76,7 +85,7 @@ class GroupCopier:
         is_selected: Callable[[str], object],
     ) -> None:
         self.groups: dict[str, SourceGroup] = {}
-        """Those that read a mirrored partition, as of the last round."""
+        """The source's groups that read a mirrored partition, as the last round found them."""
         self._source = source
         self._target = target
         self._troubles = troubles
@@ -85,31 +94,39 @@ class GroupCopier:
         self._settings = GroupSettingsFollower(source, target, troubles, is_selected)
         self._differences = OffsetDifferences(troubles)
         self._sent: dict[str, dict[Key, int]] = {}
-        """By group, the last offsets that this cluster has taken or declined."""
+        """The offsets that were last sent to this cluster, by group, whether the cluster took them or not."""
         self._listed: list[str] = []
-        """All selected groups of the source, also those whose offsets it refuses to show."""
+        """The ids of all selected groups of the source, including groups whose offsets the source refuses to show."""
         self._due_s: dict[str, float] = {}
+        """When to try again each group whose offsets this cluster has refused."""
         self._failures: dict[str, Failure] = {}
-        """Of this round, by subject."""
+        """The failures of the current round, by the subject under which `Troubles` reports them."""
 
     def forget(self, topic: str) -> None:
-        """Call it when a topic is not mirrored any more: it may be deleted here, with its offsets."""
+        """Forget which offsets were sent for a topic that is not mirrored any more.
+
+        The topic may be deleted in this cluster, with its offsets. If it is then mirrored again, they must be sent
+        again.
+        """
         for sent in self._sent.values():
             for key in [key for key in sent if key[0] == topic]:
                 del sent[key]
 
     async def copy(self, *, is_last: bool = False) -> bool:
-        """One round; returns whether something has failed for a reason that may pass.
+        """Copy the groups' settings and offsets once. Returns whether something has failed for a temporary reason.
 
-        `is_last`: wait for the offsets that stopped groups have in open transactions.
+        With `is_last`, a stopped group that has offsets in an open transaction counts as such a failure, so that the
+        caller waits for these offsets. Groups that this cluster has refused lately are then tried again at once.
         """
         earlier, self._failures = self._failures, {}
         self.groups = await self._read_all(is_last=is_last)
         if not self._failures:
+            # The source has answered completely, so a group that is missing is really gone.
             self._sent = {name: sent for name, sent in self._sent.items() if name in self.groups}
         self._check_coordinators()
         now_s = time.monotonic()
         self._due_s = {} if is_last else {name: due_s for name, due_s in self._due_s.items() if due_s > now_s}
+        # A group that this round skips keeps its failure, which would otherwise be reported as ended.
         self._failures |= {subject: earlier[subject] for name in self._due_s if (subject := _subject(name)) in earlier}
         try:
             await self._settings.follow({name for name, group in self.groups.items() if group.is_share})
@@ -134,14 +151,15 @@ class GroupCopier:
 
     @property
     def _marks_own_offsets(self) -> bool:
+        """Whether this cluster is new enough to distinguish copied offsets from offsets that were set here."""
         return self._target.metadata_version >= SAFEGUARDS_METADATA_VERSION
 
     def share_groups(self) -> list[str]:
-        """Their names for a message."""
+        """Return the printable names of the share groups that have offsets in mirrored partitions."""
         return sorted(group_text(name) for name, group in self.groups.items() if group.is_share and group.offsets)
 
     def capped_groups(self) -> list[str]:
-        """The stopped groups that have read records which are not copied yet, for a message."""
+        """Return the printable names of the stopped groups that have read further at the source than the mirror has."""
         return sorted(
             group_text(name)
             for name, group in self.groups.items()
@@ -155,7 +173,11 @@ class GroupCopier:
     # ---- the source
 
     def _check_coordinators(self) -> None:
-        """No broker lists the groups of a partition without a leader. Only some users may see that."""
+        """Note a failure if a partition of the source's `__consumer_offsets` has no leader.
+
+        No broker lists the groups of such a partition, so they would be missed without any error. The check works only
+        if the mirror's user may describe that topic.
+        """
         topic = self._source.topics.get(OFFSETS_TOPIC)
         if topic is not None and any(one.broker_id not in self._source.broker_ids for one in topic.leaders):
             self._failures[ALL_GROUPS] = Failure("some have no coordinator at the source", ExitCode.UNAVAILABLE)
@@ -166,7 +188,7 @@ class GroupCopier:
         return {group.group_id: group for groups in by_broker for group in groups if group.offsets or group.unstarted}
 
     async def _settle_doubts(self) -> None:
-        """Read the source again, if a copied offset seems to be ahead of it."""
+        """Read the source's groups again if a copied offset seems ahead, to learn if its group was set back."""
         if self._differences.doubts:
             groups = await self._read_all(is_last=False)
             for name in list(self._differences.doubts):
@@ -175,7 +197,7 @@ class GroupCopier:
                     self._differences.settle_doubts(name, {key: there.offset for key, there in offsets.items()})
 
     async def _read(self, broker_id: int, *, is_last: bool) -> list[SourceGroup]:
-        """The groups that a broker coordinates."""
+        """Return the selected groups that a broker coordinates. After a failure, note it and return what was read."""
         found: list[SourceGroup] = []
         try:
             answer = await self._source.connection(broker_id).ask(ApiKey.LIST_GROUPS, ListGroupsRequest())
@@ -245,6 +267,8 @@ class GroupCopier:
         if not moves:
             return
         feeds = {key: self._feeds[key] for due in moves.values() for key in due}
+        # The source's offsets name their topics only by name. If a topic was deleted and created again, they belong to
+        # the new topic, and must not be applied to the copy of the old topic.
         ids = await self._source.topic_ids({topic for topic, _ in feeds})  # offsets name their topics
         same = {
             key for key, feed in feeds.items() if ids.get(feed.topic) == feed.topic_id and self._feeds.get(key) is feed
@@ -257,7 +281,10 @@ class GroupCopier:
         )
 
     def _changed(self, group: SourceGroup) -> dict[Key, SourceOffset]:
-        """The capped offsets that this cluster has not got yet. A lower one is sent too, to learn of the difference."""
+        """Return the group's offsets, capped at the ends of the copies, that differ from what was last sent.
+
+        An offset that has moved back is included too. The cluster declines it, and its answer reveals the difference.
+        """
         sent, changed = self._sent.get(group.group_id, {}), {}
         for key, there in group.offsets.items():
             if there.offset != sent.get(key) and (feed := self._feeds.get(key)) is not None:
@@ -267,10 +294,11 @@ class GroupCopier:
         return changed
 
     def _guesses(self, group: SourceGroup) -> dict[Key, SourceOffset]:
-        """Where a share group begins in the partitions for which the source has no start offset (M5).
+        """Return start offsets for a share group in the partitions for which the source has stored none (M5).
 
-        Kafka stores none until the group has finished a job there. With `latest` the best guess is the present end:
-        left to its first worker here, the group would skip all jobs that come until then.
+        Kafka stores no start offset until the group has finished a job in the partition. With
+        `share.auto.offset.reset=latest`, the best guess is the present end of the copy. If the choice were left to the
+        group's first worker in this cluster, the group would skip all jobs that arrive until then.
         """
         if not group.unstarted or ALL_SETTINGS in self._failures:
             return {}
@@ -282,12 +310,14 @@ class GroupCopier:
         }
         if self._marks_own_offsets and start in ("latest", "earliest"):
             return {key: SourceOffset(copy.end_offset if start == "latest" else 0, "") for key, copy in mirrors.items()}
-        if start in (None, "latest"):  # with the others, the first worker begins here as it would at the source
+        # Any other setting needs no warning, because the first worker then begins where it would at the source.
+        if start in (None, "latest"):
             self._differences.name_unstarted(group.group_id, mirrors, f"by {SHARE_START} when its first worker comes")
         sent.update(dict.fromkeys(mirrors, GUESSED))
         return {}
 
     async def _commit(self, group: SourceGroup, offsets: Mapping[Key, SourceOffset]) -> None:
+        """Send a group's offsets to this cluster, and report those that stay different. Failures are only noted."""
         group_id, kept = group.group_id, dict[Key, KeptOffset]()
         sent: dict[Key, int] = {}
         try:
@@ -307,7 +337,7 @@ class GroupCopier:
         self._name_differences(group, kept, guesses)
 
     async def _send(self, group: SourceGroup, offsets: Sequence[tuple[Key, SourceOffset]]) -> dict[Key, KeptOffset]:
-        """Returns the offsets that the group keeps instead."""
+        """Send one request with offsets of a group. Returns the offsets that the group keeps in place of these."""
         if not self._marks_own_offsets:
             self._troubles.warn_once(
                 "this cluster does not mark the offsets that were set here, so a group that was set back "
@@ -363,7 +393,7 @@ def _is_share(group: ListedGroup) -> bool:
 
 
 def _only_forward_call(group: SourceGroup, offsets: Iterable[tuple[Key, SourceOffset]]) -> Call[object]:
-    """The path and the body for a cluster before metadata version 5."""
+    """Return the call that moves a group's offsets forward in a cluster before metadata version 5."""
     if group.is_share:
         partitions: list[RestoredPartition] = [
             {"topic_name": key[0], "partition_id": key[1], "next_offset": one.offset} for key, one in offsets

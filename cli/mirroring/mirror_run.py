@@ -1,7 +1,8 @@
 """One run of the mirror: starts a feed for each partition and a fetcher for each broker, and follows the source.
 
-It runs until it is stopped, or until each partition has reached the end that it first saw. A trouble holds up only its
-subject. A bug in any task ends the command.
+A run lasts until it is stopped. With `--once` or in a promotion, it ends when each partition has reached the end that
+the run first saw. A failure holds up only the partition, topic or group that it concerns. A bug in any task ends the
+command.
 """
 
 import asyncio
@@ -39,10 +40,10 @@ METADATA: Final = "the leaders"
 TOPICS: Final = "the topics"
 SCHEMAS: Final = "the schemas"
 LOSSES_MAX: Final = 100
-"""How many of the last losses a document lists."""
+"""How many ranges of lost offsets the JSON output lists. It lists the latest ranges."""
 
 Step = Callable[[], Awaitable[object]]
-"""It raises Failure, or returns whether it must be repeated."""
+"""A piece of the mirror's work that can be repeated. It raises Failure, or returns true if it is not yet complete."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -53,19 +54,19 @@ class MirrorChoices:
     is_group_selected: Callable[[str], object]
     replication_factor: int | None = None
     stops: bool = False
-    """Whether to stop at the ends that it first sees."""
+    """Whether the run ends when each partition has reached the end that the run first saw at the source."""
     evens_ends: bool = False
-    """Whether each log must then end here at exactly that offset."""
+    """Whether each local log must finally end at exactly the same offset as the source's log, as a promotion needs."""
     copies_acls: bool = False
     registry: tuple[HttpClient, str] | None = None
-    """The client of a schema registry, and the path before its routes."""
+    """The client of the schema registry to copy, and the path that comes before the registry's routes."""
     timeout_s: float
-    """How long a run that stops waits without any progress."""
+    """How long a run with `stops` waits without any progress before it gives up."""
 
 
 class MirrorRun:
     def __init__(self, source: Source, target: Target, progress: MirrorProgress, choices: MirrorChoices) -> None:
-        """`source` has been refreshed."""
+        """The caller must have called `source.refresh`, so that the source's brokers and topics are known."""
         self.source = source
         self.target = target
         self.troubles = troubles = Troubles(progress.warn, progress.notice)
@@ -104,7 +105,10 @@ class MirrorRun:
         self._bug: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def supervise(self, work: Coroutine[Any, Any, None]) -> None:
-        """Run `work` beside the tasks of the mirror, and end them with it."""
+        """Run `work` beside the mirror's background tasks, and cancel these tasks when `work` ends.
+
+        Raises the exception of `work`, or of the first background task that fails.
+        """
         main = self._tasks.start(work, "mirror", may_raise=(Exception,))
         self._start(self._follow_leaders())
         self._start(self._every(SHOW_S, self._show))
@@ -124,7 +128,7 @@ class MirrorRun:
     # ---- a run without an end
 
     async def run_on(self) -> None:
-        """The first attempt at ACLs and schemas comes before any record."""
+        """Follow the source until the task is cancelled. The first attempt at ACLs and schemas precedes any record."""
         for subject, step in self._steps.items():
             await self._attempt(subject, step)
             self._start(
@@ -146,7 +150,10 @@ class MirrorRun:
             await asyncio.sleep(max(due_s - self._now_s(), interval_s / 4))
 
     async def _attempt(self, subject: str, step: Step) -> bool:
-        """Returns whether to try again: the step has returned that, or failed for a reason that may pass."""
+        """Run a step once, and note or clear the trouble of `subject`.
+
+        Returns whether to try again, because the step is incomplete or has failed for a temporary reason.
+        """
         try:
             is_incomplete = await step()
         except Failure as failure:
@@ -158,22 +165,27 @@ class MirrorRun:
     # ---- a run that stops
 
     async def _complete(self, subject: str, step: Step) -> None:
-        """Repeat a step while that may help, at most for the timeout."""
+        """Repeat a step until it is complete, fails for a lasting reason, or has used up the timeout."""
         deadline_s, backoff = self._now_s() + self._choices.timeout_s, new_backoff()
         while await self._attempt(subject, step) and self._now_s() < deadline_s:
             self._context.leaders_are_stale.set()
             await backoff.pause()
 
     async def copy_once(self) -> None:
-        """As `run_on`, with the groups' offsets after the records. What is missing afterwards has a trouble."""
+        """Copy all that the source has now: first ACLs and schemas, then the records, then the groups' offsets.
+
+        What could not be copied raises no exception. The caller finds it in `troubles`.
+        """
         for subject, step in self._steps.items():
             await self._complete(subject, step)
         await name_broker_settings(self.source, self.target, self.troubles)
         await self._copy_to_ends()
-        if SCHEMAS in self._steps:  # again, for the last records
+        # The schemas are copied again, because the last records may use schemas that were registered meanwhile.
+        if SCHEMAS in self._steps:
             await self._complete(SCHEMAS, self._steps[SCHEMAS])
         await self._complete("the offsets", partial(self.groups.copy, is_last=True))
-        if self.troubles.may_pass(METADATA):  # its effects have their own troubles
+        # A failed refresh of the leaders does not make the copy incomplete. What it held up has its own trouble.
+        if self.troubles.may_pass(METADATA):
             self.troubles.clear(METADATA, goes_on=False)
         if capped := self.groups.capped_groups():
             self._progress.warn(
@@ -186,6 +198,7 @@ class MirrorRun:
             )
 
     async def _copy_to_ends(self) -> None:
+        """Mirror the topics that are selected now, and wait until each partition reaches its goal or is given up."""
         wanted = self.topics.selected()
 
         def still_wanted() -> Awaitable[bool]:
@@ -211,12 +224,13 @@ class MirrorRun:
             await asyncio.sleep(LOOK_S * (1 + len(self.feeds) / 200))
 
     def _has_ended(self, feed: PartitionFeed) -> bool:
+        """Whether the feed has nothing more to do. A feed with a lasting trouble is stopped by this call."""
         if any(self.troubles.needs_operator(feed.name, side=side) for side in (HERE, AT_SOURCE)):
             feed.is_stopped = True
         return (feed.has_read_all or feed.is_stopped) and feed.is_idle
 
     def _reach(self) -> tuple[int, int]:
-        """A value that changes with any progress."""
+        """Return a value that changes whenever a partition is confirmed by the source, fetched further or written."""
         mirrors = [feed.mirror for feed in self.feeds.values() if feed.mirror and feed.mirror.stable_offset is not None]
         return len(mirrors), sum(one.position + one.end_offset for one in mirrors)
 
@@ -258,7 +272,10 @@ class MirrorRun:
         return topic.leaders[feed.partition]
 
     def _fetcher_of(self, feed: PartitionFeed) -> Fetcher:
-        """Partitions without a leader have a fetcher too, all of whose attempts fail."""
+        """Return the fetcher for the partition's leader at the source, and start that fetcher if it is new.
+
+        The partitions without a leader share a fetcher too. All its attempts fail, which reports them as troubles.
+        """
         broker_id = feed.leader.broker_id
         if broker_id not in self._fetchers:
             self._fetchers[broker_id] = Fetcher(self._context, broker_id)
@@ -266,6 +283,7 @@ class MirrorRun:
         return self._fetchers[broker_id]
 
     async def _follow_leaders(self) -> None:
+        """Refresh the source's metadata regularly and after failures, and give each feed to its leader's fetcher."""
         are_stale = self._context.leaders_are_stale
         while True:
             await asyncio.sleep(LEADERS_S)
@@ -294,6 +312,7 @@ class MirrorRun:
         self._progress.show(self._totals.size_bytes, self.facts)
 
     def facts(self) -> dict[str, Any]:
+        """Return the run's progress, for the status line, the summary and the JSON output."""
         lags = [None if feed.mirror is None else feed.mirror.lag for feed in self.feeds.values() if not feed.is_stopped]
         return {
             "time": time_text(time.time_ns() // 1_000_000),

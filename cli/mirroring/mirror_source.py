@@ -1,4 +1,7 @@
-"""The value of `mirror.source` in a mirrored topic: `CLUSTER_ID:TOPIC_ID` of the source. A restore's has more parts."""
+"""Builds and parses the setting `mirror.source` of a mirrored topic, which is the source's `CLUSTER_ID:TOPIC_ID`.
+
+A topic that is being restored has the same setting, with values that `cli/copying/topic_restore.py` builds.
+"""
 
 import re
 from typing import Final
@@ -11,6 +14,6 @@ def mirror_source_text(cluster_id: str, topic_id: str) -> str:
 
 
 def mirrored_cluster_id(mirror_source: str) -> str | None:
-    """The id of the source; None if the value is not a mirror's."""
+    """Return the source cluster's id from a value of `mirror.source`, or None if the value has another form."""
     found = _OF_A_MIRROR.fullmatch(mirror_source)
     return None if found is None else found[1]

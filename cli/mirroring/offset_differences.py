@@ -1,7 +1,7 @@
-"""Says where a group's offsets stay different from those at the source, and what an operator can do about it (M4).
+"""Reports groups whose offsets in this cluster stay different from the source's, with advice for the operator (M4).
 
-Each kind of difference is printed once for a group, with one partition as an example: a group that runs on either side
-has new offsets every second.
+Each kind of difference is printed only once for a group, with one partition as an example, because a group that runs on
+either side has new offsets every second.
 """
 
 import shlex
@@ -24,12 +24,14 @@ class Difference(NamedTuple):
 
 
 class Kind(Enum):
+    """The reasons why a group's offset in this cluster stays different from its offset at the source."""
+
     BEHIND = auto()
-    """The group has set the offset here, as for a replay."""
+    """The offset was set in this cluster and is behind the source's offset, for example for a replay."""
     GONE_ON = auto()
-    """The group has set the offset here, beyond the source's: the usual state after it has moved."""
+    """The offset was set in this cluster and is ahead of the source's. That is usual after a group has moved."""
     REWOUND = auto()
-    """The offset here is a copy, and the group has been set back at the source since."""
+    """The offset was copied from the source, and the group was later set back at the source."""
 
 
 class OffsetDifferences:
@@ -38,13 +40,18 @@ class OffsetDifferences:
         self._named: set[tuple[str, Kind]] = set()
         self._gone_on: list[str] = []
         self.doubts: dict[str, dict[Key, int]] = {}
-        """By group, the copied offsets that are ahead of the source's as it was last read.
+        """The copied offsets that are ahead of what was last read at the source, by group and partition.
 
-        That proves no rewind yet: a second mirror may have read the source later. `settle_doubts` decides.
+        That does not prove that the group was set back, because a second mirror may have read the source later than
+        this mirror did. `settle_doubts` decides after another reading.
         """
 
     def note(self, group_id: str, differences: Sequence[Difference], *, are_own: bool) -> None:
-        """`are_own`: whether the group has set these offsets here."""
+        """Take the partitions in which a group has kept its own offset instead of the source's, and report them.
+
+        `are_own` is true if the offsets were set in this cluster, and false if they are earlier copies. Copies that are
+        ahead of the source are only added to `doubts`.
+        """
         ahead = {key: here for key, here, there in differences if here > there}
         if not are_own:
             if ahead and (group_id, Kind.REWOUND) not in self._named:
@@ -57,7 +64,10 @@ class OffsetDifferences:
             self._gone_on.append(group_text(group_id))
 
     def settle_doubts(self, group_id: str, offsets_there: Mapping[Key, int]) -> None:
-        """Take the group's offsets from a reading of the source that began after the doubts arose."""
+        """Warn that the group was set back at the source, if its offsets in `doubts` are still ahead of the source.
+
+        `offsets_there` must come from a reading of the source that began after the doubts arose.
+        """
         rewound = [
             Difference(key, here, offsets_there[key])
             for key, here in self.doubts.pop(group_id).items()
@@ -67,13 +77,17 @@ class OffsetDifferences:
             self._warn(group_id, "was set back at the source, but not here, where it would skip records", rewound)
 
     def end_round(self) -> None:
+        """Print one notice for all groups that this round has newly found to be reading on in this cluster."""
         if self._gone_on:
             names = names_text(sorted(self._gone_on))
             self._troubles.notice_once(f"These groups have gone on here, and stay ahead of the source: {names}.")
             self._gone_on.clear()
 
     def name_unstarted(self, group_id: str, keys: Iterable[Key], beginning: str) -> None:
-        """Name the partitions in which a share group may skip jobs; `beginning` says where it begins here."""
+        """Warn that a share group may skip jobs in these partitions, because the source has no start offset for them.
+
+        `beginning` is the part of the message that says where the group begins in this cluster.
+        """
         if keys := sorted(keys):
             (topic, index), name = keys[0], group_text(group_id)
             partitions = names_text([f"{topic}-{index}" for topic, index in keys])
@@ -98,5 +112,5 @@ class OffsetDifferences:
 
 
 def _argument(group_id: str) -> str:
-    """The name for a shell, or a placeholder if it can't be shown as it is."""
+    """Return the group's name quoted for a shell, or the placeholder GROUP if it is empty, long or unprintable."""
     return shlex.quote(group_id) if group_text(group_id) == group_id else "GROUP"

@@ -1,11 +1,13 @@
-"""What to fetch from one partition of the source, and what to write here (pure).
+"""Decides what to fetch from one partition of the source, and what to write to its copy in this cluster. Pure.
 
-It begins at the end of the log here, and is replaced whenever that end is in doubt, so the mirror needs no state.
+A `PartitionMirror` begins at the end of the local log, and is replaced whenever that end is in doubt. So the command
+needs no stored state.
+
 Invariants:
-- M1: each offset between `end_offset` and `position` is in the queue, or has no committed record at the source, or was
-  reported as lost or malformed. Nothing is queued before the source has shown that it continues the copy.
-- M3: what is queued has no producer; the leader here stamps its own epoch.
-- M4: a group's offset is capped at `end_offset`, which all in-sync replicas have.
+- M1: each offset between `end_offset` and `position` is queued for writing, or has no committed record at the source,
+  or was reported as lost or malformed. Nothing is queued until the source has shown that its log continues the copy.
+- M3: queued batches have no producer id, and this cluster's leader stamps them with its own leader epoch.
+- M4: a group's offset is capped at `end_offset`, up to which all in-sync replicas have the log.
 """
 
 from collections import deque
@@ -27,17 +29,17 @@ START_AGAIN: Final = "Nothing was deleted here; to copy the topic again, delete 
 
 
 class StoppedError(Exception):
-    """The partition can't be mirrored any further; the text says where and why."""
+    """The partition can't be mirrored any further. The message says at which offset, and why."""
 
 
 class Fingerprint(NamedTuple):
-    """What shows whether two logs have the same batch."""
+    """The facts about a batch that are compared to decide whether two logs have the same batch."""
 
     base_offset: int
     next_offset: int
     is_marker: bool
     crc: int | None
-    """Without its producer; None if compaction has changed the batch."""
+    """The CRC that the batch has without its producer id, or None if compaction has changed the batch."""
 
     @classmethod
     def of(cls, batch: RecordBatch) -> "Fingerprint":
@@ -47,6 +49,8 @@ class Fingerprint(NamedTuple):
 
 
 class Append(NamedTuple):
+    """A write that appends batches of the source, at their own offsets and without their producer ids."""
+
     batches: bytearray
     base_offset: int
     end_offset: int
@@ -55,12 +59,14 @@ class Append(NamedTuple):
 
 
 class EndAt(NamedTuple):
-    """Let the log end here, with a marker that readers skip."""
+    """A write that extends the log to `end_offset`, with a marker that readers skip."""
 
     end_offset: int
 
 
 class StartAt(NamedTuple):
+    """A write that deletes the records below `start_offset`, because the source has deleted them."""
+
     start_offset: int
 
 
@@ -68,20 +74,25 @@ Write = Append | EndAt | StartAt
 
 
 class PartitionMirror:
+    """Turns the source's fetch answers for one partition into a queue of writes for this cluster."""
+
     def __init__(self, *, start_offset: int, end_offset: int, last: Fingerprint | None) -> None:
-        """The log here, which is committed up to its end, and the batch before the end if there is one."""
+        """Begin at the end of the local log, which must be committed up to `end_offset`.
+
+        `last` describes the log's last batch, if it has one. The source must confirm that batch before copying goes on.
+        """
         self.start_offset = start_offset
         self.end_offset = end_offset
         self.position = end_offset
         """The next offset to read at the source."""
         self.last_epoch: int = NO_EPOCH
-        """The source's leader epoch of the batch before `position`."""
+        """The source's leader epoch of the batch before `position`. Fetches name it to detect a truncation."""
         self.queued_bytes = 0
-        """With those of the append that is under way."""
+        """The size of the queued appends, including the append that is being written."""
         self.stable_offset: int | None = None
-        """The source's last stable offset, once it has shown that it continues the copy."""
+        """The source's last stable offset, or None until the source has shown that its log continues the copy."""
         self.needs_bounds = False
-        """Whether the source's log may begin or end elsewhere than expected: call `on_bounds`."""
+        """Whether the caller must read the source's earliest and latest offset, and pass them to `on_bounds`."""
         self._unconfirmed = last
         self._source_start = 0
         self._source_end = 0
@@ -91,10 +102,15 @@ class PartitionMirror:
 
     @property
     def fetch_offset(self) -> int:
+        """The offset to fetch next. It is one below `position` until the last copied batch has been compared."""
         return self.position if self._unconfirmed is None else self.position - 1
 
     def on_fetch(self, data: PartitionData, *, goal: int | None = None) -> None:
-        """Take the answer to a fetch of committed records at `fetch_offset`, up to `goal`. Raises StoppedError."""
+        """Queue the new committed batches from the answer to a fetch at `fetch_offset`.
+
+        Batches that begin at `goal` or later are ignored. Raises StoppedError if the source's log has diverged from the
+        copy, or if its next batch can't be copied.
+        """
         if (diverging := data.diverging_epoch).end_offset >= 0:
             offset = min(diverging.end_offset, self.position - 1)
             raise self._diverged(f"has other records than were copied, from offset {offset} or earlier on")
@@ -121,21 +137,26 @@ class PartitionMirror:
             self.position = max(self.position, goal)
 
     def on_bounds(self, start_offset: int, end_offset: int) -> range:
-        """Take the source's earliest and latest offset; returns the offsets that it has deleted before they were read.
+        """Take the source's earliest and latest offset, and skip ahead to the earliest if the copy is behind it.
 
-        Raises StoppedError.
+        Returns the offsets that the source deleted before they were copied. Raises StoppedError if the source's log
+        ends before `position`.
         """
         self.needs_bounds = False
         if end_offset < self.position:
             raise self._diverged(f"ends at offset {end_offset}, but was copied up to {self.position}")
         self._source_start, self._source_end = start_offset, end_offset
+        # A new copy begins wherever the source begins, so it has lost nothing.
         lost = range(self.position, start_offset) if self.position else range(0)
         if start_offset >= self.position:
             self.position, self.last_epoch, self._unconfirmed = start_offset, NO_EPOCH, None
         return lost
 
     def _intact_batches(self, buffer: Buffer, stable_offset: int) -> list[RecordBatch]:
-        """The whole batches below the last stable offset; the first one that can't be copied stops the partition."""
+        """Return the whole batches below the last stable offset, up to the first batch that is damaged or too old.
+
+        Raises StoppedError for such a batch only when all intact batches before it have been read.
+        """
         batches: list[RecordBatch] = []
         reason = None
         try:
@@ -154,12 +175,17 @@ class PartitionMirror:
         return batches
 
     def _confirm(self, last: Fingerprint, batches: list[RecordBatch], committed: list[RecordBatch]) -> bool:
-        """Compare the last batch here with the source's, if it has sent that one or a later one."""
+        """Compare the last copied batch with the source's batch at that offset. Raises StoppedError if they differ.
+
+        Returns False if the answer does not reach that offset, so that the next answer must be checked again.
+        """
         theirs = next((one for one in batches if one.next_offset >= last.next_offset), None)
         if theirs is None:
             return False
         if theirs.base_offset < last.next_offset and theirs.record_count:  # else compaction has removed it
             is_committed = any(one.position == theirs.position for one in committed)
+            # The mirror copies no marker, aborted batch or malformed batch. If the copy ends at such a batch of the
+            # source, it must end with a marker of its own.
             is_left_out = not is_committed or (last.is_marker and malformed_reason(theirs) is not None)
             if not (last.is_marker if is_left_out else _is_same(last, Fingerprint.of(theirs))):
                 raise self._diverged(
@@ -182,6 +208,7 @@ class PartitionMirror:
             self.position, self.last_epoch = last.next_offset, last.partition_leader_epoch
 
     def _diverged(self, finding: str) -> StoppedError:
+        """Drop the queued writes, and return the error for a source whose log differs from the copy."""
         self.stable_offset = None
         self._queue.clear()
         self.queued_bytes = 0
@@ -190,9 +217,10 @@ class PartitionMirror:
     # ---- this cluster
 
     def next_write(self, *, evens_end_at: int | None = None) -> Write | None:
-        """What to write at `end_offset`; pass it to `on_written`, or drop this object.
+        """Return the next write to the local log, or None if there is nothing to write.
 
-        `evens_end_at`: the source's final end, at which the log must end here too.
+        After the write has succeeded, pass it to `on_written`. After a failure, drop this object. A promotion passes
+        the source's final end as `evens_end_at`, because the local log must then end at the same offset.
         """
         if self.stable_offset is None:
             return None
@@ -200,7 +228,9 @@ class PartitionMirror:
         if self.start_offset < min(start, self.end_offset):
             return StartAt(min(start, self.end_offset))
         if self.end_offset < start and self._has_no_record_at(start):
-            return EndAt(start)  # a group that waits there would else be before the start, later
+            # Otherwise a group that waits at the source's start would be capped at the lower end of this log. It would
+            # be out of range later, when the start of this log moves up.
+            return EndAt(start)
         if self._queue:
             return self._join_queued()
         if evens_end_at is not None and self.end_offset < evens_end_at <= self.position:
@@ -208,13 +238,13 @@ class PartitionMirror:
         return None
 
     def _has_no_record_at(self, offset: int) -> bool:
-        """Whether it is known that no batch to copy begins at the offset or before it."""
+        """Whether the source is known to have no uncopied batch that begins at or before `offset`."""
         if self._queue:
             return self._queue[0].base_offset > offset
         return self.position > offset or self.position == offset == self._source_end
 
     def _join_queued(self) -> Append:
-        """Join the first appends of the queue into one, which stays in it until it is written."""
+        """Join the first queued appends into one append, and return it. It stays queued until `on_written`."""
         first = self._queue.popleft()
         parts, size_bytes = [first.batches], len(first.batches)
         while self._queue:
@@ -244,13 +274,16 @@ class PartitionMirror:
 
     @property
     def lag(self) -> int | None:
-        """How many offsets below the source's last stable one are not copied yet; None while that is not known."""
+        """The number of offsets below the source's last stable offset that are not copied yet, or None if unknown."""
         if self.stable_offset is None:
             return None
         return max(0, self.stable_offset - (self._queue[0].base_offset if self._queue else self.position))
 
     def capped(self, group_offset: int) -> int | None:
-        """The offset to commit here for a group's offset at the source; None while the copy is not confirmed."""
+        """Return a group's offset at the source, lowered to the end of the copy if it is beyond that end (M4).
+
+        Returns None until the source has shown that its log continues the copy.
+        """
         return None if self.stable_offset is None else min(group_offset, self.end_offset)
 
 

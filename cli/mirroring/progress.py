@@ -1,4 +1,4 @@
-"""How far a mirror is: on a terminal in one line, and with `--format ndjson` in a document every few seconds."""
+"""Shows a mirror's progress: as a status line on a terminal, and every few seconds as JSON with `--format ndjson`."""
 
 import time
 from collections import deque
@@ -19,7 +19,7 @@ Facts = Mapping[str, Any]
 
 
 class MirrorProgress:
-    """All output of a running mirror. Texts may have names and messages of the source."""
+    """Prints all output of a running mirror. It escapes texts, because they may have names that the source chose."""
 
     def __init__(self, invocation: Invocation) -> None:
         self.line = StatusLine(invocation)
@@ -32,11 +32,12 @@ class MirrorProgress:
         self._invocation.notice(printable(text))
 
     def warn(self, text: str) -> None:
-        """Printed also with --quiet."""
+        """Print a warning on stderr, even with --quiet."""
         self.line.clear()
         click.echo(f"kraft: {printable(text)}", err=True)
 
     def show(self, size_bytes: int, read_facts: Callable[[], Facts]) -> None:
+        """Record the total of copied bytes for the rate, and print the status line or a document if either is due."""
         now_s = time.monotonic()
         self._samples.append((now_s, size_bytes))
         if self._invocation.format == "ndjson" and now_s >= self._document_due_s:

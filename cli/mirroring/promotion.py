@@ -1,7 +1,8 @@
-"""Makes mirrors ordinary topics: checks that the source is quiet, copies the rest, and deletes `mirror.source` (M2).
+"""Promotes mirrors to ordinary, writable topics (M2).
 
-Nothing is promoted unless every named topic ends here exactly where it ends at the source. Each step can be repeated,
-and a mirror may run meanwhile.
+A promotion checks that the source is no longer written to, copies the remaining records, and deletes the setting
+`mirror.source`. Nothing is promoted unless every named topic ends at exactly the same offsets as at the source. Each
+step can be repeated, and `kraft mirror` may keep running meanwhile.
 """
 
 import asyncio
@@ -29,8 +30,9 @@ from metadata.topic_configs import MIRROR_SOURCE
 from wire.messages.list_offsets import LATEST_TIMESTAMP
 
 QUIET_S: Final = 2.0
+"""For how long the source's partitions must not grow before the last records are copied."""
 OPENING_S: Final = 3.0
-"""How long to wait until the leaders know of a promotion."""
+"""The longest wait for this cluster's leaders to learn that a topic is promoted."""
 PATTERN_SHOWN_MAX: Final = 400
 NOT_PROMOTED: Final = "nothing was promoted"
 
@@ -43,7 +45,7 @@ class _Ends(NamedTuple):
 
 
 async def find_topics(target: Target, names: Sequence[str]) -> dict[str, TopicData]:
-    """The topics here; raises Failure if one is missing or is being restored."""
+    """Return this cluster's description of each named topic. Raises Failure if a topic is missing or being restored."""
 
     def read(client: HttpClient) -> dict[str, TopicData]:
         return {name: client.api.get_topic(name) for name in names}
@@ -59,15 +61,17 @@ async def find_topics(target: Target, names: Sequence[str]) -> dict[str, TopicDa
 async def catch_up(
     run: MirrorRun, rows: Mapping[str, TopicData], *, timeout_s: float, group_pattern: re.Pattern[str] | None
 ) -> None:
-    """Return when these topics are complete, with their groups' offsets; raises Failure.
+    """Check that the source is quiet, and copy the remaining records of these topics and the offsets of their groups.
 
-    `group_pattern` is the user's --groups, for the advice about groups that can't be copied.
+    Raises Failure unless the copies are complete. `group_pattern` is the value of --groups, which is needed only for
+    the advice about groups that can't be copied.
     """
     _check_sources(run, rows)
     first = await _read_ends(run.source, list(rows), timeout_s)
     await _check_writable(run.target, [name for name, row in rows.items() if "mirror_source" not in row], first)
     if not any("mirror_source" in row for row in rows.values()):
         return
+    # Comparing the ends with themselves finds open transactions, without the wait.
     _check_quiet(first, first)
     await asyncio.sleep(QUIET_S)
     _check_quiet(first, await _read_ends(run.source, list(rows), timeout_s))
@@ -90,7 +94,11 @@ async def catch_up(
 
 
 def _advice_on_groups(group_ids: Sequence[str], given: re.Pattern[str] | None) -> str:
-    """How to promote without these groups, which can't be copied, and still without those that `given` leaves out."""
+    """Return advice with a pattern for --groups that leaves out these groups, which can't be copied.
+
+    The pattern also leaves out what `given`, the operator's own pattern, leaves out. Without groups the advice is
+    empty.
+    """
     if not group_ids:
         return ""
     selected = "(?s:.*)" if given is None else f"(?:{given.pattern})"
@@ -102,6 +110,7 @@ def _advice_on_groups(group_ids: Sequence[str], given: re.Pattern[str] | None) -
 
 
 def _check_sources(run: MirrorRun, rows: Mapping[str, TopicData]) -> None:
+    """Raise Failure if one of the mirrors is not a copy of the topic that has its name at this source now."""
     for name, row in rows.items():
         there, mirror_source = run.source.topics.get(name), row.get("mirror_source")
         if mirror_source is None or (there is not None and mirror_source == run.topics.mirror_source_of(there)):
@@ -117,7 +126,10 @@ def _check_sources(run: MirrorRun, rows: Mapping[str, TopicData]) -> None:
 
 
 async def _check_writable(target: Target, names: Sequence[str], ends: Mapping[Key, _Ends]) -> None:
-    """A topic that is no mirror counts as promoted before, unless it plainly lacks records of the source."""
+    """Raise Failure if one of these topics, which are not mirrors, ends earlier in this cluster than at the source.
+
+    Otherwise such a topic counts as already promoted, so that the command can be repeated.
+    """
     for name in names:
         rows = await target.call(partial(list_partitions, topic=name))
         here = {row["partition_id"]: row["high_watermark"] for row in rows}
@@ -131,6 +143,7 @@ async def _check_writable(target: Target, names: Sequence[str], ends: Mapping[Ke
 
 
 def _check_quiet(first: Mapping[Key, _Ends], now: Mapping[Key, _Ends]) -> None:
+    """Raise Failure if the source's partitions have changed between two readings, or have an open transaction."""
     lines = []
     for (topic, index), ends in now.items():
         if (topic, index) not in first:
@@ -146,7 +159,7 @@ def _check_quiet(first: Mapping[Key, _Ends], now: Mapping[Key, _Ends]) -> None:
 
 
 async def _read_ends(source: Source, names: Sequence[str], timeout_s: float) -> dict[Key, _Ends]:
-    """The ends of all partitions of these topics at the source; waits for its elections."""
+    """Return the source's end offsets of all partitions of these topics, waiting up to `timeout_s` for leaders."""
     deadline_s, backoff = time.monotonic() + timeout_s, new_backoff()
     while True:
         try:
@@ -179,7 +192,10 @@ async def _ask_leaders(source: Source, names: Sequence[str]) -> dict[Key, _Ends]
 
 
 async def open_topic(target: Target, row: TopicData) -> None:
-    """Delete `mirror.source`, and wait until the leaders know it: producers do not repeat a refused write."""
+    """Make a mirror writable by deleting its `mirror.source`, and wait briefly until its leaders know that.
+
+    The wait is needed because a leader that does not know yet refuses writes, and producers do not retry that error.
+    """
     name = row["topic_name"]
     change: AlteredConfigs = {"data": [{"name": MIRROR_SOURCE, "operation": "DELETE"}]}
     await target.call(lambda client: client.api.using(patient=True).update_topic_config_batch(name, change))
@@ -192,6 +208,7 @@ async def open_topic(target: Target, row: TopicData) -> None:
 
 
 async def _until_copies_are_refused(partition: TargetPartition) -> None:
+    """Wait until the partition's leader refuses the mirror's writes, which shows that it knows of the promotion."""
     with contextlib.suppress(Failure):
         while True:
             with contextlib.suppress(ExpectedOffsetError):

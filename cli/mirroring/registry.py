@@ -1,7 +1,8 @@
-"""Copies a schema registry with its ids, so that mirrored records stay readable. It only adds.
+"""Copies a schema registry with its ids, so that the mirrored records stay readable. It never deletes anything.
 
-Reading a registry takes a request for each version. So a round first asks whether there is a new subject, or a schema
-with the next id, and reads all only then, or after a while for other changes.
+Reading a whole registry takes a request for each version. So a round first asks whether the subjects have changed, or
+whether a schema has the next id, and reads everything only then. It also does so from time to time, to find other
+changes.
 """
 
 import asyncio
@@ -22,12 +23,15 @@ from kraft_log.core.session import CALLS
 
 READ_EVERY_S: Final = 60.0
 REST_FACTOR: Final = 20
-"""A large registry is read less often: it rests for so many times as long as it took."""
+"""The next routine reading waits this many times as long as the last took, so a large registry is read less often."""
 
 
 class RegistryCopier:
     def __init__(self, registry: tuple[HttpClient, str], target: Target, troubles: Troubles, *, follows: bool) -> None:
-        """`registry`: its client, and the path before its routes. Unless it `follows`, each round reads all."""
+        """`registry` is the registry's client and the path before its routes.
+
+        With `follows`, a round first checks whether the registry has changed. Without it, each round reads everything.
+        """
         self._client, self._base = registry
         self._target = target
         self._troubles = troubles
@@ -36,10 +40,10 @@ class RegistryCopier:
         self._next_id = 1
         self._due_s = 0.0
         self._refusal: Failure | None = None
-        """Why this cluster has refused what was read last."""
+        """The failure of the last import, which `copy` raises again until the registry is read the next time."""
 
     async def copy(self) -> None:
-        """Raises Failure."""
+        """Import the source's registry into this cluster if it may have changed. Raises Failure."""
         try:
             foreign = await asyncio.to_thread(self._read_if_changed)
         except Failure as failure:
@@ -55,7 +59,7 @@ class RegistryCopier:
             raise self._refusal.with_traceback(None)
 
     def _explain(self, failure: Failure) -> str:
-        """The client's own advice is for this cluster."""
+        """Return the message for a failure at the source's registry, without the advice that is meant for Kraft."""
         if isinstance(failure, RequestFailure) and failure.status == HTTPStatus.UNAUTHORIZED:
             return f"{self._client.server} refuses the login: see basic.auth.user.info in --from-config"
         return failure.problem
@@ -81,7 +85,8 @@ class RegistryCopier:
             if failure.status in {HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN}:
                 return False
             raise
-        self._next_id += 1  # also if no subject that the user may see has it
+        # Move on even if no subject that the user may see has this id, or every round would read everything.
+        self._next_id += 1
         return True
 
     async def _import(self, foreign: ForeignCopy) -> None:

@@ -32,30 +32,35 @@ class SourceTopic(NamedTuple):
     is_internal: bool
     replication_factor: int
     leaders: tuple[Leader, ...]
-    """By partition."""
+    """The leader of each partition, in the order of the partitions."""
 
 
 class LedPartition(NamedTuple):
+    """A partition of the source, with the leader epoch that a request for it names."""
+
     topic: str
     partition: int
     leader_epoch: int
 
 
 def refusal(code: int, *, needs: str) -> Failure:
-    """What an error code of the source means; `needs` is the right that the request needs."""
+    """Return the Failure for an error code of the source. `needs` names the right that the request requires.
+
+    Every error except a missing right counts as temporary.
+    """
     if code_text(code).endswith("_AUTHORIZATION_FAILED"):
         return Failure(f"the source refuses: its user needs {needs}", ExitCode.DENIED)
     return Failure(f"the source answers {code_text(code)}", ExitCode.UNAVAILABLE)
 
 
 class Source:
-    """Methods that ask the source raise Failure."""
+    """The connections to the source cluster, and its latest metadata. Methods that send a request raise Failure."""
 
     def __init__(self, addresses: Sequence[Address], login: SourceLogin) -> None:
         self.login = login
         self.cluster_id = ""
         self.topics: dict[str, SourceTopic] = {}
-        """All that the user may describe, as of the last `refresh`."""
+        """All topics that the mirror's user may describe, by name, as of the last `refresh`."""
         self.broker_ids: list[int] = []
         self._buffers = ReceiveBuffers(KEPT_BUFFERS_BYTES)
         self._bootstrap = [SourceConnection(address, login, self._buffers) for address in addresses]
@@ -64,7 +69,10 @@ class Source:
         self._answering: SourceConnection | None = None
 
     def connection(self, broker_id: int, *, for_fetches: bool = False) -> SourceConnection:
-        """Fetches have a connection of their own, since they wait for records."""
+        """Return the connection to a broker. Raises Failure if the source's metadata has no such broker.
+
+        Fetches use a separate connection, because they wait for records and would delay the other requests.
+        """
         address, connection = self._addresses.get(broker_id), self._connections.get((broker_id, for_fetches))
         if address is None:
             raise Failure("it has no leader at the source", ExitCode.UNAVAILABLE)
@@ -76,7 +84,7 @@ class Source:
         return connection
 
     async def ask_any(self, api_key: ApiKey, request: Any) -> Any:
-        """Ask the broker that has answered last, else one after another."""
+        """Send a request to the broker that answered last. If that fails, try the other brokers in turn."""
         known = [*self._bootstrap, *map(self.connection, self.broker_ids)]
         failures = []
         for connection in sorted(known, key=lambda one: one is not self._answering):
@@ -87,6 +95,7 @@ class Source:
             else:
                 self._answering = connection
                 return answer
+        # Prefer a lasting failure, such as a refused login, to a broker that is only unreachable.
         raise min(failures, key=lambda failure: failure.exit_code is ExitCode.UNAVAILABLE)
 
     async def refresh(self) -> None:
@@ -99,7 +108,10 @@ class Source:
             raise Failure("the source's topics have no ids (inter.broker.protocol.version=2.8): use MirrorMaker 2")
 
     async def topic_ids(self, names: Collection[str]) -> dict[str, UUID]:
-        """The ids that these topics have now. It shows whether an earlier answer by name was about the same topic."""
+        """Return the ids that these topics have at the source now.
+
+        Callers use it to check that an earlier answer, which had only the topics' names, was about the expected topics.
+        """
         answer = await self._metadata([MetadataRequestTopic(name=name) for name in names])
         return {topic.name or "": topic.topic_id for topic in answer.topics}
 
@@ -117,7 +129,10 @@ class Source:
     async def list_offsets(
         self, broker_id: int, partitions: Iterable[LedPartition], timestamp: int, *, committed_only: bool = False
     ) -> dict[LedPartition, int | Failure]:
-        """The earliest or the latest offsets. A new leader refuses the latest until it knows them (KIP-207)."""
+        """Ask a broker for the earliest or latest offset of each partition. A partition that fails gets a Failure.
+
+        A new leader refuses to give the latest offset until it knows its high watermark (KIP-207).
+        """
         asked = {(one.topic, one.partition): one for one in partitions}
         by_topic: dict[str, list[ListOffsetsPartition]] = {}
         for one in asked.values():

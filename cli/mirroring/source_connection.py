@@ -1,7 +1,7 @@
-"""A connection to one broker of the source: TLS, versions, the login, and one request at a time.
+"""A connection to one broker of the source. It handles TLS, API versions and the login, and one request at a time.
 
-It connects when it is needed, and again after a failure. Every failure is a `Failure` that names the broker: with exit
-code 6 for a refused login, 1 for a broker that is too old or not trusted, and 5 for what may pass.
+It connects at the first request, and again after a failure. Every error is a `Failure` that names the broker. Its exit
+code is 6 for a refused login, 1 for a broker that is too old or not trusted, and 5 for a temporary problem.
 """
 
 import asyncio
@@ -26,9 +26,9 @@ CLIENT_ID: Final = "kraft-mirror"
 CONNECT_S: Final = 5.0
 REQUEST_S: Final = 15.0
 _OLDEST_VERSIONS: Final = {ApiKey.METADATA: 10, ApiKey.FETCH: 12}
-"""Those of Kafka 2.8, with topic ids and the check of leader epochs."""
+"""The lowest versions that the mirror accepts. They are Kafka 2.8's, with topic ids and checked leader epochs."""
 _NEWEST_VERSIONS: Final = {ApiKey.OFFSET_FETCH: 9}
-"""Later ones have no names of topics."""
+"""The highest versions that the mirror uses. Later versions of OffsetFetch have topic ids instead of names."""
 
 
 class Address(NamedTuple):
@@ -49,7 +49,7 @@ class SourceConnection:
     def __init__(
         self, address: Address, login: SourceLogin, buffers: ReceiveBuffers, *, broker_id: int | None = None
     ) -> None:
-        """`broker_id`: of the broker that advertises the address; None for an address that the operator gave."""
+        """`broker_id` is the broker that advertises `address`, or None if the operator gave the address."""
         self.address = address
         self._login = login
         self._buffers = buffers
@@ -59,11 +59,18 @@ class SourceConnection:
         self._turn = asyncio.Lock()
 
     def version(self, api_key: ApiKey) -> int:
-        """The version in which requests are sent; -1 if the broker lacks the API. Valid once it has answered."""
+        """Return the version of an API that this connection uses, or -1 if the two sides have no version in common.
+
+        The versions are negotiated at the first request. Until then the result is -1 for every API.
+        """
         return self._versions.get(api_key, -1)
 
     async def ask(self, api_key: ApiKey, request: Any, *, timeout_s: float = REQUEST_S) -> Any:
-        """Send a request, or the one that the function `request` makes for the version. It must be repeatable."""
+        """Send a request and return its answer, connecting first if necessary. Raises Failure.
+
+        `request` may be a function that builds the request for the negotiated version. The request must be safe to
+        repeat, because it is sent again if an existing connection turns out to be closed.
+        """
         async with self._turn:
             if self._connection is not None:
                 try:

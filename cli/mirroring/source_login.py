@@ -1,7 +1,8 @@
-"""How to reach the source, from a Java client's properties (`--from-config`): TLS and the login.
+"""Reads the TLS settings and the login for the source from a Java client's properties file (`--from-config`).
 
-Stores are PEM or PKCS12. Their content decides, not `ssl.*store.type`: Java reads PKCS12 under its default type JKS
-too. No message has a password or a key, and no key is written to a disk unencrypted.
+Key stores and trust stores may be PEM or PKCS12. The format is recognized by the content and not by `ssl.*store.type`,
+because Java reads PKCS12 under its default type JKS too. No message contains a password or a key, and no key is written
+to a disk unencrypted.
 """
 
 import secrets
@@ -23,7 +24,7 @@ _PEM: Final = b"-----BEGIN "
 _REGISTRY: Final = "schema.registry."
 _AUTHORITIES: Final = ("ssl.truststore.location", "ssl.truststore.certificates", "ssl.ca.location", "ssl.ca.pem")
 _JAVA_STORES: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
-"""The first bytes of JKS and JCEKS."""
+"""The first bytes of Java's store formats JKS and JCEKS, which the mirror can't read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +36,7 @@ class SourceLogin:
 
 
 def read_source_login(path: Path | None) -> SourceLogin:
-    """Raises Failure for a file that can't be used."""
+    """Return the TLS context and login from a properties file, if one is given. Raises Failure for a bad file."""
     if path is None:
         return SourceLogin()
     found = read_properties(path)
@@ -48,7 +49,10 @@ def read_source_login(path: Path | None) -> SourceLogin:
 
 
 def read_registry_access(path: Path | None) -> ServerAccess:
-    """The login and the authority for a schema registry, by the settings of Confluent's clients. Raises Failure."""
+    """Return the login and the trusted certificates for the source's schema registry. Raises Failure for a bad file.
+
+    They are read from the properties file, under the keys that Confluent's clients use.
+    """
     if path is None:
         return ServerAccess()
     found = read_properties(path)
@@ -73,7 +77,7 @@ class _TlsSettings:
         return context
 
     def authorities(self, prefix: str = "") -> str | None:
-        """The certificates to trust, in PEM; None for those of the system."""
+        """Return the certificates to trust as PEM, or None to trust the system's. `prefix` precedes each key's name."""
         key = self._first_set(*(prefix + one for one in _AUTHORITIES))
         if key is None or self._found[key] == "probe":  # librdkafka's word for those of the system
             return None
@@ -87,6 +91,7 @@ class _TlsSettings:
         return certificates
 
     def _add_certificate(self, context: ssl.SSLContext, key: str) -> None:
+        """Load the client's certificate and private key into `context`. `key` is the setting that names them."""
         content, password = self._content(key), secrets.token_hex(32).encode()
         if _PEM in content:
             if chain := self._first_set("ssl.keystore.certificate.chain", "ssl.certificate.location"):
@@ -94,7 +99,8 @@ class _TlsSettings:
             content = self._pack_pem(key, content, password)
         else:
             content = self._unpack(key, content, "ssl.keystore.password", key_password=password)
-        with tempfile.NamedTemporaryFile() as file:  # the ssl module takes a key only from a file
+        # The ssl module takes a key only from a file, so the key was encrypted with a random password above.
+        with tempfile.NamedTemporaryFile() as file:
             file.write(content)
             file.flush()
             try:
@@ -103,7 +109,7 @@ class _TlsSettings:
                 raise self._refusal(key, "it needs a private key with its certificate") from None
 
     def _pack_pem(self, key: str, content: bytes, key_password: bytes) -> bytes:
-        """The key encrypted with `key_password`, and the certificates."""
+        """Return the private key and certificates of `content` as PEM, with the key encrypted by `key_password`."""
         from cryptography.hazmat.primitives import serialization as formats  # noqa: PLC0415 - slow to import
 
         given = self._found.get("ssl.key.password", "").encode() if b"ENCRYPTED" in content else None
@@ -116,7 +122,10 @@ class _TlsSettings:
         return packed + certificates_in(content.decode(errors="replace")).encode()
 
     def _unpack(self, key: str, content: bytes, password_key: str, *, key_password: bytes | None) -> bytes:
-        """A PKCS12 store as PEM; with `key_password` its key too, encrypted with that."""
+        """Convert a PKCS12 store to PEM. `password_key` is the setting that has the store's password.
+
+        The private key is included only if `key_password` is given, and is then encrypted with that password.
+        """
         from cryptography.hazmat.primitives import serialization as formats  # noqa: PLC0415 - slow to import
         from cryptography.hazmat.primitives.serialization import pkcs12  # noqa: PLC0415 - as above
 
@@ -142,7 +151,10 @@ class _TlsSettings:
         return next((key for key in keys if self._found.get(key)), None)
 
     def _content(self, key: str) -> bytes:
-        """That of the file which the setting names, or the setting's own PEM, whose lines Java's files join."""
+        """Return the content of the file that a `*.location` setting names, or the PEM that another setting contains.
+
+        The line breaks of such PEM are restored, because a Java properties file joins the lines of a value.
+        """
         value = self._found[key]
         if not key.endswith(".location"):
             return _with_lines(value).encode()
@@ -156,7 +168,7 @@ class _TlsSettings:
 
 
 def _with_lines(pem: str) -> str:
-    """PEM with each boundary and each 64 characters on a line of their own."""
+    """Return PEM text with its line breaks restored: around each BEGIN or END line, and after every 64 characters."""
     lines = []
     for index, part in enumerate(pem.split("-----")):
         text = "".join(part.split())

@@ -1,7 +1,7 @@
-"""The cluster that the mirror writes to: clients for its partitions, by their leader, and for all other requests.
+"""The cluster that the mirror writes to, with a pool of HTTP clients for each leader and one for all other requests.
 
-The HTTP client blocks, so requests run in threads. Each is one attempt, and its caller repeats it: a partition that
-waits for a leader, or a node that is down, takes no client from the partitions of other nodes.
+The HTTP client blocks, so requests run in threads. A request does not wait for a leader, and its caller repeats it
+later. So a partition without a leader, or a node that is down, takes no client away from the partitions of other nodes.
 """
 
 import asyncio
@@ -19,14 +19,14 @@ from cli.terminal.invocation import Invocation
 from kraft_log.core.calls import Call
 
 CLIENTS: Final = 6
-"""For each leader, and for the other requests."""
+"""The number of HTTP clients in each pool, and so the number of requests that a pool sends at the same time."""
 THREADS_MAX: Final = 128
 
 T = TypeVar("T")
 
 
 class _Lane:
-    """A few clients with the same first server, made when they are needed."""
+    """A pool of up to `CLIENTS` HTTP clients that all try the server `first` first. Clients are created on demand."""
 
     def __init__(self, model: HttpClient, first: Server | None) -> None:
         self._model = model
@@ -43,7 +43,8 @@ class _Lane:
             except Exception:
                 self._idle.append(client)
                 raise
-            self._idle.append(client)  # not after a cancellation: its thread may still use it
+            # After a cancellation the client does not return to the pool, because its thread may still be using it.
+            self._idle.append(client)
 
     def _new_client(self) -> HttpClient:
         client = self._model.another()
@@ -52,10 +53,10 @@ class _Lane:
 
 
 class Target:
-    """Methods that ask the cluster raise Failure."""
+    """Sends the mirror's requests to this Kraft cluster. Methods that send a request raise Failure."""
 
     def __init__(self, invocation: Invocation) -> None:
-        """Asks the cluster for its nodes, which take over if those that the operator gave go away."""
+        """Ask the cluster for its nodes, so that the mirror can go on if the servers that the operator gave go away."""
         self._model = model = HttpClient.of(invocation)
         brokers = list_brokers(model)
         given = {endpoint_text({"host": server.host, "port": server.port}): server for server in model.servers}
@@ -69,12 +70,16 @@ class Target:
         self._others = _Lane(model, None)
 
     def lane(self, leader_id: int | None) -> _Lane:
-        """Its requests go to the leader itself if the operator has given its address; any other node forwards them."""
+        """Return the pool of clients for the partitions that a broker of this cluster leads.
+
+        Requests go directly to that broker if the operator has given its address. Otherwise another node forwards them.
+        """
         if leader_id not in self._lanes:
             self._lanes[leader_id] = _Lane(self._model, self._given.get(leader_id))
         return self._lanes[leader_id]
 
     async def call(self, work: Callable[[HttpClient], T]) -> T:
+        """Run `work` in a thread with a client from the general pool, and return its result."""
         async with self._others.client() as client:
             return await asyncio.to_thread(work, client)
 
@@ -83,12 +88,15 @@ class Target:
         return await self.call(lambda client: client.ask(call))
 
     async def change(self, call: Call[T]) -> T:
-        """Make a call that may be repeated. A passing refusal is raised at once, since the next round tries again."""
+        """Make a call that changes something and is safe to repeat.
+
+        A temporary refusal is raised at once, because the mirror's next round tries again.
+        """
         return await self.call(lambda client: client.ask(call, repeatable=True, retry=False))
 
 
 class TargetPartition:
-    """A `Destination`."""
+    """The `Destination` of a feed: a partition of this cluster, which uses the pool of its last known leader."""
 
     def __init__(self, target: Target, topic_name: str, topic_id: str, partition: int, leader_id: int | None) -> None:
         self.leader_id = leader_id

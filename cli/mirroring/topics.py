@@ -1,7 +1,8 @@
-"""Keeps a mirror here of each selected topic of the source: creates it, adds partitions, and follows its settings.
+"""Keeps a mirror of each selected topic of the source: creates the topic, adds partitions, and copies its settings.
 
-A topic here is a mirror of a topic there if its `mirror.source` names that cluster and that topic's id. Every other
-topic here is left alone, and none is ever deleted. A promoted topic gets nothing more (M2).
+A topic in this cluster is a mirror of a source topic if its `mirror.source` has the source's cluster id and that
+topic's id. Every other topic is left alone, and no topic is ever deleted. Nothing more is copied to a promoted topic
+(M2).
 """
 
 import asyncio
@@ -30,8 +31,9 @@ from wire.messages import ApiKey, config_resources
 from wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 
 SETTINGS_AT_ONCE: Final = 200
-"""Topics in a request for settings. A round sends one for the topics that it knows, which take turns."""
+"""The most topics in one request for settings. Each round sends one such request for the mirrored topics, in turns."""
 _UNMARKED_INTERNAL: Final = frozenset({"__remote_log_metadata"})
+"""Kafka's internal topics that its metadata does not mark as internal."""
 _EXISTING: Final = "Left alone, since they exist here and are no mirrors of the source's"
 
 
@@ -39,17 +41,17 @@ _EXISTING: Final = "Left alone, since they exist here and are no mirrors of the 
 class MirroredTopic:
     source: SourceTopic
     topic_id: str
-    """Here."""
+    """The id that the topic has in this cluster."""
     partitions_count: int = 0
-    """Those that have a feed."""
+    """The number of partitions whose feeds have been started."""
     settings: dict[str, str] | None = None
-    """As this command has set them last."""
+    """The settings that this run last gave the topic, or None if it has not set any yet."""
     settings_round: int = 0
 
 
 class Feeds(Protocol):
     def start_feed(self, topic: MirroredTopic, row: PartitionData) -> None:
-        """`row`: the partition here."""
+        """Start copying one partition of the topic. `row` describes that partition in this cluster."""
 
     def end_feeds(self, topic: MirroredTopic) -> None: ...
 
@@ -64,11 +66,11 @@ class TopicFollower:
     replication_factor: int | None
     mirrored: dict[str, MirroredTopic] = field(default_factory=dict)
     has_followed: bool = False
-    """Whether a round has ended."""
+    """Whether `follow` has completed at least once."""
     _rounds: "itertools.count[int]" = field(default_factory=lambda: itertools.count(1))
     _troubled: set[str] = field(default_factory=set)
     _named: set[tuple[str, str]] = field(default_factory=set)
-    """The topics of each notice, by its text."""
+    """The pairs of a notice's text and a topic for which that notice has been printed."""
 
     def selected(self) -> dict[str, SourceTopic]:
         return {
@@ -81,7 +83,11 @@ class TopicFollower:
         return mirror_source_text(self.source.cluster_id, uuid_to_text(topic.topic_id))
 
     async def follow(self, wanted: Mapping[str, SourceTopic]) -> bool:
-        """Mirror these topics; returns whether a topic has failed for a reason that may pass. Raises Failure."""
+        """Create, update or end mirrors, so that the `wanted` topics of the source are mirrored.
+
+        A failure of one topic is noted as its trouble, and the result says whether any such failure is temporary.
+        Raises Failure if a request for all topics fails.
+        """
         here = {row["topic_name"]: row for row in (await self.target.read(CALLS.list_topics()))["data"]}
         self._forget_ended(wanted, here)
         failures: dict[str, Failure] = {}
@@ -97,7 +103,8 @@ class TopicFollower:
 
         async def follow(topic: SourceTopic) -> None:
             factor = self.replication_factor or min(topic.replication_factor, brokers_count or 1)
-            is_growing = brokers_count == 1 and topic.replication_factor > 1  # a single node's default lets topics grow
+            # A single node gets no explicit factor, because its default lets a topic gain replicas as nodes are added.
+            is_growing = brokers_count == 1 and topic.replication_factor > 1
             try:
                 await self._follow(
                     topic, here.get(topic.name), settings.get(topic.name), None if is_growing else factor
@@ -114,7 +121,7 @@ class TopicFollower:
         return any(self.troubles.may_pass(f"topic {name}") for name in failures)
 
     def _forget_ended(self, wanted: Mapping[str, SourceTopic], here: Mapping[str, TopicData]) -> None:
-        """End the mirrors that were promoted or deleted, here or at the source."""
+        """End the feeds of the topics that were promoted, or were deleted in this cluster or at the source."""
         promoted = []
         for name, mirrored in list(self.mirrored.items()):
             row, there = here.get(name), wanted.get(name)
@@ -126,6 +133,7 @@ class TopicFollower:
                 continue
             self.feeds.end_feeds(self.mirrored.pop(name))
         self._name("Promoted, and not mirrored any more", promoted)
+        # A promoted topic is not a mirror any more, but should not also be reported as left alone.
         self._named.update((_EXISTING, name) for name in promoted)
         self._name(
             "Deleted at the source or hidden from its user, and kept here until `kraft mirror promote --force`",
@@ -141,6 +149,7 @@ class TopicFollower:
     def _to_follow(
         self, wanted: Mapping[str, SourceTopic], here: Mapping[str, TopicData], failures: dict[str, Failure]
     ) -> list[SourceTopic]:
+        """Return the wanted topics that are missing in this cluster or are mirrors already, and report the others."""
         topics, existing = [], []
         for name, topic in wanted.items():
             mirror_source = here[name].get("mirror_source", "") if name in here else None
@@ -157,6 +166,10 @@ class TopicFollower:
         return topics
 
     def _due_for_settings(self, topics: Sequence[SourceTopic]) -> list[str]:
+        """Return the topics whose settings this round reads: all new topics, and `SETTINGS_AT_ONCE` mirrored topics.
+
+        Mirrored topics that have a trouble come first, and then those whose settings were read longest ago.
+        """
         known = [self.mirrored[topic.name] for topic in topics if topic.name in self.mirrored]
         known.sort(key=lambda one: (one.source.name not in self._troubled, one.settings_round))
         round_number = next(self._rounds)
@@ -189,7 +202,7 @@ class TopicFollower:
             self._name(f"The setting {key} is not copied", names)
 
     def _name(self, text: str, names: Sequence[str]) -> None:
-        """Print a notice about the topics that have not had it yet."""
+        """Print `text` with the names of the topics, leaving out the topics for which it was printed before."""
         if new := [name for name in names if (text, name) not in self._named]:
             self._named.update((text, name) for name in new)
             self.troubles.notice_once(f"{text}: {names_text(new)}.")
@@ -204,7 +217,11 @@ class TopicFollower:
         settings: FollowedSettings | Failure | None,
         replication_factor: int | None,
     ) -> None:
-        """Settings come before records: the defaults here could delete them."""
+        """Create or update the mirror of one topic, and start the feeds of its new partitions.
+
+        `row` is the topic in this cluster, or None if it is missing. The settings are copied before any record, because
+        this cluster's default retention could delete the records.
+        """
         if isinstance(settings, Failure):
             raise settings
         mirrored = self.mirrored.get(topic.name)
@@ -245,7 +262,11 @@ class TopicFollower:
         return await self._change(topic, CALLS.create_topic(creation))
 
     async def _change(self, topic: SourceTopic, call: Call[TopicData]) -> TopicData:
-        """Create or grow the topic. A refusal does not count if a repeat or another mirror has done the same."""
+        """Send the call that creates the topic or adds partitions to it, and return the topic's description.
+
+        A refusal is ignored if the topic is already as wanted, because an earlier attempt or another mirror has done
+        it.
+        """
         try:
             row = await self.target.change(call)
         except RequestFailure as refused:

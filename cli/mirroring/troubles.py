@@ -1,6 +1,7 @@
-"""What keeps parts of a mirror from going on. Each is printed once, and those with the same cause together.
+"""Collects and prints troubles: the failures that keep a part of a mirror from going on.
 
-A failure that may pass (exit code 5: an election, a lost connection) is printed only when it has lasted.
+Each trouble is printed once, and troubles with the same cause share a line. A temporary failure (exit code 5, such as
+an election or a lost connection) is printed only after it has lasted for `QUIET_S`.
 """
 
 import time
@@ -23,7 +24,11 @@ class _Trouble:
 
 
 class Troubles:
-    """A subject is a partition, a topic, a group and so on; `side` separates two troubles of one subject."""
+    """The current troubles of a mirror, by subject and side.
+
+    A subject is the name of what is held up, such as a partition, a topic or a group. `side` lets a partition have one
+    trouble at the source and another in this cluster.
+    """
 
     def __init__(self, warn: Callable[[str], None], notice: Callable[[str], None]) -> None:
         self._warn = warn
@@ -33,6 +38,7 @@ class Troubles:
         self._said: set[str] = set()
 
     def note(self, subject: str, failure: Failure, *, side: str = "") -> None:
+        """Record a subject's failure. A temporary failure that only changes its message stays the same trouble."""
         may_pass, known = failure.exit_code is ExitCode.UNAVAILABLE, self._troubles.get((subject, side))
         if known is None or known.may_pass != may_pass or (not may_pass and known.cause != failure.message):
             self._troubles[subject, side] = _Trouble(failure.message, may_pass, time.monotonic())
@@ -40,6 +46,7 @@ class Troubles:
             known.cause = failure.message
 
     def clear(self, subject: str, *, side: str = "", goes_on: bool = True) -> None:
+        """End a subject's trouble. If it was printed and `goes_on` is true, `show` says that the subject goes on."""
         trouble = self._troubles.pop((subject, side), None)
         if trouble is not None and trouble.is_shown and goes_on:
             self._ended.append(subject)
@@ -49,6 +56,7 @@ class Troubles:
         return (trouble := self._troubles.get((subject, side))) is not None and not trouble.may_pass
 
     def may_pass(self, subject: str, *, side: str = "") -> bool:
+        """Whether the subject has a temporary trouble, which may end without an operator."""
         return (trouble := self._troubles.get((subject, side))) is not None and trouble.may_pass
 
     def notice_once(self, text: str) -> None:
@@ -57,13 +65,13 @@ class Troubles:
             self._notice(text)
 
     def warn_once(self, text: str) -> None:
-        """For what can change the records that a group gets: it is printed also with --quiet."""
+        """Print a warning once, even with --quiet. It is meant for what can change which records a group gets."""
         if text not in self._said:
             self._said.add(text)
             self._warn(text)
 
     def show(self, *, is_last: bool = False) -> None:
-        """Print what is new; `is_last`: also what has not lasted yet."""
+        """Print the troubles that are new or have ended. With `is_last`, temporary troubles are printed at once."""
         by_cause: dict[str, list[str]] = {}
         now_s = time.monotonic()
         for (subject, _), trouble in self._troubles.items():
@@ -78,5 +86,5 @@ class Troubles:
 
     @property
     def shown(self) -> dict[str, str]:
-        """The causes that were printed and still hold, by subject."""
+        """The message of each trouble that was printed and has not ended, by subject."""
         return {subject: trouble.cause for (subject, _), trouble in self._troubles.items() if trouble.is_shown}
