@@ -1,4 +1,4 @@
-"""What the commands take: a store's URL, a pattern of topics, and times; and how a store's failure ends them."""
+"""Parses the arguments of `kraft backup` and `kraft restore`, and turns a store's errors into exit codes."""
 
 import asyncio
 import re
@@ -35,7 +35,7 @@ def topic_pattern(text: str) -> re.Pattern[str]:
 
 
 def open_store(url: FolderUrl | S3Url) -> Store:
-    """The store of a command, which waits for minutes while S3 is busy, and says so. Raises StoreError."""
+    """Open the store at `url`. While S3 is busy, it retries for minutes and prints a notice. Raises StoreError."""
     notice = current().notice
 
     def on_delay(error: StoreError) -> None:
@@ -45,7 +45,7 @@ def open_store(url: FolderUrl | S3Url) -> Store:
 
 
 def duration_ms(text: str) -> int:
-    """A time with its unit, such as `30d`; 0 needs none."""
+    """Parse a duration with a unit, such as `30d`, into milliseconds. Only 0 needs no unit."""
     try:
         if text == "0" or text[-1:].isalpha():
             return int(without_unit(".ms", text))
@@ -55,7 +55,7 @@ def duration_ms(text: str) -> int:
 
 
 class CheckpointChoice(NamedTuple):
-    """What `--checkpoint` says; without it, both fields are None."""
+    """The value of `--checkpoint`: a checkpoint's number or a time. Both fields are None if the option is not given."""
 
     number: int | None = None
     time_ms: int | None = None
@@ -71,7 +71,10 @@ def checkpoint_choice(text: str) -> CheckpointChoice:
 
 
 def run_with_store(work: Coroutine[Any, Any, T]) -> T:
-    """Run a command's work; a store that does not answer gives exit code 5, a missing right 6, a bad file 1."""
+    """Run a command's coroutine, and turn an error of the store into a Failure.
+
+    The exit code is 1 for a missing, damaged or too new file, 6 for a missing right, and 5 for any other error.
+    """
     try:
         return asyncio.run(work)
     except (DamagedFileError, MissingFileError, NewerFormatError) as error:

@@ -1,8 +1,10 @@
-"""One backup: read the groups and the rest of the state, copy what is new in each partition, write the checkpoint.
+"""One backup: reads the groups and the other state, copies the new records of each partition, writes the checkpoint.
 
-The groups come first, and each partition is copied up to the high watermark that it has after that. So no group is
-ahead of its input or of its results (R5). The checkpoint comes last, so a backup that is cut short changes nothing for
-a restore; the file `unfinished` lets the next one go on. No file of an earlier backup is deleted or replaced here.
+The groups' offsets are read first, and each partition is then copied up to the high watermark that it has afterwards.
+So no group is ahead of the records that it reads, or of the results that it has written (R5).
+
+The checkpoint is written last, so an interrupted backup changes nothing for a restore. The file `unfinished` lets the
+next backup continue the work. This module deletes or replaces no file that an earlier checkpoint needs.
 """
 
 import asyncio
@@ -43,22 +45,26 @@ from cli.terminal.failure import ExitCode, Failure
 from wire.identifiers import uuid_to_text
 
 WRITER: Final = Writer(UUID(int=0), secrets.randbits)
+"""Names the files of backups. All backups share the writer id 0, by which `--keep` recognizes their files."""
 UNFINISHED: Final = "unfinished"
 
 
 class BackupResult(NamedTuple):
     checkpoint: Checkpoint
     bases: set[int]
-    """The numbers of the checkpoints whose copies this one continues."""
+    """The numbers of the earlier checkpoints whose copies the new checkpoint continues."""
     new_bytes: int
     failures: list[str]
-    """Of the partitions that did not answer."""
+    """A message for each partition that could not be brought up to date because a request for it failed."""
 
 
 async def copy_cluster(
     client: HttpClient, store: Store, pattern: re.Pattern[str] | None, *, wait_s: float
 ) -> BackupResult:
-    """Write all files but the checkpoint, which `publish` writes. `wait_s`: how long to wait for open transactions."""
+    """Copy the cluster's new records to the store, and return the new checkpoint, which `publish` then writes.
+
+    `pattern` is the value of `--topics`. `wait_s` is the longest wait for open transactions to end.
+    """
     state = read_state(client, pattern)
     if isinstance(store, FolderStore):
         store.make_folder()
@@ -69,6 +75,7 @@ async def copy_cluster(
     await run.copy_records(client, wait_s)
     checkpoint = run.checkpoint(_transactional_ids(client) if run.waiting_jobs() else {})
     if any(failure.exit_code is ExitCode.NOT_FOUND for failure in run.failures.values()):
+        # A topic that was deleted during the backup is left out, so that it does not make the checkpoint incomplete.
         existing = {topic.topic_id for topic in read_cluster_state(client, is_whole=pattern is None).topics}
         checkpoint = keep_topics(checkpoint, lambda topic: topic.topic_id in existing or not topic.stale_partitions)
     if may_lack_results(checkpoint):
@@ -84,11 +91,12 @@ async def copy_cluster(
 
 
 async def publish(store: Store, result: BackupResult) -> None:
-    """Write the checkpoint; raises Failure if another backup to the same URL has finished meanwhile.
+    """Write the checkpoint. Raises Failure if another backup to the same URL has finished meanwhile.
 
-    A free number does not prove that none has, because `--keep` frees numbers. And it may have deleted the files that
-    this checkpoint builds on. It deletes checkpoints before it decides about files, and this function looks for them
-    after it has written its own, so at least one of the two notices the other (R7).
+    That the checkpoint's number is free does not rule out another backup, because `--keep` frees numbers. Its `--keep`
+    may also have deleted files that this checkpoint builds on. `--keep` deletes checkpoints before it decides about
+    files, and this function checks the earlier checkpoints again after writing its own. So at least one of the two
+    backups notices the other (R7).
     """
     number = result.checkpoint.number
 
@@ -98,7 +106,8 @@ async def publish(store: Store, result: BackupResult) -> None:
 
     if await is_undisturbed(number - 1) and await create_checkpoint(store, result.checkpoint):
         if await is_undisturbed(number):
-            with contextlib.suppress(StoreError):  # its number is used up, so the next backup ignores it
+            # If the file stays, the next backup ignores it, because it has the number of a finished checkpoint.
+            with contextlib.suppress(StoreError):
                 await store.delete([UNFINISHED])
             return
         await store.delete([checkpoint_key(number)])
@@ -110,7 +119,10 @@ async def publish(store: Store, result: BackupResult) -> None:
 
 
 def _transactional_ids(client: HttpClient) -> dict[int, str]:
-    """Of the open transactions that the user may describe, by producer id. The backup does not depend on them."""
+    """Return the transactional id of each open transaction that the user may describe, by producer id.
+
+    The ids only improve messages, so a failure gives an empty result.
+    """
     with contextlib.suppress(Failure):
         rows = client.api.list_transactions(state="open")["data"]
         return {row["producer_id"]: row["transactional_id"] for row in rows}
@@ -118,12 +130,18 @@ def _transactional_ids(client: HttpClient) -> dict[int, str]:
 
 
 def covers(checkpoint: Checkpoint, pattern: str | None) -> bool:
-    """Whether the checkpoint has all topics that a backup with this `--topics`, or without any, had got then."""
+    """Whether the checkpoint was made of the whole cluster, or with exactly this `--topics` pattern.
+
+    Such a checkpoint has every topic that a backup with `pattern` would have included at that time.
+    """
     return checkpoint.access is not None or (pattern is not None and checkpoint.pattern == pattern)
 
 
 async def _previous_checkpoint(store: Store, numbers: list[int], pattern: str | None) -> Checkpoint | None:
-    """A checkpoint of other topics does not count: its groups may be ahead of results in topics that it leaves out."""
+    """Return the newest readable checkpoint that covers `pattern`, as a source of earlier offsets for the groups.
+
+    A checkpoint of other topics is not used, because its groups may be ahead of results in topics that it leaves out.
+    """
     for number in reversed(numbers):
         with contextlib.suppress(DamagedFileError, MissingFileError):
             if covers(checkpoint := await read_checkpoint(store, number), pattern):
@@ -132,12 +150,17 @@ async def _previous_checkpoint(store: Store, numbers: list[int], pattern: str | 
 
 
 def read_state(client: HttpClient, pattern: re.Pattern[str] | None) -> Checkpoint:
-    """The next checkpoint, without its number and records."""
+    """Read the cluster's state, and return it as a checkpoint that still lacks its number and its records.
+
+    Raises Failure if `pattern` matches no topic, or a topic that the user may not back up.
+    """
     if pattern is None:
         return select_topics(read_cluster_state(client, is_whole=True), None)
     before = _matching_names(client, pattern)
     state = select_topics(read_cluster_state(client, is_whole=False), pattern)
     hidden = before - {topic.name for topic in state.topics}
+    # The state leaves out the topics for which the user lacks rights. The names are listed a second time, because a
+    # topic may also be missing because it was just deleted.
     if hidden and (hidden := hidden & _matching_names(client, pattern)):
         raise Failure(f"a backup of topic {min(hidden)} needs DESCRIBE_CONFIGS and READ on it", ExitCode.DENIED)
     if not state.topics:
@@ -150,7 +173,11 @@ def _matching_names(client: HttpClient, pattern: re.Pattern[str]) -> set[str]:
 
 
 async def earlier_copies(store: Store, numbers: list[int], state: Checkpoint) -> tuple[dict[UUID, TopicCopy], set[int]]:
-    """The last copy of each topic, and the checkpoints that have them; refuses what is not this cluster's backup."""
+    """Return the latest copy of each topic of `state` by topic id, and the numbers of the checkpoints that have them.
+
+    The progress of an interrupted backup counts as the latest copy. Raises Failure if the store holds something other
+    than a backup of this cluster.
+    """
     wanted = {topic.topic_id for topic in state.topics}
     copies: dict[UUID, TopicCopy] = {}
     bases: set[int] = set()
@@ -172,10 +199,12 @@ async def earlier_copies(store: Store, numbers: list[int], state: Checkpoint) ->
         except MissingFileError:
             continue  # the `--keep` of another backup has just deleted it
         except DamagedFileError as error:
-            if number == numbers[-1]:  # only it says whose store this is
+            # Only the newest checkpoint shows whose store this is, so it can't be skipped.
+            if number == numbers[-1]:
                 raise Failure(f"{error}; move that file away, or back up to another URL") from None
             continue
-        # Backups of other topics may lie in between. A topic that a backup of the same topics lacks is newer than it.
+        # Checkpoints of other topics may lie in between, so the search goes back to a checkpoint that covers these
+        # topics. A topic that is missing there was created later.
         if len(copies) == len(wanted) or covers(checkpoint, state.pattern):
             break
     return copies, bases - {state.number}
@@ -197,6 +226,8 @@ def _check_owner(store: Store, checkpoint: Checkpoint, state: Checkpoint) -> Non
 
 
 class _Run:
+    """Copies the records of all partitions for one backup, and saves its progress every few seconds."""
+
     def __init__(self, store: Store, state: Checkpoint, earlier: dict[UUID, TopicCopy]) -> None:
         self._store = store
         self._state = state
@@ -208,7 +239,7 @@ class _Run:
                 self._partitions[topic.topic_id, index] = PartitionBackup(files, WRITER, copies.get(index), name=name)
         self._jobs = [(topic, index) for topic in state.topics for index in range(len(topic.partitions))]
         self.failures: dict[tuple[UUID, int], Failure] = {}
-        """Why a partition's copy is not up to date."""
+        """The error of each partition whose copy could not be brought up to date, by topic id and partition."""
         self.progress = CopyProgress("Copied", len(self._partitions))
         self._waits_for_leaders = True
 
@@ -227,7 +258,10 @@ class _Run:
             raise
 
     async def _copy_all(self, client: HttpClient, wait_s: float) -> None:
-        """Copy what is stable everywhere first: most open transactions end meanwhile, and all share one wait."""
+        """Copy the stable records of all partitions, and then wait up to `wait_s` for the transactions still open.
+
+        In this order most transactions end during the first pass, and all partitions share one wait.
+        """
         await run_requests(client, self._jobs, self._copy)
         if wait_s and (waiting := self.waiting_jobs()):
             until_s = asyncio.get_running_loop().time() + wait_s
@@ -235,7 +269,7 @@ class _Run:
             await run_requests(client, waiting, lambda own, job: self._copy(own, job, wait_until_s=until_s))
 
     def waiting_jobs(self) -> list[tuple[TopicCopy, int]]:
-        """The partitions in which an open transaction keeps records out of the copy."""
+        """Return the partitions in which an open transaction keeps records out of the copy."""
         return [
             (topic, index)
             for topic, index in self._jobs
@@ -243,7 +277,7 @@ class _Run:
         ]
 
     async def _copy(self, client: HttpClient, job: tuple[TopicCopy, int], *, wait_until_s: float = 0.0) -> None:
-        """Note a refusal that concerns only this partition, and raise all other errors."""
+        """Copy one partition. Note an error of only this partition in `failures`, and raise any other error."""
         topic, index = job
         routes = PartitionRoutes(
             client,
@@ -258,7 +292,8 @@ class _Run:
             if failure.exit_code is ExitCode.DENIED:
                 raise
             if failure.exit_code is ExitCode.UNAVAILABLE:
-                self._waits_for_leaders = False  # a failover has had its time
+                # This wait gave a failover enough time, so the remaining partitions do not each wait again.
+                self._waits_for_leaders = False
             self.failures[topic.topic_id, index] = failure
         if not wait_until_s:
             self.progress.add(partitions=1)
@@ -269,6 +304,8 @@ class _Run:
             await self._store.put(UNFINISHED, encode_checkpoint(progress))
 
     def checkpoint(self, transactional_ids: Mapping[int, str]) -> Checkpoint:
+        """Return the checkpoint of what is copied so far, with a gap for each partition that is incomplete."""
+
         def gap_of(topic_id: UUID, index: int) -> Gap | None:
             if (topic_id, index) in self.failures:
                 return Gap(partition=index, cause=GapCause.UNANSWERED)

@@ -23,7 +23,7 @@ from cli.terminal.invocation import current
 from cli.terminal.rendering import count
 
 _RESTORE_SOURCE: Final = re.compile(r".*:checkpoint:(\d+):(\d+)")
-"""The `mirror.source` of a topic that is being restored has the number and the time of its checkpoint."""
+"""Matches the `mirror.source` of a topic that is being restored, and captures its checkpoint's number and time."""
 
 
 class UnusableFilesError(Failure):
@@ -46,9 +46,10 @@ async def existing_numbers(store: Store) -> list[int]:
 
 
 async def choose_checkpoint(store: Store, choice: CheckpointChoice, pattern: re.Pattern[str] | None) -> Checkpoint:
-    """The selected part of a checkpoint; by default of the newest one that has a matching topic.
+    """Return the checkpoint to restore, reduced to the topics that match `pattern`. Raises Failure if there is none.
 
-    Matching topics that were all still being restored count only if no earlier checkpoint has better ones.
+    Unless `choice` has a number, this is the newest checkpoint, up to the chosen time, that has a matching topic. A
+    checkpoint whose matching topics were all half restored themselves is taken only if no earlier checkpoint is better.
     """
     numbers, notice = await existing_numbers(store), current().notice
     if choice.number is not None and choice.number not in numbers:
@@ -80,7 +81,10 @@ async def choose_checkpoint(store: Store, choice: CheckpointChoice, pattern: re.
 
 
 async def _numbers_until(store: Store, newest_first: list[int], time_ms: int) -> list[int]:
-    """Those from the newest checkpoint at or before that time on. Times count in seconds, as `--list` shows them."""
+    """Return the checkpoint numbers, newest first, beginning with the newest checkpoint at or before `time_ms`.
+
+    Times are compared in whole seconds, because `--list` shows them so.
+    """
     for position, number in enumerate(newest_first):
         try:
             if (await read_checkpoint_head(store, number)).created_ms // 1000 <= time_ms // 1000:
@@ -93,7 +97,10 @@ async def _numbers_until(store: Store, newest_first: list[int], time_ms: int) ->
 async def unfinished_choice(
     client: HttpClient, store: Store, pattern: re.Pattern[str] | None, prefix: str
 ) -> CheckpointChoice:
-    """The checkpoint from which this command has begun to restore, if any. A backup may have added newer ones since."""
+    """Return the checkpoint that an interrupted run of this restore was using, or an empty choice if there is none.
+
+    The restore must continue with that checkpoint, although a backup may have added newer checkpoints since.
+    """
     numbers = await existing_numbers(store)
     begun = {
         (int(source[1]), int(source[2]))
@@ -111,7 +118,7 @@ async def unfinished_choice(
 
 @contextlib.asynccontextmanager
 async def explaining_deletion(store: Store, checkpoint: Checkpoint) -> AsyncIterator[None]:
-    """If the work fails because `kraft backup --keep` has deleted the checkpoint meanwhile, say that."""
+    """Turn an error about missing files into a clear Failure, if `kraft backup --keep` has deleted the checkpoint."""
     try:
         yield
     except (MissingFileError, UnusableFilesError) as error:
@@ -124,7 +131,7 @@ async def explaining_deletion(store: Store, checkpoint: Checkpoint) -> AsyncIter
 
 
 def copies_in(store: Store, checkpoint: Checkpoint) -> list[tuple[str, PartitionFiles, PartitionCopy]]:
-    """The name, the files and the copy of each partition with records."""
+    """Return the name, the files and the copy of each partition of which the checkpoint has records."""
     return [
         (f"{topic.name}-{index}", PartitionFiles(store, topic.topic_id, index), copy)
         for topic in checkpoint.topics
@@ -134,9 +141,10 @@ def copies_in(store: Store, checkpoint: Checkpoint) -> list[tuple[str, Partition
 
 
 async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bool) -> None:
-    """Raise Failure with every partition that has a missing or damaged file; objects are read, or only looked for.
+    """Check the checkpoint's files, and raise UnusableFilesError if partitions have a missing or damaged file.
 
-    A lost manifest or page fails only the check that reads every byte, because a restore does without it.
+    With `reads_objects`, every byte is read and checked. Otherwise the objects only have to exist. A lost manifest or
+    page is a Failure only with `reads_objects`, and otherwise a notice, because a restore works without it.
     """
     copies = copies_in(store, checkpoint)
     progress = CopyProgress("Checked", len(copies), total_bytes=size_of(checkpoint) if reads_objects else None)

@@ -34,7 +34,10 @@ COLUMNS: Final[Columns[dict[str, Any]]] = (
 
 
 async def read_checkpoints(store: Store, numbers: Sequence[int]) -> AsyncIterator[tuple[int, Checkpoint | StoreError]]:
-    """Each checkpoint with its number, or why it can't be used. One that `--keep` has just deleted is left out."""
+    """Yield each number with its checkpoint, or with the error if that checkpoint is damaged or of a newer format.
+
+    A missing checkpoint is skipped, because `--keep` may just have deleted it. Other errors of the store are raised.
+    """
 
     async def read(number: int) -> Checkpoint | StoreError:
         try:
@@ -51,7 +54,10 @@ async def read_checkpoints(store: Store, numbers: Sequence[int]) -> AsyncIterato
 
 
 async def list_checkpoints(store: Store, pattern: re.Pattern[str] | None) -> list[dict[str, Any]]:
-    """A row for each checkpoint. With a pattern, only about the matching topics, and only while there are any."""
+    """Return the rows of `kraft restore --list`, one for each checkpoint.
+
+    With a pattern, each row describes only the matching topics, and checkpoints without such a topic are left out.
+    """
     rows: list[dict[str, Any]] = []
     changes = _TopicChanges()
     async for number, whole in read_checkpoints(store, await existing_numbers(store)):
@@ -71,15 +77,18 @@ async def list_checkpoints(store: Store, pattern: re.Pattern[str] | None) -> lis
 
 
 class _TopicChanges:
-    """Follows which topics come and go. A checkpoint of some topics says nothing about the others."""
+    """Finds the topics that appear and disappear from one checkpoint to the next.
+
+    A checkpoint that was made with `--topics` says nothing about the topics that its pattern does not match.
+    """
 
     def __init__(self) -> None:
         self._names = dict[UUID, str]()
         self._patterns: set[str] = set()
-        """What the earlier checkpoints have looked for."""
+        """The patterns of the earlier checkpoints. A topic counts as new only if one of them would have matched it."""
 
     def add(self, checkpoint: Checkpoint, topics: Sequence[TopicCopy]) -> tuple[list[str], list[str]]:
-        """Take the next checkpoint; returns the names of its new topics, and of those that are gone."""
+        """Take the next checkpoint, and return the names of the new topics and of the topics that are gone."""
         pattern = ".*" if checkpoint.access is not None else checkpoint.pattern
         present = {topic.topic_id: topic.name for topic in topics}
         new_names = [
@@ -109,9 +118,9 @@ def _note(facts: dict[str, Any]) -> str | None:
 async def passed_over_lines(
     store: Store, chosen: Checkpoint, pattern: re.Pattern[str] | None, prefix: str
 ) -> list[str]:
-    """Name the matching topics that only earlier checkpoints have, each with the command that restores it.
+    """Return a notice for each matching topic that only earlier checkpoints have, with the command that restores it.
 
-    Topics are compared by id: a producer may have created a deleted topic again, without its records.
+    Topics are compared by id, because a producer may have created a deleted topic again, without its records.
     """
     lines, failures = [], []
     try:
@@ -146,12 +155,15 @@ async def _passed_over(
 
 
 def exact_pattern(topic_name: str) -> str:
-    """The value of `--topics` for this topic alone. Only the dot has a meaning in both."""
+    """Return the `--topics` pattern that matches only this topic. The dot is the only special character in a name."""
     return topic_name.replace(".", r"\.")
 
 
 async def check_age(store: Store, pattern: re.Pattern[str] | None, age_ms_max: int) -> tuple[Checkpoint, int]:
-    """The newest complete checkpoint of the whole cluster or this pattern, and its age; raises Failure if too old."""
+    """Return the newest complete checkpoint of the whole cluster or of this pattern, and its age in milliseconds.
+
+    Raises Failure if there is no such checkpoint, or if it is older than `age_ms_max`.
+    """
     wanted = None if pattern is None else pattern.pattern
     advice = f"`kraft restore {shlex.quote(store.url)} --list` shows all"
     async for number, whole in read_checkpoints(store, (await existing_numbers(store))[::-1]):

@@ -25,11 +25,12 @@ def time_text(time_ms: int) -> str:
 
 
 def stale_names(checkpoint: Checkpoint) -> list[str]:
+    """Return the names of the partitions that the checkpoint has only in part."""
     return [f"{topic.name}-{partition}" for topic in checkpoint.topics for partition in topic.stale_partitions]
 
 
 def checkpoint_facts(checkpoint: Checkpoint) -> dict[str, Any]:
-    """For `--format json`."""
+    """Return the description of a checkpoint that the commands print with `--format json`."""
     return {
         "checkpoint": checkpoint.number,
         "time": time_text(checkpoint.created_ms),
@@ -49,7 +50,7 @@ def checkpoint_facts(checkpoint: Checkpoint) -> dict[str, Any]:
 
 
 def contents_text(checkpoint: Checkpoint) -> str:
-    """`3 topics, 2 groups and 1 user`."""
+    """Return a summary of what the checkpoint holds, such as `3 topics, 2 groups and 1 user`."""
     access = checkpoint.access
     others = {"group": checkpoint.groups} | ({} if access is None else {"user": access.users, "ACL": access.acls})
     *most, last = [
@@ -60,18 +61,18 @@ def contents_text(checkpoint: Checkpoint) -> str:
 
 
 def names_text(names: Sequence[str]) -> str:
-    """The first few of many names."""
+    """Join the first `NAMED_MAX` names with commas, and add how many more there are."""
     more = len(names) - NAMED_MAX
     return ", ".join(names[:NAMED_MAX]) + (f" and {more:,} more" if more > 0 else "")
 
 
 def lines_text(heading: str, lines: Sequence[str]) -> str:
-    """The message of a failure with many causes."""
+    """Return a message of several lines: the heading, the first `NAMED_MAX` lines, and how many more there are."""
     more = len(lines) - NAMED_MAX
     return "\nkraft: ".join([heading, *lines[:NAMED_MAX], *([f"and {more:,} more"] if more > 0 else [])])
 
 
 def note_empty_topics(checkpoint: Checkpoint) -> None:
-    """Name the topics that a restore creates without records."""
+    """Print a notice about the topics whose records are not in the store, and which a restore creates empty."""
     if empty := [topic.name for topic in checkpoint.topics if not topic.has_records]:
         current().notice(f"The records of these topics were not stored, so they return empty: {names_text(empty)}.")

@@ -1,4 +1,4 @@
-"""Reads from a cluster what a checkpoint holds besides the records, and selects the part of some topics."""
+"""Reads the state of a cluster that a checkpoint holds besides the records, and reduces a checkpoint to some topics."""
 
 import re
 from collections.abc import Callable
@@ -12,7 +12,11 @@ from cli.terminal.failure import Failure
 
 
 def read_cluster_state(client: HttpClient, *, is_whole: bool) -> Checkpoint:
-    """The whole state needs Alter on the cluster; the other has only the topics and groups that the user may see."""
+    """Return the cluster's current state as a checkpoint without records.
+
+    With `is_whole`, it includes users, ACLs and the brokers' settings, and the user needs Alter on the cluster.
+    Otherwise it has only the topics and groups that the user may see.
+    """
     api = client.api.using(attempt_s=ATTEMPT_S)
     try:
         content = api.get_cluster_state() if is_whole else api.get_topics_state()
@@ -26,7 +30,7 @@ def read_cluster_state(client: HttpClient, *, is_whole: bool) -> Checkpoint:
 
 
 def keep_topics(checkpoint: Checkpoint, is_wanted: Callable[[TopicCopy], object]) -> Checkpoint:
-    """The checkpoint with only some topics, and only their offsets."""
+    """Return the checkpoint with only the wanted topics, sorted by name, and the groups' offsets in them."""
     topics = {topic.name: topic for topic in checkpoint.topics if is_wanted(topic)}
     groups = {
         group_id: kept
@@ -37,7 +41,11 @@ def keep_topics(checkpoint: Checkpoint, is_wanted: Callable[[TopicCopy], object]
 
 
 def select_topics(checkpoint: Checkpoint, pattern: re.Pattern[str] | None) -> Checkpoint:
-    """What `--topics` selects: the topics whose whole name matches, with offsets and schemas; without it, all."""
+    """Return the part of a checkpoint that `--topics` selects, or the whole checkpoint if `pattern` is None.
+
+    That part has the topics whose whole name matches, the groups' offsets in these topics, and the schemas. It has no
+    users, ACLs, quotas, or settings of brokers or groups.
+    """
     if pattern is None:
         return keep_topics(checkpoint, lambda _: True)
     sections = {name: section for name, section in checkpoint.sections.items() if name == SCHEMAS}

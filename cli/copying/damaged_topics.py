@@ -1,8 +1,10 @@
-"""What a take-over does with a compacted topic that it can't copy, so that this topic does not block the others.
+"""Finds damaged topics before a take-over, and decides what becomes of them, so that they do not block the others.
 
-The damaged copy stays in the store as a read-only topic, so no file is deleted that an operator might still mend. If
-the previous checkpoint has an intact copy, the topic comes back from there, and the damaged copy gets another name.
-An uncompacted topic is adopted also if it lacks a file, and the command names that file.
+A compacted topic with a missing or damaged file can't be copied to the disks. Its damaged copy stays in the store as a
+read-only topic, so that no file is deleted that an operator might still repair. If the previous checkpoint has an
+intact copy, the topic is restored from there, and the damaged copy gets another name.
+
+An uncompacted topic is adopted even if it lacks a file, and the command names that file.
 """
 
 import shlex
@@ -24,10 +26,12 @@ _NAME_CHARACTERS_MAX: Final = 249
 
 
 class DamagedTopics(NamedTuple):
+    """The compacted topics of a checkpoint that a take-over can't copy, and their replacements."""
+
     reasons: dict[str, str]
-    """By topic name, the first file that is missing or damaged."""
+    """The error about the first missing or damaged file that was found in each damaged topic, by topic name."""
     earlier: Checkpoint | None = None
-    """The previous checkpoint, with only those of these topics that are intact there."""
+    """The previous checkpoint, reduced to the damaged topics of which it has an intact copy."""
 
     @property
     def earlier_topics(self) -> dict[str, TopicCopy]:
@@ -35,12 +39,16 @@ class DamagedTopics(NamedTuple):
 
     @property
     def new_names(self) -> dict[str, str]:
-        """The name of each damaged copy in the cluster."""
+        """The name that each damaged copy gets in the cluster. It ends in `-damaged` if an earlier copy replaces it."""
         replaced, kept_count = self.earlier_topics, _NAME_CHARACTERS_MAX - len(_SUFFIX)
         return {name: name[:kept_count] + _SUFFIX if name in replaced else name for name in self.reasons}
 
     def without_damage(self, checkpoint: Checkpoint) -> Checkpoint:
-        """The checkpoint with the earlier copies instead of the damaged ones, and with their groups' offsets (R5)."""
+        """Return the checkpoint with each damaged topic replaced by its earlier copy, or left out if it has none.
+
+        The groups' offsets in a replaced topic come from the earlier checkpoint too, so that they match its records
+        (R5).
+        """
         replaced = self.earlier_topics
         topics = [replaced.get(topic.name, topic) for topic in checkpoint.topics]
         groups = {
@@ -53,7 +61,7 @@ class DamagedTopics(NamedTuple):
         return replace(checkpoint, topics=copied, groups=groups)
 
     def problems(self, url: str) -> list[str]:
-        """A line for each topic: what the cluster has of it, and what the operator can do."""
+        """Return a message for each damaged topic: what the cluster has of it and what the operator can do."""
         lines = []
         for name, new_name in sorted(self.new_names.items()):
             if self.earlier is not None and new_name != name:
@@ -70,7 +78,10 @@ class DamagedTopics(NamedTuple):
 
 
 async def find_damaged_topics(store: Store, checkpoint: Checkpoint, known: Sequence[str]) -> DamagedTopics:
-    """Read every byte of the checkpoint's topics. Those in `known` were damaged when an interrupted run read them."""
+    """Read every byte of the checkpoint's topics, and return the damaged topics with their intact earlier copies.
+
+    `known` names the topics that an interrupted take-over found damaged. They count as damaged in any case.
+    """
     reasons = dict.fromkeys(known, "an earlier run found its copy damaged") | await _damage(store, checkpoint.topics)
     numbers = [number for number in await checkpoint_numbers(store) if number < checkpoint.number] if reasons else []
     if numbers:
@@ -86,14 +97,18 @@ async def find_damaged_topics(store: Store, checkpoint: Checkpoint, known: Seque
 
 
 def _has_compacted_records(topic: TopicCopy) -> bool:
-    """An empty earlier copy is no replacement: applications would take the topic for an empty table."""
+    """Whether an earlier copy is compacted and has records, so that it can replace a damaged copy.
+
+    An empty copy must not do so, because applications would take the topic for an empty table.
+    """
     return not is_adoptable(topic) and any(copy.manifest is not None for copy in topic.partitions)
 
 
 async def find_lost_objects(store: Store, checkpoint: Checkpoint) -> dict[str, list[str]]:
-    """By topic name, a line for each partition that lacks a file, among those whose records stay in the store.
+    """Check the topics whose records stay in the store, and return a message for each partition that lacks a file.
 
-    The objects are only looked for, since a take-over must not take longer with more records.
+    The messages are grouped by topic name. Only the objects' presence and sizes are checked, because a take-over must
+    not take longer with more records.
     """
     jobs = [
         (topic, index)
@@ -118,6 +133,7 @@ async def find_lost_objects(store: Store, checkpoint: Checkpoint) -> dict[str, l
 
 
 async def _damage(store: Store, topics: Sequence[TopicCopy]) -> dict[str, str]:
+    """Read every byte of these topics, and return the first error of each damaged topic, by topic name."""
     jobs = [(topic, index) for topic in topics for index, copy in enumerate(topic.partitions) if copy.manifest]
     progress, reasons = CopyProgress("Checked", len(jobs)), dict[str, str]()
 

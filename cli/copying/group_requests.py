@@ -1,4 +1,4 @@
-"""The requests that set a group's offsets or settings, for every name that a Kafka client can give a group."""
+"""Builds the requests that set a group's offsets or settings, for any group name, even one that a URL can't hold."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -10,7 +10,10 @@ from kraft_log.core.session import CALLS
 
 OFFSETS_AT_ONCE: Final = 1_000
 NAMES_BYTES_MAX: Final = 250_000
-"""Of one commit. It becomes one batch in the offsets topic, in which each offset repeats the group's name."""
+"""The most bytes that the repetitions of a group's name may take in one commit.
+
+A commit becomes one batch in the offsets topic, and each offset in that batch repeats the name.
+"""
 SEGMENT_LENGTH_MAX: Final = 1_000
 SHOWN_MAX: Final = 80
 
@@ -40,14 +43,16 @@ def configs_call(group_id: str, changes: Sequence[AlteredConfig]) -> Call[object
 
 
 def fits_into_path(group_id: str) -> bool:
+    """Whether the group's name can be a segment of a URL's path. Otherwise it must go into the request's body."""
     name = segment(group_id)
     return bool(name.strip(".")) and len(name) <= SEGMENT_LENGTH_MAX  # a path loses "", "." and ".." on its way
 
 
 def offsets_at_once(group_id: str) -> int:
+    """Return how many offsets of this group one request may have. A long name allows fewer."""
     return max(1, min(OFFSETS_AT_ONCE, NAMES_BYTES_MAX // (len(group_id.encode()) + 1)))
 
 
 def group_text(group_id: str) -> str:
-    """A group's name for a message."""
+    """Return a group's name for a message: shortened, with unprintable characters escaped, and visible if empty."""
     return printable(group_id[:SHOWN_MAX] + "..." * (len(group_id) > SHOWN_MAX)) or '""'

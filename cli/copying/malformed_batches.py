@@ -1,7 +1,8 @@
 """Lets a restore or a mirror go on past batches whose records are malformed.
 
-A source may have stored such a batch unread. The leader here refuses it, because it would stop consumers and
-compaction. The copy then leaves it out, so its offsets become a hole, and names it (R5, M1).
+The original cluster may have stored such a batch without reading its records. This cluster's leader refuses the batch,
+because it would stop consumers and compaction. The command then leaves the batch out and reports it, and its offsets
+stay unused (R5, M1).
 """
 
 import asyncio
@@ -19,9 +20,10 @@ BAD_REQUEST: Final = 400
 async def append_well_formed(
     writer: PartitionWriter, expected_offset: int, batches: bytearray, warn: Callable[[str], None]
 ) -> tuple[int, int]:
-    """As `writer.append`; returns the log's end, and how many records were left out.
+    """Append the batches as `writer.append` does, but leave out malformed batches and pass a message to `warn`.
 
-    The records are read here only after a refusal, so a sound copy does not pay for the check twice.
+    Returns the log's new end and the number of records that were left out. The records are checked in this process only
+    after the leader has refused them, so that intact batches are not checked twice.
     """
     try:
         return await writer.append(expected_offset, batches), 0
@@ -38,6 +40,7 @@ async def append_well_formed(
         expected_offset = await writer.append(expected_offset, kept)
     end_offset = checked[-1][0].next_offset
     if expected_offset < end_offset:
+        # The last batch was left out. A marker takes its place, so that the log ends where the caller expects.
         await writer.end_at(expected_offset, end_offset)
     return end_offset, sum(batch.record_count for batch, reason in checked if reason is not None)
 

@@ -1,7 +1,10 @@
-"""Brings the backup of one partition up to date: it appends objects to the last copy, or begins a new one.
+"""Brings the backup of one partition up to date, by appending objects to the last copy or by beginning a new copy.
 
-A copy is continued only if all its files are there, the log still has its last batch, and compaction has removed
-nothing after it: that may have been a tombstone for a key of the copy. So a manifest is one history without gaps (R2).
+A copy is continued only if all its files exist, the log still has its last batch, and compaction has removed no record
+after that batch. A removed record may have been the tombstone for a key in the copy. So a manifest always describes one
+history without gaps (R2).
+
+The *draft* is the manifest that is being built. It becomes the partition's copy when it is saved to the store.
 """
 
 import asyncio
@@ -18,11 +21,11 @@ from cli.copying.workers import CopyProgress
 from cli.terminal.failure import Failure
 
 SAVE_S: Final = 5.0
-"""How often the progress is written to the store, for a backup that is cut short."""
+"""How often the progress is written to the store, so that the next backup can continue an interrupted one."""
 POLL_S: Final = 0.2
 """How often to ask whether an open transaction has ended."""
 SETBACKS_MAX: Final = 5
-"""How often a copy may have to begin again, or get nothing, before the backup gives the partition up."""
+"""How often a copy may have to begin again, or get an empty answer, before the backup gives the partition up."""
 
 
 class UnsettledError(Failure):
@@ -30,27 +33,27 @@ class UnsettledError(Failure):
 
 
 class PartitionBackup:
-    """For one backup."""
+    """Copies one partition during one backup. `earlier` is the copy that a previous backup has left, if any."""
 
     def __init__(self, files: PartitionFiles, writer: Writer, earlier: PartitionCopy | None, *, name: str) -> None:
         self.name = name
         self.copy = earlier or PartitionCopy()
-        """The best copy that is complete in the store, also after a failure."""
+        """The latest copy whose files are all in the store. A checkpoint can use it even after `run` has failed."""
         self._files = files
         self._writer = writer
         self._last_crc: int | None = None
-        """Of the draft's last batch; None before the first object of a new copy."""
+        """The CRC of the draft's last batch, or None before the first object of a new copy."""
         self._is_continued = False
         """Whether the draft has records of an earlier backup."""
         self._setbacks = 0
         self._wanted_offset = 0
-        """The high watermark of the first answer: a complete copy reaches it (R5)."""
+        """The offset that a complete copy must reach: the high watermark in the leader's first answer (R5)."""
         self._open_producer_id: int | None = None
-        """Of the last answer; None before the first."""
+        """The producer of the oldest open transaction in the last answer, or -1. It is None before the first answer."""
 
     @property
     def gap(self) -> Gap | None:
-        """After a `run` without a failure, what an open transaction keeps out of the copy."""
+        """The records that an open transaction keeps out of the copy, or None. It is valid after a successful `run`."""
         if self._open_producer_id is None or self.copy.end_offset >= self._wanted_offset:
             return None
         return Gap(
@@ -61,9 +64,10 @@ class PartitionBackup:
         )
 
     async def run(self, reader: PartitionReader, progress: CopyProgress, *, wait_until_s: float = 0.0) -> None:
-        """Copy up to the last stable offset of the first answer. Raises Failure and StoreError.
+        """Copy the partition up to the last stable offset in the leader's first answer. Raises Failure and StoreError.
 
-        Until `wait_until_s` on the loop's clock, it also waits for open transactions and copies on, to close the `gap`.
+        If an open transaction leaves a `gap`, keep polling and copying until the gap is closed or the event loop's
+        clock reaches `wait_until_s`.
         """
         draft = await self._first_draft(progress)
         now_s = asyncio.get_running_loop().time
@@ -77,13 +81,16 @@ class PartitionBackup:
                     self._count_setback("compaction or a new leader changes its records")
                     draft = self._files.empty_manifest(number=draft.number, offset=0)
                     goal, self._last_crc, self._is_continued = None, None, False
+                    # A draft that replaces an existing copy is saved only at the end, so that a failure leaves the old
+                    # copy in place.
                     replaces_copy = self.copy.manifest is not None
                 else:
                     goal = min(found.last_stable_offset, found.last_stable_offset if goal is None else goal)
                     draft = await self._extend(draft, found, goal)
                     progress.add(found.stored.head.size_bytes)
                     self._note_end(found)
-                del found  # before the next one arrives
+                # Free this object's memory before the next object arrives.
+                del found
                 if goal is not None and goal <= draft.end_offset < self._wanted_offset and now_s() < wait_until_s:
                     goal = None
                     await asyncio.sleep(POLL_S)
@@ -103,6 +110,7 @@ class PartitionBackup:
         self._open_producer_id = answer.open_producer_id
 
     async def _first_draft(self, progress: CopyProgress) -> Manifest:
+        """Return a draft that continues the existing copy, or an empty draft if there is no intact copy."""
         files, copy = self._files, self.copy
         if copy.manifest is not None:
             try:
@@ -117,9 +125,11 @@ class PartitionBackup:
         return files.empty_manifest(number=1, offset=0)
 
     def _may_lack_tombstones(self, draft: Manifest, found: NextObject) -> bool:
+        """Whether compaction may have removed a tombstone for a key that the draft has from an earlier backup."""
         return self._is_continued and found.is_cleaned and found.log_start_offset < draft.end_offset
 
     async def _extend(self, draft: Manifest, found: NextObject, goal: int) -> Manifest:
+        """Return the draft with the new object added, and without the records that the log has deleted at its start."""
         if found.log_start_offset >= draft.end_offset:
             self._is_continued = False
         draft = await self._files.trim(draft, found.log_start_offset)
@@ -136,7 +146,7 @@ class PartitionBackup:
             raise UnsettledError(f"{reason} again and again")
 
     async def _save(self, draft: Manifest) -> Manifest:
-        """Make the draft the copy; returns the next draft."""
+        """Write the draft to the store and make it the partition's `copy`. Returns the draft that continues it."""
         has_records = draft.start_offset < draft.end_offset
         self.copy = PartitionCopy(
             manifest=await self._files.put_manifest(draft, self._writer) if has_records else None,

@@ -1,7 +1,7 @@
-"""Writes a partition's copy into a topic with `mirror.source`: its committed records, at their offsets (R5).
+"""Restores one partition: writes the committed records of its copy, at their offsets, to a read-only topic (R5).
 
-Each write names the end that it expects, and the leader answers with the true one if that is wrong. So a restore has no
-state of its own: it goes on after any failure, and writes nothing twice.
+Each write names the offset at which it expects the log to end, and the leader answers with the true end if that is
+wrong. So a restore needs no state of its own. It can continue after any failure, and writes nothing twice.
 """
 
 import asyncio
@@ -28,16 +28,19 @@ SETBACKS_MAX: Final = 20
 
 class PartitionRestore:
     def __init__(self, files: PartitionFiles, copy: PartitionCopy, writer: PartitionWriter, *, name: str) -> None:
-        """`name`: of the partition that is written."""
+        """`name` is the name of the partition that is written, for messages."""
         self._files = files
         self._copy = copy
         self._writer = writer
         self._name = name
         self._end_offset = 0
-        """Where the log is believed to end."""
+        """The offset at which the restored log is believed to end. The leader corrects it by refusing a write."""
 
     async def run(self, progress: CopyProgress) -> None:
-        """Raises Failure and StoreError."""
+        """Write the records that the log still lacks, and give the log the copy's start and end offsets.
+
+        Raises Failure if the cluster refuses or the log ends at an unexpected offset, and StoreError for a bad file.
+        """
         copy = self._copy
         manifest = None if copy.manifest is None else await read_manifest_of(self._files, copy)
         reached, setbacks = -1, 0
@@ -60,7 +63,7 @@ class PartitionRestore:
             await self._writer.start_at(copy.start_offset)
 
     async def _write_records(self, manifest: Manifest, progress: CopyProgress) -> None:
-        """Prepare the next append while one is under way."""
+        """Append the copy's records from the log's end on. The next append is prepared while one is being sent."""
 
         def warn(text: str) -> None:
             progress.warn(f"{self._name}: {text}")
@@ -71,12 +74,14 @@ class PartitionRestore:
                 batches is not None
                 and self._end_offset < (start := self._copy.start_offset) < RecordBatch(batches, 0).base_offset
             ):
-                # Else the first segment may begin after the start, and a restart would move the start there.
+                # The copy starts in a range without records. Without a marker, the log's first segment could begin
+                # after the copy's start, and a restart of the node would move the log's start there.
                 await self._writer.end_at(self._end_offset, start)
                 self._end_offset = start
             while batches is not None:
                 appending = asyncio.create_task(append_well_formed(self._writer, self._end_offset, batches, warn))
                 try:
+                    # Let the task send its request before the next batches are prepared.
                     await asyncio.sleep(0)
                     batches = await anext(appends, None)
                 finally:

@@ -1,6 +1,6 @@
-"""A partition of a running cluster as a backup reads it, and a restore or a mirror writes it: interfaces, and HTTP.
+"""The requests with which a backup reads a partition, and a restore or a mirror writes it: interfaces and HTTP client.
 
-Each request is repeated while that may help, at most for the command's timeout, and then raises Failure.
+`PartitionRoutes` repeats a request while that may help, at most for the command's timeout, and then raises Failure.
 """
 
 import asyncio
@@ -22,25 +22,36 @@ QUOTA_WAITS_MAX: Final = 100
 
 class PartitionReader(Protocol):
     async def read_object(self, offset: int, last: LastBatch | None) -> NextObject | None:
-        """As `read_next_object`."""
+        """Return the partition's next stable batches from `offset` on, as one object for a backup.
+
+        `last` is the last batch of the existing copy. Returns None if the log does not continue that copy, which must
+        then begin again. The leader's side is `read_next_object` in `broker/copying/next_object.py`.
+        """
         ...
 
 
 class PartitionWriter(Protocol):
-    """`append` and `end_at` raise ExpectedOffsetError unless the log ends at `expected_offset`."""
+    """Writes to a partition of a topic that has `mirror.source`.
+
+    `append` and `end_at` raise ExpectedOffsetError unless the log ends at `expected_offset`.
+    """
 
     async def append(self, expected_offset: int, batches: bytearray) -> int:
-        """Return the log's end once the batches are committed."""
+        """Append the batches at their own offsets, and return the log's new end once they are committed."""
         ...
 
     async def end_at(self, expected_offset: int, end_offset: int) -> None:
-        """Return once the log is committed up to `end_offset`."""
+        """Extend the log to `end_offset` with a marker, unless it ends there, and wait until that is committed."""
         ...
 
-    async def start_at(self, start_offset: int) -> None: ...
+    async def start_at(self, start_offset: int) -> None:
+        """Delete the records below `start_offset`."""
+        ...
 
 
 class PartitionRoutes:
+    """A `PartitionReader` and `PartitionWriter` over HTTP. It waits for a leader only with `waits_for_leader`."""
+
     def __init__(
         self, client: HttpClient, *, topic_name: str, topic_id: str, partition: int, waits_for_leader: bool = True
     ) -> None:
@@ -58,6 +69,7 @@ class PartitionRoutes:
         try:
             answer = await self._request(call)
         except RequestFailure as failure:
+            # The log has another batch at the copy's end (409), or does not have that offset (416).
             if failure.status in {409, 416}:
                 return None
             raise
@@ -77,7 +89,7 @@ class PartitionRoutes:
         return found
 
     def _ask_for_end(self) -> int:
-        """The high watermark, which a node of release 0.2.0 does not send with an object."""
+        """Ask for the partition's high watermark, which a node of release 0.2.0 does not send with an object."""
         return self._client.api.list_partition_offsets(*self._place)["latest_offset"]
 
     async def append(self, expected_offset: int, batches: bytearray) -> int:
@@ -106,7 +118,11 @@ class PartitionRoutes:
         raise ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=log_end_offset)
 
     async def _request(self, call: Call[object]) -> Answer:
-        """A quota only slows a copy down, although the wait for a few objects may exceed the timeout."""
+        """Send a request, and wait and repeat it whenever a quota refuses it.
+
+        These waits do not count against the timeout. A quota should only slow a copy down, and the wait that a few
+        objects cause may be longer than the timeout.
+        """
         for _ in range(QUOTA_WAITS_MAX):
             try:
                 return await self._attempt(call)
@@ -135,13 +151,16 @@ class PartitionRoutes:
 
 
 class SingleAttempts(PartitionRoutes):
-    """For a caller that repeats requests itself, and chooses the client by the partition's leader."""
+    """Routes that do not wait for a leader or an unreachable cluster, because their caller repeats requests itself.
+
+    They do not switch to the leader's server either. The caller uses `leader_id` to choose its next client.
+    """
 
     def __init__(self, client: HttpClient, *, topic_name: str, topic_id: str, partition: int) -> None:
         super().__init__(client, topic_name=topic_name, topic_id=topic_id, partition=partition, waits_for_leader=False)
         self._is_patient = False
         self.leader_id: int | None = None
-        """As the last answer has named it."""
+        """The partition's leader according to the last answer that named it, or None."""
 
     def _turn_to_leader(self, answer: Answer) -> None:
         if (text := answer.headers.get("x-leader-id", "")).isdecimal():

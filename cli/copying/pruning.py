@@ -1,12 +1,12 @@
-"""`kraft backup --keep`: after a complete checkpoint, deletes older ones and every file that no checkpoint needs.
+"""`kraft backup --keep`: after a complete checkpoint, deletes old checkpoints and the files that no checkpoint needs.
 
-Invariant (R7): every checkpoint that exists has all its files, whenever this is interrupted and whatever other backups
-do meanwhile. It needs no lock, which a killed command would leave behind:
+Invariant (R7): every checkpoint that exists has all its files, even if the deletion is interrupted or other backups run
+at the same time. A killed command would leave a lock behind, so the order of the steps ensures this instead:
 
-- Checkpoints are deleted before files. Files that an interrupted run leaves are unneeded in the next run too.
+- Checkpoints are deleted before files. The next run deletes the files that an interrupted run has left.
 - Only files that were listed before the new checkpoint was written are deleted. A backup that had begun by then can't
   write its checkpoint any more, and the files of a later backup are not in the list.
-- A later backup may continue the copies of an old checkpoint; `backup_run.publish` explains why that is noticed.
+- A later backup may continue the copies of an old checkpoint. `backup_run.publish` explains why that is noticed.
 - No file is deleted unless every checkpoint of the last listing could still be read.
 """
 
@@ -31,11 +31,11 @@ DELETED_AT_ONCE: Final = 1_000
 
 Key = tuple[UUID, int]
 Copies = defaultdict[Key, set[tuple[str, int]]]
-"""For each partition, the names of its manifests in some checkpoints, each with the offset from which it counts."""
+"""The manifests that some checkpoints use, by partition. Each is a file name and the first offset needed from it."""
 
 
 class Keep(NamedTuple):
-    """What `--keep` says: either a number of complete checkpoints, or an age."""
+    """The value of `--keep`: either the number of complete checkpoints to keep, or the age up to which to keep them."""
 
     complete_count: int | None = None
     age_ms: int | None = None
@@ -46,26 +46,27 @@ class LostTopic(NamedTuple):
 
     name: str
     last_number: int
-    """Of the last checkpoint that had it."""
+    """The number of the last checkpoint that had the topic."""
 
 
 @dataclass
 class Deletion:
-    """What was deleted, or would be."""
+    """The checkpoints and files that `--keep` has deleted, or the checkpoints that it plans to delete."""
 
     checkpoints: list[int] = field(default_factory=list)
     lost_topics: list[LostTopic] = field(default_factory=list)
     files_count: int = 0
     size_bytes: int = 0
     failure: str | None = None
-    """Why the rest was not deleted."""
+    """The error that stopped the deletion early, or None."""
 
 
 async def plan_deletion(store: Store, newest: Checkpoint, keep: Keep) -> Deletion:
-    """The checkpoints that `newest`, which is complete, makes unnecessary. Raises StoreError.
+    """Return the checkpoints that `keep` allows to delete, given the complete checkpoint `newest`. Raises StoreError.
 
-    Only complete checkpoints with the same `--topics` count towards a number, so neither a week of failures nor
-    frequent backups of a few topics push good ones out. Age is measured by the cluster's clock alone.
+    If `keep` is a number, only complete checkpoints with the same `--topics` count. So neither a week of failures nor
+    frequent backups of a few topics push out good checkpoints. An age is measured back from the time of `newest`, so
+    only the cluster's clock matters.
     """
     deletion, complete_count = Deletion(), 1
     kept_ids = {topic.topic_id for topic in newest.topics}
@@ -79,6 +80,7 @@ async def plan_deletion(store: Store, newest: Checkpoint, keep: Keep) -> Deletio
             has_expired = older.created_ms < newest.created_ms - keep.age_ms
         else:
             has_expired = complete_count >= (keep.complete_count or 1)
+        # A backup of the whole cluster may delete checkpoints of any pattern, and any other backup only its own.
         if has_expired and (is_alike or newest.access is not None) and older.cluster_id == newest.cluster_id:
             deletion.checkpoints.insert(0, number)
             for topic in older.topics:
@@ -95,7 +97,7 @@ def _unreadable(error: StoreError) -> StoreError:
 
 
 class Pruning:
-    """Call `list_files` just before the new checkpoint is written, and `delete` after that."""
+    """Carries out `--keep`. Call `list_files` just before the new checkpoint is written, and `delete` afterwards."""
 
     def __init__(self, store: Store, keep: Keep) -> None:
         self._store = store
@@ -110,12 +112,16 @@ class Pruning:
             self._done.failure = str(error)
 
     async def delete(self, newest: Checkpoint) -> Deletion:
-        """A store that fails or refuses is named in the result. Raises Failure if `newest` itself lacks a file."""
+        """Delete the expired checkpoints and the files that are not needed any more, and return what was deleted.
+
+        An error of the store is not raised, but returned in `failure`. Raises Failure if `newest` itself lacks a file.
+        """
         try:
             if self._done.failure is None:
                 unneeded = self._sizes.keys() - await self._checked_files_of(newest)
                 plan = await plan_deletion(self._store, newest, self._keep)
-                for number in plan.checkpoints:  # oldest first, since a bucket's lock ends with the age of a file
+                # The oldest go first, because a bucket with Object Lock refuses to delete only the younger files.
+                for number in plan.checkpoints:
                     await self._store.delete([checkpoint_key(number)])
                     self._done.checkpoints.append(number)
                     self._done.lost_topics += [topic for topic in plan.lost_topics if topic.last_number == number]
@@ -125,7 +131,10 @@ class Pruning:
         return self._done
 
     async def _checked_files_of(self, newest: Checkpoint) -> set[str]:
-        """The keys of the new checkpoint's files. It is about to replace the older ones, so all must be there."""
+        """Return the keys of all files that the new checkpoint needs. Raises Failure if one is missing or cut short.
+
+        The check comes before any deletion, because this checkpoint is about to replace the older checkpoints.
+        """
         copies: Copies = defaultdict(set)
         _note_copies(newest, copies)
         needed: set[str] = set()
@@ -146,7 +155,7 @@ class Pruning:
         return needed
 
     async def _without_needed(self, keys: set[str]) -> set[str]:
-        """Those of the keys that a backup wrote, and that none of the checkpoints which exist now needs."""
+        """Return the keys that are safe to delete: files that a backup wrote, and that no existing checkpoint needs."""
         copies: Copies = defaultdict(set)
         numbers, read_count = await checkpoint_numbers(self._store), 0
         async for _, checkpoint in read_checkpoints(self._store, numbers):
@@ -165,17 +174,19 @@ class Pruning:
             try:
                 needed = await self._files_of(key, copies[key])
             except (DamagedFileError, MissingFileError):
-                # Any file of the partition may belong to that manifest. They go when its checkpoint has expired.
+                # Any file of the partition may belong to the unreadable manifest, so all are kept until that manifest's
+                # checkpoint has expired.
                 unneeded.difference_update(text for text, file in parsed.items() if file[:2] == key)
             else:
                 unneeded.difference_update(needed)
 
-        # A partition that only grows loses nothing but manifests, and for those none of its files has to be read.
+        # If only manifests of a partition are candidates, as when it has only grown, nothing has to be read, because
+        # the checkpoints name the needed manifests directly.
         await run_jobs({file[:2] for file in parsed.values() if file.kind is not FileKind.MANIFEST}, spare)
         return unneeded
 
     async def _files_of(self, key: Key, copies: set[tuple[str, int]]) -> dict[str, int]:
-        """The keys of the files of a partition's copies, each with the least size that it must have."""
+        """Return the key of each file that these copies of a partition need, with the least size that it must have."""
         files = PartitionFiles(self._store, *key)
         sizes: dict[str, int] = {}
         pages: dict[Entry, tuple[Entry, ...]] = {}

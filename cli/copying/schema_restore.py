@@ -1,4 +1,7 @@
-"""The schemas of a checkpoint. A backup reads them after the records, so that it has the schema of every record."""
+"""Adds the registry's schemas to a checkpoint, and selects and checks the schemas that a restore imports.
+
+A backup reads the schemas after the records, so that it has the schema of every record.
+"""
 
 from collections.abc import Collection
 from http import HTTPStatus
@@ -16,13 +19,13 @@ from schemas.subjects import topic_of
 
 
 def with_schemas(client: HttpClient, checkpoint: Checkpoint, *, is_whole: bool) -> Checkpoint:
-    """Add the whole registry, or the subjects of the checkpoint's topics."""
+    """Return the checkpoint with the cluster's whole registry, or without `is_whole` only its topics' subjects."""
     copy = export_registry(client) if is_whole else read_schemas_of(client, {one.name for one in checkpoint.topics})
     return _with_copy(checkpoint, copy)
 
 
 def with_schemas_of(checkpoint: Checkpoint, topics: Collection[str]) -> Checkpoint:
-    """Keep only the subjects of these topics, and what they refer to."""
+    """Return the checkpoint with only the subjects of these topics, and the schemas that these subjects refer to."""
     return _with_copy(checkpoint, with_subjects(_copy_in(checkpoint), lambda subject: topic_of(subject) in topics))
 
 
@@ -31,7 +34,10 @@ def without_schemas(checkpoint: Checkpoint) -> Checkpoint:
 
 
 def with_only_highest_id(checkpoint: Checkpoint) -> Checkpoint:
-    """Leave out all sections, but keep new schemas from the ids that the records name."""
+    """Return the checkpoint without its schemas and other sections, except for the registry's highest schema id.
+
+    That id is kept so that the cluster does not give new schemas the ids that the restored records use.
+    """
     return _with_copy(replace(checkpoint, sections={}), RegistryCopy(highest_id=_copy_in(checkpoint).highest_id))
 
 
@@ -46,14 +52,17 @@ def _copy_in(checkpoint: Checkpoint) -> RegistryCopy:
 
 
 def schemas_to_restore(client: HttpClient, checkpoint: Checkpoint) -> RegistryCopy:
-    """Raises Failure if the cluster would not take them.
+    """Return the checkpoint's schemas for the import. Raises Failure if the cluster would refuse them.
 
-    Clients, and the records of a checkpoint that repeats earlier schemas, may have newer ids: these are skipped (C1).
+    The highest id is raised by `SKIPPED_IDS`, so that the registry does not give out ids that are already in use (C1).
+    Clients may know newer ids than the checkpoint, and so may its records if it only repeats earlier schemas.
     """
     copy = _copy_in(checkpoint)
     if copy.highest_id is not None:
         if len(copy.entries()) == 1 and read_highest_id(client) >= copy.highest_id:
-            return RegistryCopy()  # records that return to their own cluster need no right to import
+            # There is only a highest id, and the cluster has reached it. So records can return to their own cluster
+            # without the right to import schemas.
+            return RegistryCopy()
         copy.highest_id = min(copy.highest_id + SKIPPED_IDS, NUMBER_MAX)
     try:
         check_import(client, copy)

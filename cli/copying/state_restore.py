@@ -1,8 +1,10 @@
 """Restores what a checkpoint holds besides topics: users, ACLs, settings, the groups' offsets, and quotas.
 
-Whatever the cluster has of these stays, and access control only gets stricter. So every step can be repeated.
-`present` is the cluster's own state before the restore. An item that the cluster refuses does not stop the records:
-each step returns a line for each such item.
+Users, ACLs, settings and quotas that the cluster already has stay as they are, and access control only gets stricter.
+So every step can be repeated. The argument `present` is the cluster's own state before the restore.
+
+An item that the cluster refuses does not stop the restore of the records. Each step returns a message for each such
+item.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -46,7 +48,10 @@ T = TypeVar("T")
 
 @contextmanager
 def _noting_refusal(problems: list[str], item: str) -> Iterator[None]:
-    """Note a refusal that concerns only this item. After any other failure the same command can succeed later."""
+    """Add a message to `problems` instead of raising, if the cluster refuses this particular item.
+
+    Every other failure is raised, because the same command can succeed when it is run again.
+    """
     try:
         yield
     except RequestFailure as failure:
@@ -56,7 +61,10 @@ def _noting_refusal(problems: list[str], item: str) -> Iterator[None]:
 
 
 def _send_all(send: Callable[[Sequence[T]], object], entries: Sequence[T], describe: Callable[[T], str]) -> list[str]:
-    """Send entries in large requests. The cluster refuses those as a whole, so then each entry is sent by itself."""
+    """Send the entries in large requests, and return a message for each entry that the cluster refuses.
+
+    One bad entry makes the cluster refuse a whole request, so the entries of a refused request are then sent singly.
+    """
     problems: list[str] = []
     for some in runs(entries, ENTRIES_AT_ONCE):
         refusals: list[str] = []
@@ -69,7 +77,10 @@ def _send_all(send: Callable[[Sequence[T]], object], entries: Sequence[T], descr
 
 
 async def restore_access(client: HttpClient, access: AccessCopy, present: AccessCopy) -> list[str]:
-    """Users, ACLs and the mode of access control. Call it before any record is written."""
+    """Restore the users, the ACLs and the mode of access control, and return a message for each refused item.
+
+    Call it before any record is written, so that the records are protected from the start.
+    """
     problems: list[str] = []
 
     def create_user(own: HttpClient, name: str) -> None:
@@ -81,7 +92,8 @@ async def restore_access(client: HttpClient, access: AccessCopy, present: Access
         current().notice(f"These users exist, and keep their passwords: {printable(names_text(kept))}.")
     acls = sorted(set(access.acls) - set(present.acls))
     if refused := _create_acls(client, [acl for acl in acls if acl.entry.permission is Permission.DENY]):
-        # The one item that does stop the records: without it, clients could read what they were denied.
+        # This is the only refused item that stops the restore. Without the ACL, clients could read records that they
+        # were denied.
         raise Failure(lines_text("an ACL that denies was refused; --topics '.*' restores without any ACLs", refused))
     problems += _create_acls(client, [acl for acl in acls if acl.entry.permission is not Permission.DENY])
     if _STRICTNESS.index(access.control) > _STRICTNESS.index(present.control):
@@ -107,6 +119,7 @@ def _create_acls(client: HttpClient, acls: list[Acl]) -> list[str]:
 
 
 def _create_user(client: HttpClient, name: str, credentials: Credentials) -> None:
+    """Create a user with the password verifiers from the checkpoint. It is no error if the user exists already."""
     verifiers = {mechanism.value: msgspec.structs.asdict(one) for mechanism, one in credentials.items()}
     try:
         document = msgspec.to_builtins({"user_name": name, "verifiers": verifiers})
@@ -131,7 +144,11 @@ def acl_document(acl: Acl) -> NewAcl:
 async def restore_settings(
     client: HttpClient, checkpoint: Checkpoint, present: Checkpoint, *, has_store: bool = False
 ) -> list[str]:
-    """Those of groups, and those of all brokers unless the cluster has other topics: a default could delete records."""
+    """Restore the settings of groups and of all brokers, and return a message for each refused item.
+
+    The brokers' settings are left out if the cluster has other topics, because a new default could delete their
+    records. Settings of tiered storage are restored only with `has_store`.
+    """
     problems: list[str] = []
     settings = {
         key: value
@@ -164,7 +181,10 @@ def _changes(configs: Mapping[str, str]) -> list[AlteredConfig]:
 
 
 def restore_quotas(client: HttpClient, access: AccessCopy, present: AccessCopy) -> list[str]:
-    """Call it after the records, which a quota would slow down."""
+    """Restore the quotas that the cluster lacks, and return a message for each refused quota.
+
+    Call it after the records are written, because a quota would slow the restore down.
+    """
     existing = dict(present.quotas)
     changes: list[AlteredQuota] = []
     for entity, limits in access.quotas:
@@ -183,7 +203,7 @@ def restore_quotas(client: HttpClient, access: AccessCopy, present: AccessCopy) 
 
 
 def running_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str]:
-    """The checkpoint's groups that have members here; their offsets can't be set."""
+    """Return the names of the checkpoint's groups that have members in the cluster, so their offsets can't be set."""
     rows = client.api.list_consumer_groups()["data"] if checkpoint.groups else []
     return [
         group_text(row["consumer_group_id"])
@@ -193,9 +213,9 @@ def running_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str]:
 
 
 async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str]:
-    """Commit the groups' offsets, without leader epochs and at most at the ends of the copies (R5).
+    """Commit the groups' offsets, without leader epochs and capped at the ends of the restored partitions (R5).
 
-    Returns why some groups were left as they are.
+    Returns a message for each group whose offsets the cluster has refused.
     """
     ends = {
         (topic.name, index): copy.end_offset
@@ -216,7 +236,7 @@ async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str
 
 
 def _commits(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[Call[object]]:
-    """Paths and bodies; `kept` has the end of each partition's copy."""
+    """Yield the calls that commit a consumer group's offsets. `kept` pairs each offset with its partition's end."""
     offsets: list[OffsetToCommit] = [
         {
             "topic_name": one.topic,
@@ -232,7 +252,10 @@ def _commits(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[Cal
 
 
 def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[Call[object]]:
-    """As `_commits`, for a share group."""
+    """Yield the calls that restore a share group's queues, and nothing for a consumer group.
+
+    `kept` pairs each offset with the end of its partition's copy. Jobs beyond that end are left out.
+    """
     partitions: list[RestoredPartition] = []
     entries_count = 0
     for index, (one, end) in enumerate(kept):

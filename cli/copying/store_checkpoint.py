@@ -23,6 +23,7 @@ def write_checkpoint(client: HttpClient) -> CheckpointData:
 
 
 def back_up_to_store(client: HttpClient) -> None:
+    """Make the cluster write a checkpoint to its own store, and print it. Raises Failure if it is incomplete."""
     written, invocation = write_checkpoint(client), current()
     text = (
         f"Wrote checkpoint {written['number']} to the cluster's store: {count(len(written['stored_topics']), 'topic')} "

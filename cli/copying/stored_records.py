@@ -22,7 +22,10 @@ T = TypeVar("T")
 
 
 class CurrentCopies:
-    """Follows the checkpoints of a cluster that still runs: it deletes the files of all but its last two."""
+    """Lets a restore switch to a newer copy of a partition, when the store's owner deletes the files being read.
+
+    A cluster that still runs deletes the files of all but its last two checkpoints. A backup has no such owner.
+    """
 
     def __init__(self, store: Store, checkpoint: Checkpoint) -> None:
         self._store = store
@@ -34,7 +37,10 @@ class CurrentCopies:
     async def read(
         self, files: PartitionFiles, copy: PartitionCopy, work: Callable[[PartitionCopy], Awaitable[T]]
     ) -> T:
-        """Call `work` with the copy, and again with a later one whenever a file has been swept."""
+        """Return the result of `work(copy)`. If a file is missing, call `work` again with the newest checkpoint's copy.
+
+        Raises the MissingFileError if the store is a backup, or has no other copy that reaches at least as far.
+        """
         while True:
             try:
                 return await work(copy)
@@ -57,9 +63,9 @@ class CurrentCopies:
 async def read_manifest_of(
     files: PartitionFiles, copy: PartitionCopy, on_rebuilt: Callable[[StoreError], None] = lambda _: None
 ) -> Manifest:
-    """The manifest of a copy that has one; raises StoreError, also if it lacks some of the copy's offsets.
+    """Return the manifest of a copy that has records. Raises StoreError, also if it lacks offsets of the copy.
 
-    If the manifest or one of its pages is lost, it is rebuilt from the objects, and `on_rebuilt` gets the failure.
+    If the manifest or one of its pages is lost, it is rebuilt from the objects, and `on_rebuilt` gets the error.
     """
     assert copy.manifest is not None
     try:
@@ -78,13 +84,17 @@ async def read_manifest_of(
 async def read_pieces(
     files: PartitionFiles, manifest: Manifest, offset: int, *, blocks_max: int = PIECE_BLOCKS
 ) -> AsyncGenerator[Fetched, None]:
-    """The batches from about `offset` on; those before it are left to the caller. Raises StoreError."""
+    """Yield the manifest's batches from `offset` on, in pieces of up to `blocks_max` blocks. Raises StoreError.
+
+    The first piece may begin before `offset`, and the caller must skip these batches.
+    """
     batches_end = 0
     async for entry in files.objects_from(manifest, offset):
         stored = await files.read_object(entry) if entry.size_bytes <= blocks_max * BLOCK_BYTES else None
         head = await files.read_head(entry) if stored is None else stored.head
         if head.blocks and head.blocks[0].base_offset < batches_end:
-            # Release 0.2.0 could join the history of restored directories to the one that the store had (R2).
+            # The objects overlap. Release 0.2.0 could write such a copy, by continuing the store's history with the
+            # different history of directories that were put back from a backup (R2).
             place = f"{files.prefix}{entry.name} in {files.store.url}"
             raise damaged_file(place, f"it has other records for offset {batches_end - 1} than the file before it")
         batches_end = head.blocks[-1].end_offset if head.blocks else batches_end
@@ -103,5 +113,5 @@ def _piece(head: ObjectHead, data: bytes | memoryview, offset: int, end_offset: 
 
 
 def committed_batches(piece: Fetched, offset: int, end_offset: int) -> Iterator[RecordBatch]:
-    """The batches with committed records that end after `offset` and by `end_offset`."""
+    """Yield the piece's batches of committed records that end after `offset` and not after `end_offset`."""
     return (one for one in visible_batches(piece) if one.record_count and offset < one.next_offset <= end_offset)

@@ -1,9 +1,12 @@
-"""`kraft restore --take-over`: a cluster adopts the store of a lost one, or gets its own store back.
+"""`kraft restore --take-over`: a cluster adopts the store of a lost cluster, or gets its own store back.
 
-Uncompacted topics keep their ids, and their records stay in the store; the others are copied as in any restore. The
-cluster becomes the owner when all is copied, so until then nothing in the store has changed, and the same command goes
-on. The copied topics stay read-only until after that, with a mark in `mirror.source`. The mark proves to a later run
-that they are copies, and lets health and that run see a take-over that was interrupted at its very end.
+Uncompacted topics keep their ids, and their records stay in the store. The other topics are copied as in any restore.
+The cluster becomes the store's owner only when everything is copied. Until then nothing in the store has changed, and
+the same command continues an interrupted run.
+
+The copied topics stay read-only until the cluster is the owner, with a mark in their `mirror.source`. The mark proves
+to a later run that these topics are copies. It also lets that run and the health check recognize a take-over that was
+interrupted at its very end.
 """
 
 import time
@@ -40,7 +43,11 @@ ADOPTION_S = 600.0
 async def take_over(
     client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices, *, newest_number: int
 ) -> list[str]:
-    """Returns a line for each item that was not restored. `newest_number` is that of the store's newest checkpoint."""
+    """Restore a checkpoint of a cluster's store, and make this cluster the store's owner.
+
+    Returns a message for each item that was not restored. `newest_number` is the number of the store's newest
+    checkpoint, which is higher than that of `checkpoint` if the operator has chosen an earlier checkpoint.
+    """
     plan = _plan(store, checkpoint, newest_number)
     adoption = cast("Adoption", plan) | {"replication_factor": choices.replication_factor, "configs": choices.configs}
     present = read_cluster_state(client, is_whole=True)
@@ -74,6 +81,7 @@ async def take_over(
         heading = "The store has lost files. Unless a disk has their records, readers will wait there"
         current().notice(lines_text(heading, sorted(line for lines in lost.values() for line in lines)))
     _confirm(client, store, groups, damaged, is_newest=newest_number == checkpoint.number)
+    # Up to here this run has only checked, and has changed nothing.
     problems = await state_restore.restore_access(client, checkpoint.access, present.access)
     problems += await state_restore.restore_settings(client, checkpoint, present, has_store=True)
     import_copy(client, schemas)
@@ -91,7 +99,10 @@ async def take_over(
 
 
 def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> None:
-    """`--after-rehearsal`: become the owner again, and take nothing from what the last owner has written."""
+    """Make this cluster the owner of its store again, without taking anything that the last owner has written.
+
+    This is `--after-rehearsal`. The cluster's topics stay as they are.
+    """
     plan = _plan(store, checkpoint, checkpoint.number) | {"after_rehearsal": True}
     is_owner = _adopt(client, cast("Adoption", plan) | {"validate_only": True})
     if not is_owner:
@@ -107,7 +118,10 @@ def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> None:
 
 
 def _plan(store: Store, checkpoint: Checkpoint, newest_number: int) -> NewestCheckpoint:
-    """The fields that both requests have. Nodes of release 0.2.0 refuse the optional ones, so they are left out."""
+    """Return the fields that the requests for the adoption and for the take-over share. Raises Failure for a backup.
+
+    Optional fields are sent only when they are needed, because nodes of release 0.2.0 refuse them.
+    """
     if checkpoint.token is None or checkpoint.access is None:
         raise Failure(f"{store.url} is a backup, not a cluster's store: leave out --take-over", ExitCode.CONFLICT)
     plan: NewestCheckpoint = {"checkpoint": checkpoint.number, "token": str(checkpoint.token)}
@@ -115,7 +129,10 @@ def _plan(store: Store, checkpoint: Checkpoint, newest_number: int) -> NewestChe
 
 
 def _adopt(client: HttpClient, adoption: Adoption) -> bool:
-    """Send a step; returns whether its answer says that an interrupted run has made the cluster the owner already."""
+    """Ask the cluster to adopt the stored topics, or with `validate_only` to check that it could.
+
+    Returns whether an interrupted run has already made the cluster the store's owner.
+    """
     return bool(_send(client, CALLS.adopt_stored_topics(adoption)._replace(is_repeatable=True)).get("is_owner"))
 
 
@@ -128,7 +145,7 @@ def _send(client: HttpClient, call: Call[T]) -> T:
 
 
 def _mirror_sources(client: HttpClient) -> dict[str, str]:
-    """The `mirror.source` of the topics that have one, by name."""
+    """Return the value of `mirror.source` of each topic that has this setting, by topic name."""
     rows = list_topics(client, internal=False)
     return {row["topic_name"]: row["mirror_source"] for row in rows if "mirror_source" in row}
 
@@ -150,7 +167,10 @@ def _is_left_by_take_over(mirror_source: str) -> bool:
 
 
 def _check_abandoned(checkpoint: Checkpoint, sources: dict[str, str], completed: Collection[str]) -> None:
-    """Refuse partial copies of an interrupted run that this run does not complete, because it would open them."""
+    """Raise Failure if an interrupted take-over has left partial copies of topics that are not in `completed`.
+
+    This run would not finish copying these topics, but `_finish` would make them writable.
+    """
     mark = f"{TAKE_OVER_MARK}{checkpoint.cluster_id}:"
     if names := sorted(name for name, source in sources.items() if source.startswith(mark) and name not in completed):
         raise Failure(
@@ -163,10 +183,11 @@ def _check_abandoned(checkpoint: Checkpoint, sources: dict[str, str], completed:
 def _own_topics(
     checkpoint: Checkpoint, present: Checkpoint, present_ids: set[Any], sources: dict[str, str]
 ) -> set[str]:
-    """The names of the checkpoint's topics that this cluster has itself, so that they are not copied.
+    """Return the names of the checkpoint's topics that this cluster already has, so that they are not copied.
 
-    A take-over gives compacted and unstored topics new ids. So if the store was taken from this cluster, or a topic has
-    no records there, the name decides. Any other topic of such a name is an application's, and the restore refuses it.
+    Topics are normally compared by id. But a take-over gives new ids to compacted topics and to topics without stored
+    records. So the name decides if this cluster is a former owner of the store, or if the topic has no records in the
+    store. Any other topic with the same name belongs to an application, and the restore refuses it.
     """
     names = {topic.name for topic in present.topics if not _is_left_by_take_over(sources.get(topic.name, ""))}
     is_former_owner = present.cluster_id in checkpoint.former_cluster_ids
@@ -178,7 +199,11 @@ def _own_topics(
 
 
 def _check_expiry(checkpoint: Checkpoint, choices: TopicChoices, present_ids: set[Any]) -> None:
-    """Retention goes on where it was. It is refused only if it would leave nothing of a topic."""
+    """Raise Failure if the checkpoint is older than the retention of a topic that is to be adopted.
+
+    Retention would then delete all records of that topic at once. That it deletes some records is normal, because it
+    only continues where the lost cluster stopped.
+    """
     if choices.allows_expiry or "retention.ms" in choices.configs:
         return
     age_ms = _age_ms(checkpoint)
@@ -200,7 +225,10 @@ def _check_expiry(checkpoint: Checkpoint, choices: TopicChoices, present_ids: se
 
 
 def _check_compacted(client: HttpClient, checkpoint: Checkpoint, own: set[str]) -> None:
-    """The log of a compacted topic replaces its copy in the store, so it must not be the older one."""
+    """Raise Failure if a compacted topic that the cluster already has ends earlier than its copy in the store.
+
+    The topic's log will replace that copy, so the newer records in the store would be lost.
+    """
     older = [
         topic.name
         for topic in checkpoint.topics
@@ -223,7 +251,10 @@ def _age_ms(checkpoint: Checkpoint) -> int:
 
 
 def _without_present_offsets(checkpoint: Checkpoint, present: Checkpoint) -> Checkpoint:
-    """An offset that the cluster has is its own, or that of an earlier run."""
+    """Return the checkpoint without the groups' offsets for which the cluster already has a value.
+
+    Such a value must stay, because it is either the cluster's own or was restored by an earlier run.
+    """
     groups = {}
     for group_id, offsets in checkpoint.groups.items():
         known = {(one.topic, one.partition) for one in present.groups.get(group_id, ())}

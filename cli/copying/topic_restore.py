@@ -1,7 +1,8 @@
-"""Restores topics under new ids: check all of them, create them read-only, write their records, and open them.
+"""Restores topics under new ids: checks them all, creates them read-only, writes their records, makes them writable.
 
-A topic that is being restored names its checkpoint in `mirror.source`. That is the only state: a later run knows its
-own topics by it, and refuses every other topic of such a name.
+A topic that is being restored names its checkpoint in the setting `mirror.source`. That is the restore's only state. A
+later run recognizes its own topics by this setting, and refuses any other topic that has the name of a topic to
+restore.
 """
 
 import contextlib
@@ -27,12 +28,12 @@ from metadata.topic_configs import MIRROR_SOURCE
 from wire.identifiers import uuid_to_text
 
 STORE_SETTINGS: Final = ("remote.", "local.retention.", "log.remote.", "log.local.retention.")
-"""The beginnings of the keys of tiered storage, which the cluster of a restore may lack."""
+"""The prefixes of the settings for tiered storage. The cluster that is restored into may have no store."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class TopicChoices:
-    """What the command's options change."""
+    """The options of `kraft restore` that change how topics are restored."""
 
     prefix: str
     configs: Mapping[str, str]
@@ -45,14 +46,16 @@ class _Topic:
     copy: TopicCopy
     name: str
     source: str
+    """The value of `mirror.source` that the topic has while it is being restored."""
     configs: dict[str, str]
     topic_id: str | None = None
-    """None until it exists."""
+    """The id of the restored topic in the cluster, or None until that topic exists."""
     is_open: bool = False
+    """Whether an earlier run has already made the topic writable."""
 
 
 def end_of(client: HttpClient, name: str, partition: int) -> int:
-    """The next offset of a partition; -1 if there is no such partition."""
+    """Return the latest offset of a partition in the cluster, or -1 if there is no such partition."""
     try:
         return client.api.list_partition_offsets(name, partition)["latest_offset"]
     except RequestFailure as failure:
@@ -62,12 +65,12 @@ def end_of(client: HttpClient, name: str, partition: int) -> int:
 
 
 class TopicRestore:
-    """Call `check`, `write_records` and `open`, in this order."""
+    """Restores the topics of a checkpoint. Call `check`, `write_records` and `open`, in this order."""
 
     def __init__(
         self, client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices, *, mark: str = ""
     ) -> None:
-        """`mark` is put before the `mirror.source` of each topic."""
+        """`mark` is a prefix for the `mirror.source` of each topic, by which a take-over recognizes its topics."""
         self._mark = mark
         self._client = client
         self._store = store
@@ -84,7 +87,11 @@ class TopicRestore:
         ]
 
     def _mirror_source(self, copy: TopicCopy) -> str:
-        """In a cluster's store an uncompacted topic has one history, so a later checkpoint continues its restore."""
+        """Return the value of `mirror.source` by which a later run recognizes this topic as its own.
+
+        The value normally names the checkpoint. For an uncompacted topic in a cluster's store it names only the topic.
+        Such a topic has the same history in all checkpoints, so its restore can continue from a later checkpoint.
+        """
         checkpoint = self._checkpoint
         if checkpoint.token is not None and (is_adoptable(copy) or not copy.has_records):
             return f"{self._mark}store:{uuid_to_text(copy.topic_id)}"
@@ -95,7 +102,7 @@ class TopicRestore:
 
     @property
     def is_opening(self) -> bool:
-        """Whether an earlier run had done everything but open the last topics."""
+        """Whether an earlier run was interrupted in `open`, so that all records are already written."""
         return any(topic.is_open for topic in self._topics)
 
     # ---- before any change
@@ -113,6 +120,7 @@ class TopicRestore:
             await self._check_retention(new)
 
     def _find_existing(self) -> None:
+        """Note the topics that an earlier run has created. Raises Failure if another topic has one of the names."""
         ids = {row["topic_name"]: row["topic_id"] for row in list_topics(self._client, internal=True)}
         others = []
         for topic in self._topics:
@@ -140,7 +148,11 @@ class TopicRestore:
             topic.is_open = True
 
     def _were_opened(self, others: Sequence[_Topic]) -> bool:
-        """Whether a run was cut short in `open`, which goes in order and begins when all records are written."""
+        """Whether `others`, the existing topics without this restore's mark, were made writable by an interrupted run.
+
+        `open` begins when all records are written, and goes through the topics in order. So `others` must be the first
+        topics but not all of them, and every partition must be complete.
+        """
         topics = self._topics
         if len(others) == len(topics) or others != topics[: len(others)] or any(one.topic_id is None for one in topics):
             return False
@@ -151,6 +163,7 @@ class TopicRestore:
         )
 
     def _validate(self, client: HttpClient, topic: _Topic) -> None:
+        """Check that the cluster would create the topic. If not, try again without the tiered storage settings."""
         try:
             client.api.using(repeatable=True).create_topic(self._creation(topic) | {"validate_only": True})
         except RequestFailure as failure:
@@ -177,7 +190,10 @@ class TopicRestore:
         }
 
     async def _check_retention(self, topics: Sequence[_Topic]) -> None:
-        """Refuse topics that begin with an expired batch: retention deletes only from the start."""
+        """Raise Failure if retention would delete restored records at once.
+
+        Only the first batch of each partition is checked, because retention deletes only from the start of a log.
+        """
         now_ms = time.time_ns() // 1_000_000
         expired: dict[str, str] = {}
 
@@ -200,7 +216,7 @@ class TopicRestore:
             )
 
     async def _first_time(self, topic: TopicCopy, partition: int) -> int:
-        """The time of the partition's first batch; -1 without one."""
+        """Return the highest timestamp in the first committed batch of a partition's copy, or -1 if it has none."""
         copy, files = topic.partitions[partition], PartitionFiles(self._store, topic.topic_id, partition)
         if copy.manifest is not None:
             pieces = read_pieces(files, await read_manifest_of(files, copy), copy.start_offset, blocks_max=1)
@@ -213,7 +229,7 @@ class TopicRestore:
     # ---- changes
 
     async def write_records(self) -> list[str]:
-        """Create the topics that do not exist yet, and write what their partitions lack; returns what was left out."""
+        """Create the missing topics, and write the records that they lack. Returns the warnings about bad batches."""
         await in_threads(self._client, [topic for topic in self._topics if topic.topic_id is None], self._create)
         partitions = [(topic, index) for topic in self._topics for index in range(len(topic.copy.partitions))]
         progress = CopyProgress("Restored", len(partitions), total_bytes=size_of(self._checkpoint))
@@ -239,7 +255,11 @@ class TopicRestore:
         topic.topic_id = client.api.create_topic(self._creation(topic))["topic_id"]
 
     def open(self) -> None:
-        """Let clients write. A retention that the topic had from its cluster goes, if this cluster has the same."""
+        """Make the restored topics writable, by deleting their `mirror.source`.
+
+        A topic was created with the retention settings that applied in its old cluster, even if they were only defaults
+        there. Each such setting is deleted too if this cluster's brokers have the same value.
+        """
         for topic in self._topics:
             if not topic.is_open:
                 inherited = topic.copy.retention.keys() - topic.copy.configs.keys() - self._choices.configs.keys()

@@ -16,15 +16,15 @@ from cli.terminal.progress import StatusLine
 from cli.terminal.rendering import size
 
 WORKERS: Final = 4
-"""Each holds one object, or a few pieces of one."""
+"""How many jobs run at the same time. Each job holds one object in memory, or a few pieces of an object."""
 ATTEMPT_S: Final = 15.0
-"""How long a node may take for a request before the next one is asked; a node itself waits 10 s for a leader."""
+"""How long a node may take for a request before the next node is asked. A node itself waits 10 s for a leader."""
 
 Job = TypeVar("Job")
 
 
 async def run_jobs(jobs: Iterable[Job], work: Callable[[Job], Awaitable[None]]) -> None:
-    """The first error cancels the other jobs, and is raised."""
+    """Await `work` for each job, `WORKERS` jobs at a time. The first error cancels the other jobs, and is raised."""
     waiting = iter(jobs)
 
     async def worker() -> None:
@@ -43,7 +43,10 @@ async def run_jobs(jobs: Iterable[Job], work: Callable[[Job], Awaitable[None]]) 
 async def run_requests(
     client: HttpClient, jobs: Iterable[Job], work: Callable[[HttpClient, Job], Awaitable[None]]
 ) -> None:
-    """As `run_jobs`; each job has a client like `client` to itself. They are closed with the command."""
+    """Run jobs as `run_jobs` does, and give each running job its own HTTP client for the same servers as `client`.
+
+    These clients are closed when the command ends.
+    """
     idle = [client.another() for _ in range(WORKERS)]
 
     async def with_client(job: Job) -> None:
@@ -55,7 +58,7 @@ async def run_requests(
 
 
 async def in_threads(client: HttpClient, jobs: Iterable[Job], work: Callable[[HttpClient, Job], object]) -> None:
-    """As `run_requests`, for work that blocks."""
+    """Run jobs as `run_requests` does, but each in a thread, for a function `work` that blocks."""
 
     async def in_thread(own: HttpClient, job: Job) -> None:
         await asyncio.to_thread(work, own, job)
@@ -91,7 +94,10 @@ class CopyProgress:
         current().notice(text)
 
     def warn(self, text: str) -> None:
-        """Printed at once, also with --quiet, since the command may be interrupted before its summary."""
+        """Add a warning to `warnings`, and print it at once, even with --quiet.
+
+        It is printed at once because the command may be interrupted before its summary.
+        """
         self.warnings.append(text)
         self.line.clear()
         click.echo(f"kraft: {text}", err=True)
