@@ -7,10 +7,11 @@
         for record in kraft.read("orders"):
             print(record.json())
 
-`AsyncClient` has the same methods for asyncio. Public are the names below, `kraft_log.api_types` and
-`kraft_log.testing`; docs/guides/python.md explains them. This package imports no other package of Kraft.
+`AsyncClient` has the same methods for asyncio. The public API consists of the names in `__all__` and the modules
+`kraft_log.api_types` and `kraft_log.testing`. docs/guides/python.md explains them.
 
-Each name is imported at its first use, so that a program pays only for the client that it uses.
+This package imports no other package of Kraft. Each name is imported at its first use, so that a program loads only the
+client that it uses.
 """
 
 from importlib import import_module

@@ -1,8 +1,10 @@
-"""The interpreter of `kraft work --call module:function`, by which the command replaces itself.
+"""The program that runs the handler of `kraft work --call module:function`. The command replaces itself with it.
 
-The command has Kraft's packages on its path, and the application may have packages of the same names. This one has
-the working directory, and of Kraft only `kraft_log`. Its argument is an open file with the orders in JSON, because a
-password is never an argument or a variable.
+It needs a new interpreter, because the command has Kraft's packages on its path, and the application may have packages
+with the same names. This interpreter has the working directory on its path, and of Kraft only `kraft_log`.
+
+Its argument is the descriptor of an open file with the `Orders` in JSON. A file is used so that the password appears in
+no argument and no environment variable.
 """
 
 import asyncio
@@ -31,7 +33,10 @@ INTERRUPTED: Final = 130
 
 
 class _Signals:
-    """The first signal lets the running jobs finish. The second ends the process, since threads can't be ended."""
+    """Handles SIGINT and SIGTERM. The first signal sets `stop`, which lets the running jobs finish.
+
+    The second signal ends the whole process, because Python can't end the threads of the handlers.
+    """
 
     def __init__(self, *, quiet: bool) -> None:
         self.stop = threading.Event()
@@ -56,7 +61,10 @@ def _end(message: str, exit_code: int) -> SystemExit:
 
 
 def _load(name: str) -> Any:
-    """Import the function. A fault of the application's own is shown with its traceback."""
+    """Import the handler that `module:function` names, and return it. Exits with a message if it is unusable.
+
+    An exception that the application's module raises during the import is shown with its traceback.
+    """
     module_name, _, path = name.partition(":")
     try:
         function: Any = importlib.import_module(module_name)
@@ -104,7 +112,7 @@ def _work(orders: Orders, function: Any, stop: threading.Event) -> None:
 
 
 def main() -> None:
-    """Work until a signal, a failure, or with `drain` the last job."""
+    """Work on the queue until a signal arrives or a request fails for good, or with `drain` until no job is left."""
     with os.fdopen(int(sys.argv.pop()), "rb") as file:
         orders: Orders = json.load(file)
     sys.path.insert(0, str(Path.cwd()))
@@ -119,7 +127,8 @@ def main() -> None:
     except KraftError as error:
         usual = FAILED if isinstance(error, Refused) else UNAVAILABLE
         raise _end(str(error), orders["exit_codes"].get(str(error.status), usual)) from None
-    except TypeError as error:  # of a function that yields, or that hides that it is async
+    # `work` refuses a handler that yields, or that returns a coroutine without being declared async.
+    except TypeError as error:
         raise _end(f"--call {orders['function']}: {error}", FAILED) from None
     sys.exit(signals.exit_code)
 

@@ -1,4 +1,4 @@
-"""`kraft.api`: a typed method for each route, for both clients. The methods are in `core/routes.py`."""
+"""`kraft.api`: a typed method for each route of the HTTP API. The methods are generated into `core/routes.py`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class _Bound(Routes):
 
 
 class Api(_Bound):
-    """The routes as methods that block."""
+    """A blocking method for each route of the HTTP API. `Client.api` returns it."""
 
     def run_blocking(self, call: Call[T]) -> T:
         """Make a call and return its answer."""
@@ -34,7 +34,7 @@ class Api(_Bound):
 
 
 class AsyncApi(_Bound):
-    """The routes as coroutines."""
+    """A coroutine method for each route of the HTTP API. `AsyncClient.api` returns it."""
 
     def run_async(self, call: Call[T]) -> Coroutine[Any, Any, T]:
         """Make a call and return its answer."""

@@ -1,4 +1,4 @@
-"""The client for asyncio. `client.py` is its twin, and has the full description of each method."""
+"""The client for asyncio. It has the same methods as the blocking client in `client.py`, which describes them fully."""
 
 from __future__ import annotations
 
@@ -25,9 +25,10 @@ if TYPE_CHECKING:
 
 
 class AsyncClient(BaseClient):
-    """A client of one cluster, with the methods of `Client`. It may be made before the event loop runs.
+    """A client of one Kraft cluster for asyncio, with the methods of `Client`.
 
-    Any call may be cancelled, and the client stays usable. A cancelled send is written once or not at all.
+    You may create it before the event loop runs. You may cancel any call, and the client stays usable. The record of a
+    cancelled `send` is written once or not at all.
     """
 
     async def __aenter__(self) -> Self:
@@ -35,7 +36,7 @@ class AsyncClient(BaseClient):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """See `close`."""
+        """Close the client, as `close` does."""
         await self.close()
 
     async def close(self) -> None:
@@ -85,13 +86,19 @@ class AsyncClient(BaseClient):
         timestamp: int | None = None,
         schema: bool = False,
     ) -> Receipt:
-        """Write a record exactly once; see `Client.send`. Concurrent sends share requests, and keep their order."""
+        """Write one record exactly once, and return its partition and offset. `Client.send` explains the arguments.
+
+        Sends that run at the same time share requests. In each partition, their records keep the order of the calls.
+        """
         return await self._parts.producer.send(topic, Message(value, key, headers, partition, timestamp), schema=schema)
 
     async def send_many(
         self, topic: str, messages: Iterable[object] | AsyncIterable[object], *, schema: bool = False
     ) -> int:
-        """Write each `Message` or plain value, and return their number; see `Client.send_many`."""
+        """Write many records in large requests, and return their number. See `Client.send_many`.
+
+        `messages` is an iterable or an async iterable of `Message` objects or plain values.
+        """
         return await self._parts.producer.send_many(topic, messages, schema=schema)
 
     def read(
@@ -103,16 +110,25 @@ class AsyncClient(BaseClient):
         follow: bool = False,
         schema: bool = False,
     ) -> AsyncIterator[Record]:
-        """Yield the committed records up to the present end, or with `follow` for ever; see `Client.read`."""
+        """Return an async iterator over a topic's committed records. `Client.read` explains the arguments.
+
+        The iterator stops at the topic's present end. With `follow`, it keeps waiting for new records.
+        """
         return _Records(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
 
     def consume(self, topics: str | Sequence[str], *, group: str, schema: bool = False) -> AsyncConsumer:
-        """Read as a member of a group, with `async with` and `async for`; see `Client.consume`."""
+        """Return a consumer that reads topics as a member of a consumer group. See `Client.consume`.
+
+        Enter the consumer with `async with`, and read its records with `async for`.
+        """
         parts = self._parts
         return AsyncConsumer(Member(parts.session, parts.writers, topic_names(topics), group, schema=schema))
 
     def atomic(self, *, commit: AsyncConsumer | None = None) -> AsyncBatch:
-        """Write the records of an `async with` block, all or none; see `Client.atomic`."""
+        """Return a batch whose records are written all together or not at all, for `async with`.
+
+        `Client.atomic` explains the batch and the argument `commit`.
+        """
         return AsyncBatch(self._parts.writers, None if commit is None else commit._member)  # noqa: SLF001 - this module's
 
     async def work(
@@ -126,10 +142,10 @@ class AsyncClient(BaseClient):
         stop: Stop | None = None,
         schema: bool = False,
     ) -> None:
-        """Await `handler` for each job of a queue, in up to `concurrency` tasks; see `Client.work`.
+        """Await `handler` for each job of a queue, in up to `concurrency` tasks. See `Client.work`.
 
-        A handler is cancelled if its job loses its lock. Cancelling `work` cancels all handlers and gives their jobs
-        back, while the event `stop` lets them finish.
+        A handler is cancelled if its job loses its lock. If you cancel `work`, it cancels all handlers and gives their
+        jobs back to the queue. If you set the event `stop` instead, the running handlers finish first.
         """
         session, names = self._parts.session, topic_names(topics)
         await Worker(
@@ -138,7 +154,7 @@ class AsyncClient(BaseClient):
 
 
 class _Records:
-    """No async generator, since one that is cancelled while it waits has ended for good."""
+    """The iterator that `read` returns. An async generator would end for good if a wait in it were cancelled."""
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
@@ -156,10 +172,13 @@ class _Records:
 
 
 class AsyncConsumer:
-    """The records of `AsyncClient.consume`. It is a member of its group for the length of its `async with` block."""
+    """An async iterator over the records of a consumer group, which `AsyncClient.consume` returns.
+
+    It is a member of the group for the length of its `async with` block.
+    """
 
     def __init__(self, member: Member) -> None:
-        """Used by the client."""
+        """Do not create a consumer yourself, but call `AsyncClient.consume`."""
         self._member = member
 
     async def __aenter__(self) -> Self:
@@ -176,18 +195,21 @@ class AsyncConsumer:
         return self
 
     async def __anext__(self) -> Record:
-        """Finish the last record, and wait for the next. A wait that is cancelled loses no record."""
+        """Mark the previous record as finished, and wait for the next record. A cancelled wait loses no record."""
         if (record := await self._member.next_record()) is None:
             raise StopAsyncIteration
         return record
 
     def stop(self) -> None:
-        """End the loop after its current record, or within a second. Any task or signal handler may call it."""
+        """Make the `async for` loop end after its current record, or within a second if it is waiting.
+
+        Any task or signal handler may call this method.
+        """
         self._member.is_stopped = True
 
 
 class AsyncBatch(OpenBatch):
-    """The records of `AsyncClient.atomic`."""
+    """Records that are written all together or not at all. `AsyncClient.atomic` returns it, for `async with`."""
 
     async def __aenter__(self) -> Self:
         """Begin an empty batch."""
@@ -195,5 +217,5 @@ class AsyncBatch(OpenBatch):
         return self
 
     async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        """Write it, unless the block has raised."""
+        """Write the batch's records, unless the block has raised an exception."""
         await self._end(is_clean=error_type is None)

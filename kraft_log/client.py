@@ -1,4 +1,4 @@
-"""The client that blocks. `async_client.py` is its twin, and both only pass their arguments on to `core/`."""
+"""The blocking client. Like the asyncio client in `async_client.py`, it only passes its arguments on to `core/`."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
 
 
 class Client(BaseClient):
-    """A client of one cluster. Threads may share it, and a forked child may go on using it.
+    """A blocking client of one Kraft cluster. Threads may share it, and a forked child may keep using it.
 
-    Every method raises `Refused`, `Unavailable` or `OutcomeUnknown` if it fails, at the latest after `timeout_s`.
+    A call that fails raises `Refused`, `Unavailable` or `OutcomeUnknown`, at the latest after trying for `timeout_s`.
     """
 
     def __enter__(self) -> Self:
@@ -33,7 +33,7 @@ class Client(BaseClient):
         return self
 
     def __exit__(self, *_: object) -> None:
-        """See `close`."""
+        """Close the client, as `close` does."""
         self.close()
 
     def close(self) -> None:
@@ -61,9 +61,10 @@ class Client(BaseClient):
         configs: Mapping[str, object] | None = None,
         exist_ok: bool = False,
     ) -> None:
-        """Create a topic; what is not given is as the cluster's defaults say. `configs`: `{"retention.ms": 60_000}`.
+        """Create a topic. The cluster's defaults apply to everything that you leave out.
 
-        With `exist_ok` a topic of this name is left as it is, whatever its partitions and settings are.
+        `configs` has the topic's settings, such as `{"retention.ms": 60_000}`. If the topic exists, the call raises
+        `Refused`. With `exist_ok`, it leaves the topic as it is instead, even if it has other partitions or settings.
         """
         run(self._parts.session.create_topic(name, partitions, replicas, configs or {}, exist_ok=exist_ok))
 
@@ -78,19 +79,23 @@ class Client(BaseClient):
         timestamp: int | None = None,
         schema: bool = False,
     ) -> Receipt:
-        """Write a record exactly once, and return when all in-sync replicas have it on disk.
+        """Write one record exactly once, and return its partition and offset when all in-sync replicas have it on disk.
 
         Bytes are written as they are, a `str` as UTF-8, None as null, and anything else as JSON. That holds for the
-        value, the key and the values of headers. Records with one key go to one partition, in the order of the calls.
-        `timestamp` is in ms since the epoch. With `schema` a node encodes the value by the topic's latest schema.
+        value, the key and the values of headers.
+
+        Records with the same key go to the same partition, in the order of the calls, unless you choose a `partition`.
+        `timestamp` is in milliseconds since the epoch. With `schema`, a node encodes the value with the topic's latest
+        schema.
         """
         return run(self._parts.producer.send(topic, Message(value, key, headers, partition, timestamp), schema=schema))
 
     def send_many(self, topic: str, messages: Iterable[object], *, schema: bool = False) -> int:
-        """Write each `Message` or plain value as `send` does, in large requests; returns their number.
+        """Write many records in large requests, and return their number.
 
-        It holds half a megabyte at a time, so `messages` may be a generator of any length. It stops at the first
-        failure, and the error's `progress` says which messages are written.
+        Each item of `messages` is a `Message` or a plain value, and is converted as in `send`. The client holds about
+        half a megabyte at a time, so `messages` may be a generator of any length. The call stops at the first failure,
+        and the error's `progress` then says which messages were written.
         """
         return run(self._parts.producer.send_many(topic, messages, schema=schema))
 
@@ -103,32 +108,39 @@ class Client(BaseClient):
         follow: bool = False,
         schema: bool = False,
     ) -> Iterator[Record]:
-        """Yield the committed records up to the present end, or with `follow` for ever; each partition in its order.
+        """Return an iterator over a topic's committed records, without joining a consumer group.
 
-        `start` is `"earliest"`, `"latest"`, a datetime, an offset of one partition, or `{partition: offset}`. The
-        start and the end are looked up when the first record is asked for. With `schema` a key or value that names a
-        schema arrives as JSON.
+        The iterator stops at the topic's present end. With `follow`, it keeps waiting for new records. The records of
+        each partition come in their order, and `partition` restricts the read to one partition.
+
+        `start` is `"earliest"`, `"latest"`, a datetime, `{partition: offset}`, or an offset if only one partition is
+        read. The start and the end are looked up when you ask for the first record. With `schema`, a key or value that
+        was encoded with a schema arrives as JSON.
         """
         return _Records(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
 
     def consume(self, topics: str | Sequence[str], *, group: str, schema: bool = False) -> Consumer:
-        """Share the partitions of topics with the other members of a group, and go on where the group has stopped.
+        """Return a consumer that shares the partitions of `topics` with the other members of a consumer group.
 
             with kraft.consume("orders", group="billing") as records:
                 for record in records:
                     charge(record.json())
 
-        A record is finished when the loop asks for the next one, or leaves the block without an exception. Only
-        finished records are committed, so after a failure a record comes again. A new group begins with the oldest.
+        The consumer continues at the group's committed offsets, and a new group begins with the oldest records. A
+        record is finished when the loop asks for the next record, or when the block ends without an exception. Only
+        finished records are committed, so after a failure an unfinished record is delivered again.
         """
         parts = self._parts
         return Consumer(Member(parts.session, parts.writers, topic_names(topics), group, schema=schema))
 
     def atomic(self, *, commit: Consumer | None = None) -> Batch:
-        """Write the records of a `with` block to any topics: all or none, once, and nothing if the block raises.
+        """Return a batch for a `with` block, whose records are written all together or not at all, and only once.
 
-        `commit`: a consumer whose records are committed in the same step, up to its current one. If they have gone to
-        another member meanwhile, nothing is written and nothing is raised, since they are delivered again.
+        Add records for any topics with the batch's `send`. They are written when the block ends, unless it raises.
+
+        If you pass a consumer as `commit`, its records up to the current record are committed in the same step. If
+        these records have meanwhile gone to another member of the group, they are delivered again. The batch then
+        writes nothing and raises nothing, and its `is_written` stays False.
         """
         return Batch(self._parts.writers, None if commit is None else commit._member)  # noqa: SLF001 - this module's
 
@@ -143,12 +155,16 @@ class Client(BaseClient):
         stop: Stop | None = None,
         schema: bool = False,
     ) -> None:
-        """Call `handler` for each job of a queue, in up to `concurrency` threads, and keep the jobs' locks meanwhile.
+        """Call `handler` for each job of a queue, in up to `concurrency` threads, and renew the jobs' locks meanwhile.
 
-        A return accepts the job, `Reject` sends it to the dead letters, and any other exception has it run again
-        later. `work` returns when the event `stop` is set, or with `drain` when the group has finished all jobs. Then,
-        and after Ctrl-C, the running jobs are finished first. A thread can't be killed: if the lock of a job is lost,
-        its handler goes on while another worker may run the job too, and `job.has_lock` becomes False.
+        If the handler returns, the job is done. If it raises `Reject`, the job goes to the dead letters. After `Retry`
+        or any other exception, the job runs again later, until it has used up its deliveries.
+
+        `work` returns when the event `stop` is set, or with `drain` when the group has finished all jobs. In both
+        cases, and after Ctrl-C, the running jobs finish first.
+
+        If a job loses its lock, `job.has_lock` becomes False, and another worker may run the job too. The handler keeps
+        running then, because Python can't kill a thread.
         """
         from kraft_log.core.worker import Worker  # noqa: PLC0415 - its modules inspect and logging are slow to import
 
@@ -159,7 +175,10 @@ class Client(BaseClient):
 
 
 class _Records:
-    """No generator, since one that has raised has ended for good, and a second loop would take that for the end."""
+    """The iterator that `read` returns, which can continue after an error.
+
+    A generator would end for good once it has raised, and a second loop would mistake that for the topic's end.
+    """
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
@@ -177,10 +196,13 @@ class _Records:
 
 
 class Consumer:
-    """The records of `Client.consume`. It is a member of its group for the length of its `with` block."""
+    """An iterator over the records of a consumer group, which `Client.consume` returns.
+
+    It is a member of the group for the length of its `with` block.
+    """
 
     def __init__(self, member: Member) -> None:
-        """Used by the client."""
+        """Do not create a consumer yourself, but call `Client.consume`."""
         self._member = member
 
     def __enter__(self) -> Self:
@@ -197,18 +219,21 @@ class Consumer:
         return self
 
     def __next__(self) -> Record:
-        """Finish the last record, and wait for the next."""
+        """Mark the previous record as finished, and wait for the next record."""
         if (record := run(self._member.next_record())) is None:
             raise StopIteration
         return record
 
     def stop(self) -> None:
-        """End the loop after its current record, or within a second. Any thread or signal handler may call it."""
+        """Make the `for` loop end after its current record, or within a second if it is waiting.
+
+        Any thread or signal handler may call this method.
+        """
         self._member.is_stopped = True
 
 
 class Batch(OpenBatch):
-    """The records of `Client.atomic`."""
+    """Records that are written all together or not at all. `Client.atomic` returns it, for a `with` block."""
 
     def __enter__(self) -> Self:
         """Begin an empty batch."""
@@ -216,5 +241,5 @@ class Batch(OpenBatch):
         return self
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        """Write it, unless the block has raised."""
+        """Write the batch's records, unless the block has raised an exception."""
         run(self._end(is_clean=error_type is None))

@@ -1,7 +1,7 @@
-"""What the client raises, and what the handler of a job may raise.
+"""The errors that the client raises, and the exceptions that the handler of a job may raise.
 
-The class of an error says what has become of the request: after `Refused` and `Unavailable` nothing has changed, after
-`OutcomeUnknown` something may have (S15). No error holds a password or a token.
+The class of an error says what has become of the request. After `Refused` and `Unavailable` nothing has changed, and
+after `OutcomeUnknown` something may have changed (S15). No error contains a password or a token.
 """
 
 from __future__ import annotations
@@ -15,46 +15,49 @@ DELAY_S_MAX: Final = 12 * 3600
 
 
 class Progress(NamedTuple):
-    """How far `send_many` had come when it failed. The numbers count its messages from 0.
+    """Which messages a failed `send_many` has written. The messages are numbered from 0.
 
-    A message from `written_count` on is not written unless one of the two lists names it.
+    A message from number `written_count` on was not written, unless `also_written` or `in_doubt` has its number.
     """
 
     written_count: int
-    """So many messages at the beginning are surely written."""
+    """The number of messages at the beginning that were all written."""
     also_written: tuple[int, ...] = ()
-    """Later messages that are written too, because they went to other partitions."""
+    """The numbers of later messages that were written too, because they went to other partitions."""
     in_doubt: tuple[int, ...] = ()
-    """Messages that may or may not be written."""
+    """The numbers of the messages that may or may not have been written."""
 
 
 class KraftError(Exception):
-    """A request has failed. It is always one of the three subclasses."""
+    """A request has failed. The client always raises a subclass: `Refused`, `Unavailable` or `OutcomeUnknown`."""
 
     def __init__(self, message: str, status: int | None = None, details: Error | None = None) -> None:
-        """Used by the client."""
+        """Create an error from a message, and from the HTTP status and the body of a node's answer if there is one."""
         super().__init__(message)
         self.status = status
-        """The HTTP status of the last answer; None if no node has answered."""
+        """The HTTP status of the last answer, or None if no node has answered."""
         self.details: Error = details or {"error_code": status or 0, "message": message}
-        """The body of that answer, with fields such as `earliest_offset`."""
+        """The body of the last answer: `error_code`, `message`, and for some errors more, such as `earliest_offset`."""
         self.retry_after_s: float | None = None
-        """Above a quota: for how long the node asks the client to wait."""
+        """The seconds that the node asks the client to wait after status 429, as above a quota. Otherwise None."""
         self.progress: Progress | None = None
-        """Of `send_many`: which messages are written."""
+        """Which messages were written, if `send_many` has raised this error. Otherwise None."""
 
     @property
     def code(self) -> int | None:
-        """The `error_code` of docs/guides/http.md, such as 40401 for a missing topic; None if no node has answered."""
+        """The error code of the HTTP API, such as 40401 for a missing topic. docs/reference/http-errors.md lists them.
+
+        It is the HTTP status if the answer had no error code, and None if no node has answered.
+        """
         return self.details.get("error_code") or self.status
 
 
 class Refused(KraftError):  # noqa: N818 - so that `except Refused` reads as a sentence
-    """Nothing has changed, and the same request would fail again."""
+    """The request was refused. Nothing has changed, and the same request would fail again."""
 
 
 class Unavailable(KraftError):  # noqa: N818 - as above
-    """Nothing has changed, and the same request may succeed later."""
+    """The cluster could not serve the request in time. Nothing has changed, and the request may succeed later."""
 
 
 class OutcomeUnknown(KraftError):  # noqa: N818 - as above
@@ -62,14 +65,17 @@ class OutcomeUnknown(KraftError):  # noqa: N818 - as above
 
 
 class Reject(Exception):  # noqa: N818 - a verdict, not a fault
-    """Raised by a handler: no worker can do this job. It goes to the dead letters, with this text as the reason."""
+    """Raise this in a handler if no worker can do the job.
+
+    The job goes to the dead letters without another attempt, with the exception's text as the reason.
+    """
 
 
 class Retry(Exception):  # noqa: N818 - as above
-    """Raised by a handler: run this job again later. That counts as one of its deliveries."""
+    """Raise this in a handler to run the job again later. The current attempt counts as one of the job's deliveries."""
 
     def __init__(self, reason: str = "", *, delay_s: float | None = None) -> None:
-        """`delay_s`: up to 12 hours; by default the delay that the group has for this delivery."""
+        """`delay_s` is the wait before the job runs again, up to 12 hours. The default is the group's retry delay."""
         if delay_s is not None and not 0 <= delay_s <= DELAY_S_MAX:
             raise ValueError(f"delay_s must be from 0 to {DELAY_S_MAX}, not {delay_s}")
         super().__init__(reason)

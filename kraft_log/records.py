@@ -1,4 +1,4 @@
-"""What is sent and what is read, and how Python's values become the bytes of a record."""
+"""The types of the records that are sent and read, and the conversion of Python values to a record's bytes."""
 
 from __future__ import annotations
 
@@ -20,13 +20,16 @@ class Message(Struct, frozen=True):
     key: object = None
     headers: Mapping[str, object] | None = None
     partition: int | None = None
-    """By default the key chooses it."""
+    """The partition to write to. By default the key determines it, or the client chooses it if there is no key."""
     timestamp: int | None = None
-    """Milliseconds since the epoch; by default the time at which a node gets the record."""
+    """The record's time in milliseconds since the epoch. By default it is the time at which a node gets the record."""
 
 
 class Receipt(NamedTuple):
-    """Where a record is. Every in-sync replica has it on disk."""
+    """The topic, partition and offset of a record that was written. Every in-sync replica has the record on disk.
+
+    The offset is -1 in the rare case that the client repeated the write so late that the leader had forgotten it.
+    """
 
     topic: str
     partition: int
@@ -41,26 +44,26 @@ class Header(Struct, gc=False, frozen=True):
 
 
 class Record(Struct, gc=False, kw_only=True):
-    """A record in a topic."""
+    """A record that was read from a topic. Its key and value are bytes, and `text` and `json` decode the value."""
 
     topic: str = ""
     partition: int = field(default=0, name="partition_id")
     offset: int = 0
     timestamp: int = 0
-    """Milliseconds since the epoch."""
+    """The record's time in milliseconds since the epoch."""
     key: bytes | None = None
     value: bytes | None = None
     all_headers: tuple[Header, ...] = field(default=(), name="headers")
-    """In their order, for the rare producer that repeats a name."""
+    """All headers in their order. Unlike `headers`, it keeps every value of a name that occurs more than once."""
 
     @property
     def headers(self) -> dict[str, bytes | None]:
-        """The last value of each name."""
+        """The record's headers by name. If a name occurs more than once, its last value counts."""
         return {header.name: header.value for header in self.all_headers}
 
     @property
     def text(self) -> str:
-        """The value as UTF-8; raises ValueError if it is null or no text."""
+        """The value decoded as UTF-8. Raises ValueError if the value is null or is not valid UTF-8."""
         if self.value is None:
             raise ValueError(f"the value at offset {self.offset} of {self.topic}-{self.partition} is null, not text")
         return self.value.decode()
@@ -70,9 +73,10 @@ class Record(Struct, gc=False, kw_only=True):
     @overload
     def json(self, model: type[T]) -> T: ...
     def json(self, model: Any = Any) -> Any:
-        """Parse the value as JSON; a null value is None. Raises ValueError.
+        """Parse the value as JSON, and return the result. A null value gives None. Raises ValueError if it is invalid.
 
-        With a `model` (a dataclass, a TypedDict, a class of msgspec or Pydantic) the value is checked and converted.
+        With a `model` (a dataclass, a TypedDict, or a class of msgspec or Pydantic), the value is checked against that
+        class and converted to it.
         """
         content = b"null" if self.value is None else self.value
         if hasattr(model, "model_validate_json"):
@@ -87,11 +91,14 @@ class Job(Record, gc=False, kw_only=True):
     """A record of a queue, which is locked for this worker."""
 
     delivery_count: int = 1
-    """1 the first time."""
+    """How often the job has been delivered to a worker, including this time. It is 1 at the first delivery."""
     is_last_delivery: bool = False
-    """If this delivery fails, the job goes to the dead letters."""
+    """Whether this is the job's last attempt. If it fails, the job goes to the dead letters."""
     has_lock: bool = True
-    """Becomes False when the lock is lost, so that another worker may run the job. A long handler can check it."""
+    """Whether this worker still has the job's lock. A handler that runs for long should check it from time to time.
+
+    Once it is False, another worker may run the job too.
+    """
 
 
 def _as_builtins(value: object) -> object:
@@ -115,12 +122,12 @@ def to_bytes(value: object) -> bytes | None:
 
 
 def to_document(value: object) -> bytes | None:
-    """Return the JSON that a schema is to encode. Text is a JSON string here, and bytes are JSON already."""
+    """Convert a value to the JSON that a node encodes with a schema. A `str` becomes a JSON string, and bytes stay."""
     return _encode_json(value) if isinstance(value, str) else to_bytes(value)
 
 
 def to_headers(headers: Mapping[str, object] | None) -> list[Header]:
-    """Convert the values, and refuse a name that is no text."""
+    """Convert a mapping to headers with values in bytes. Raises TypeError for a name that is not a `str`."""
     if not headers:
         return []
     for name in headers:

@@ -1,12 +1,12 @@
-"""A Kafka cluster for tests, in processes of its own:
+"""Starts a real Kraft cluster for tests, in processes of its own.
 
     from kraft_log.testing import cluster
 
     with cluster(nodes=3) as kraft:
         producer = KafkaProducer(bootstrap_servers=kraft.bootstrap_servers)
 
-It ends with the `with` block, and also when this process is killed. Nothing of it is written to a disk for good. With
-pytest use the fixture `kraft_cluster`. `async_cluster` and `Cluster.aio` wait without blocking an event loop.
+The cluster ends with the `with` block, and also when this process is killed. Its data is temporary. With pytest, use
+the fixture `kraft_cluster`. In async tests, use `async_cluster` and `Cluster.aio`, which do not block the event loop.
 """
 
 import itertools
@@ -37,9 +37,15 @@ END_TIMEOUT_S: Final = 10.0
 REQUEST_TIMEOUT_S: Final = 30.0
 POLL_S: Final = 0.002
 WHERE_PYTHON_LOOKS: Final = frozenset({"PYTHONHOME", "PYTHONPATH", "PYTHONPYCACHEPREFIX", "PYTHONUSERBASE"})
-"""Other variables for Python are about the tests, such as warnings as errors, or would slow the nodes down."""
+"""The only PYTHON* variables that the nodes inherit, because they say where Python finds its modules.
+
+The other PYTHON* variables are meant for the tests, such as warnings as errors, or would slow the nodes down.
+"""
 ABOUT_OTHERS: Final = ("KAFKA_", "KRAFT_", "PYTHON", "COV_CORE_", "COVERAGE_")
-"""Variables of the application under test, which nodes would take for their settings, and of its tools."""
+"""The prefixes of the environment variables that the nodes do not inherit.
+
+They belong to the application under test or to its tools, and nodes would mistake some for their own settings.
+"""
 
 
 class ClusterError(Exception):
@@ -50,7 +56,7 @@ class Node(NamedTuple):
     """One node, and where clients reach it."""
 
     node_id: int
-    """From 1 on."""
+    """The node's id, which methods such as `Cluster.kill` take. The first node has the id 1."""
     kafka: str
     """`host:port` of its Kafka listener."""
     http_url: str
@@ -58,30 +64,35 @@ class Node(NamedTuple):
 
 
 class _OpenClient(Client):
-    """Ignores the application's KRAFT_ variables, which describe another cluster."""
+    """A client that ignores the application's KRAFT_ variables, because they describe another cluster."""
 
     _environment: ClassVar[Mapping[str, str]] = {}
 
 
 class _NodeClient(_OpenClient):
+    """A client that sends every request to the node that it was given, and does not look for other nodes."""
+
     _finds_nodes = False
 
 
 class Cluster:
-    """A running cluster. Its faults last until they are undone or `mend` is called."""
+    """A running cluster for tests, with methods that create topics and cause faults.
+
+    A fault lasts until you undo it, for example with `start` or `resume`, or until `mend` undoes all faults.
+    """
 
     nodes: Sequence[Node]
     bootstrap_servers: str
     """`host:port,...` of all Kafka listeners."""
     http_url: str
-    """`http://host:port` of the HTTP API of node 1; every node takes every request."""
+    """`http://host:port` of the HTTP API of node 1. Any node can serve any request."""
     http_servers: str
     """`host:port,...` of all HTTP listeners, for `Client` and `AsyncClient`."""
     data_directory: Path
-    """Has the nodes' logs, `node-1/kraft.log`, until the cluster ends."""
+    """The temporary folder with the nodes' data and log files, such as `node-1/kraft.log`. It goes with the cluster."""
 
     def __init__(self, process: "subprocess.Popen[str]", description: Mapping[str, Any]) -> None:
-        """Used by `cluster`."""
+        """Do not create a cluster yourself, but call `cluster` or use the fixture `kraft_cluster`."""
         self.nodes = tuple(Node(one["node_id"], one["kafka"], one["http"]) for one in description["nodes"])
         self.bootstrap_servers = description["bootstrap_servers"]
         self.http_url = description["http_url"]
@@ -98,18 +109,21 @@ class Cluster:
         return f"<Cluster {self.bootstrap_servers}>"
 
     def client(self) -> Client:
-        """Return a new client of this cluster; the caller closes it."""
+        """Return a new `Client` for this cluster. You must close it, for example with a `with` block."""
         return _OpenClient(self.http_servers)
 
     @property
     def aio(self) -> "AsyncCluster":
-        """The same cluster for an async test, as in `await kraft_cluster.aio.kill(2)`."""
+        """This cluster with coroutines as methods, for async tests, as in `await kraft_cluster.aio.kill(2)`."""
         return AsyncCluster(self)
 
     # -- faults
 
     def kill(self, node: int) -> None:
-        """End a node without warning, as a power cut does. Other nodes lead its partitions after a few seconds."""
+        """Kill a node's process without warning, as in a crash.
+
+        In a cluster of three or more nodes, the other nodes take over its partitions at once.
+        """
         self._order("kill", node=node)
         self._unreachable.add(node)
 
@@ -119,7 +133,10 @@ class Cluster:
         self._unreachable.discard(node)
 
     def pause(self, node: int) -> None:
-        """Freeze a node: it keeps its connections and answers nothing."""
+        """Freeze a node, so that it keeps its connections open but answers nothing.
+
+        The other nodes take over its partitions only after `broker.session.timeout.ms`.
+        """
         self._order("pause", node=node)
         self._unreachable.add(node)
 
@@ -129,11 +146,11 @@ class Cluster:
         self._unreachable.discard(node)
 
     def fail_next(self, api: str, error: str, *, times: int = 1) -> None:
-        """Refuse the next requests of an API with an error, whichever node they reach. Nothing else happens.
+        """Answer the next `times` requests of an API with an error, at whichever node. These requests have no effect.
 
-        `api`: the name of a Kafka API, such as `produce`, `fetch`, `offset_commit` or `join_group`; the first two fail
-        over HTTP too. `error`: Kafka's name, such as `NOT_LEADER_OR_FOLLOWER`. A further call for the same API takes
-        effect after the earlier ones.
+        `api` is the name of a Kafka API, such as `produce`, `fetch`, `offset_commit` or `join_group`. Errors for
+        `produce` and `fetch` also apply to HTTP requests. `error` is Kafka's name of the error, such as
+        `NOT_LEADER_OR_FOLLOWER`. Several calls for the same API take effect one after the other.
         """
         self._order("fail_next", api=api, error=error, times=times)
 
@@ -142,9 +159,9 @@ class Cluster:
         self._order("move_time", ms=ahead // timedelta(milliseconds=1))
 
     def mend(self) -> None:
-        """Undo all faults and wait until every node is in service; at once if there is none.
+        """Undo all faults, and wait until every node is in service. It returns at once if there was no fault.
 
-        Raises ClusterError, with the reason, if a node has ended by itself; it runs again then.
+        If a node has ended by itself, it is started again, and ClusterError is raised with the reason for its end.
         """
         if self._has_faults and os.getpid() == self._owner:
             self._order("mend")
@@ -152,6 +169,7 @@ class Cluster:
             self._has_faults = False
 
     def _order(self, name: str, **arguments: object) -> None:
+        """Send an order to the process of `kraft up --ephemeral`, and wait until it is carried out."""
         if os.getpid() != self._owner:
             raise ClusterError("only the process that started the cluster can cause faults, not a fork of it")
         with self._lock:
@@ -187,9 +205,9 @@ class Cluster:
     def create_topic(
         self, name: str | None = None, *, partitions: int = 1, configs: Mapping[str, Setting] | None = None
     ) -> str:
-        """Create a topic that every node knows; returns its name, by default a new one.
+        """Create a topic, wait until every running node knows it, and return its name. By default the name is random.
 
-        It has as many replicas as the cluster has nodes, up to 3. `configs`: such as `{"retention.ms": 1000}`.
+        The topic has a replica on each node, up to 3. `configs` has its settings, such as `{"retention.ms": 1000}`.
         """
         name = name or f"topic-{uuid.uuid4().hex[:12]}"
         first, *others = self._reachable()
@@ -220,20 +238,21 @@ class Cluster:
 
     @contextmanager
     def _client(self, node: Node) -> Iterator[Client]:
-        """A client that asks this node alone; its errors become ClusterError."""
+        """Provide a client that asks only this node, and turn the client's errors into ClusterError."""
         try:
             with _NodeClient(node.http_url, timeout_s=REQUEST_TIMEOUT_S) as client:
                 yield client
         except KraftError as error:
             if error.status is not None:
                 raise ClusterError(str(error)) from None
-            self._has_faults = True  # `mend` says why, and starts it again
+            # The node may have ended by itself. The next `mend` then reports the reason, and starts the node again.
+            self._has_faults = True
             raise ClusterError(f"node {node.node_id} does not answer at {node.http_url}: {error}") from None
 
     # -- the end
 
     def close(self) -> None:
-        """End the nodes and delete their data. A forked copy of this process leaves them alone."""
+        """End the nodes and delete their data. In a fork of the process that started the cluster, it does nothing."""
         if os.getpid() == self._owner:
             _end(self._process)
             if self._process.returncode != 0:  # it was killed, and has deleted nothing
@@ -242,7 +261,10 @@ class Cluster:
                 shutil.rmtree(self.data_directory, ignore_errors=True)
 
     def _release_input(self) -> None:
-        """In a fork: give up this copy of the cluster's input, which would keep it running after its owner."""
+        """In a forked child, give up the inherited pipe to the cluster's standard input.
+
+        The cluster ends when that pipe is closed, so the child's copy would keep it running after its owner has ended.
+        """
         assert self._process.stdin is not None
         if not self._process.stdin.closed:
             null = os.open(os.devnull, os.O_WRONLY)
@@ -251,10 +273,10 @@ class Cluster:
 
 
 class AsyncCluster:
-    """The methods of `Cluster` as coroutines. They wait in a thread, so the clients of the event loop go on."""
+    """The methods of `Cluster` as coroutines. They wait in a thread, so that clients in the event loop keep running."""
 
     def __init__(self, blocking: Cluster) -> None:
-        """Used by `async_cluster` and `Cluster.aio`."""
+        """Do not create this object yourself, but use `async_cluster` or `Cluster.aio`."""
         self.nodes = blocking.nodes
         self.bootstrap_servers = blocking.bootstrap_servers
         self.http_url = blocking.http_url
@@ -281,7 +303,7 @@ def _in_thread(function: Callable[P, T]) -> Callable[P, Coroutine[Any, Any, T]]:
 async def async_cluster(
     nodes: int = 1, *, settings: Mapping[str, Setting] | None = None
 ) -> AsyncIterator[AsyncCluster]:
-    """As `cluster`, for `async with`."""
+    """Run a cluster for the length of an `async with` block, without blocking the event loop. See `cluster`."""
     stack = ExitStack()
     try:
         yield AsyncCluster(await _in_thread(lambda: stack.enter_context(cluster(nodes, settings=settings)))())
@@ -291,9 +313,9 @@ async def async_cluster(
 
 @contextmanager
 def cluster(nodes: int = 1, *, settings: Mapping[str, Setting] | None = None) -> Iterator[Cluster]:
-    """Run a cluster for the length of the block; raises ClusterError if it can't start.
+    """Run a cluster of `nodes` nodes for the length of a `with` block. Raises ClusterError if it can't start.
 
-    `settings`: for all nodes, such as `{"num.partitions": 3}`; docs/reference/configuration.md lists them.
+    `settings` apply to all nodes, such as `{"num.partitions": 3}`. docs/reference/configuration.md lists them.
     """
     made = _start(nodes, settings or {})
     _open.append(made)
@@ -345,7 +367,7 @@ def _start(nodes: int, settings: Mapping[str, Setting]) -> Cluster:
 
 
 def _end(process: "subprocess.Popen[str]") -> str:
-    """Close the process's input, at which it ends, and wait for that; returns its messages."""
+    """End the cluster's process by closing its input, or kill it if that takes too long. Returns its stderr."""
     try:
         return process.communicate(timeout=END_TIMEOUT_S)[1]
     except subprocess.TimeoutExpired:

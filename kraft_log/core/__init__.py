@@ -1,6 +1,6 @@
 """The private part of the client, which `Client`, `AsyncClient` and the command line share.
 
-`retries.py` has the rules for a request, without I/O. All that waits is written once, as coroutines over a `Runtime`
-(`runtime.py`). With asyncio they suspend as usual. The blocking runtime blocks instead, so there a coroutine runs to
-its end in one step, and needs no event loop.
+`retries.py` has the rules for a request, without I/O. All code that waits is written only once, as coroutines that use
+a `Runtime` (`runtime.py`). With the asyncio runtime, these coroutines suspend as usual. The blocking runtime blocks the
+thread instead, so a coroutine runs to its end in one step and needs no event loop.
 """

@@ -1,4 +1,4 @@
-"""The runtime of asyncio, with aiohttp. It belongs to one event loop."""
+"""The `Runtime` for asyncio, which sends its requests with aiohttp. Each instance belongs to one event loop."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class _Signal:
-    """Every send waits for one, and with `asyncio.Event` that wait would be a third of the send's cost."""
+    """A cheaper `asyncio.Event`. Every send waits for a signal, and an `asyncio.Event` would be a third of its cost."""
 
     __slots__ = ("_is_set", "_waiters")
 
@@ -55,7 +55,7 @@ class _Signal:
 
 
 class AsyncRuntime:
-    """Owns a session and the background tasks."""
+    """The `Runtime` of `AsyncClient`. It owns an aiohttp session and the client's background tasks."""
 
     can_await = True
 
@@ -64,11 +64,11 @@ class AsyncRuntime:
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def exchange(self, attempt: Attempt) -> Answer:
-        """See `Runtime`. Redirects are not followed, so a login goes nowhere else."""
+        """Send one request and return its answer. Redirects are not followed, so the login goes to no other server."""
         server, call = attempt.server, attempt.call
         host = f"[{server.host}]" if ":" in server.host else server.host
         url = URL(f"{server.scheme}://{host}:{server.port}{call.target}", encoded=True)
-        # The connection has its own, shorter limit, so that a failure to connect is known as one.
+        # The limit for connecting is the shorter limit, so that a timeout shows whether the request was sent.
         timeout = aiohttp.ClientTimeout(
             total=max(attempt.answer_s, attempt.connect_s + 0.05), connect=attempt.connect_s
         )
@@ -106,38 +106,39 @@ class AsyncRuntime:
         return self._session
 
     async def sleep(self, seconds: float) -> None:
-        """See `Runtime`."""
+        """Pause the current task."""
         await asyncio.sleep(seconds)
 
     async def let_others_run(self) -> None:
-        """See `Runtime`."""
+        """Let the other tasks that are ready run first. A cancellation during this step is ignored."""
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.sleep(0)
 
     def signal(self) -> _Signal:
-        """See `Runtime`."""
+        """Return a new signal, which is not set."""
         return _Signal()
 
     def lock(self) -> asyncio.Lock:
-        """See `Runtime`. Its waiters get it in the order of their arrival."""
+        """Return a new lock. Tasks get it in the order in which they began to wait."""
         return asyncio.Lock()
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
-        """See `Runtime`."""
+        """Run the coroutine as a background task, and return a function that cancels the task."""
         # Not `create_task`: an eager task factory would begin the work at once, while the caller holds its mutex.
         task = asyncio.Task(work, loop=asyncio.get_running_loop())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        # A task that is cancelled before its first step would never run its `finally`.
+        # The cancellation is deferred, because a task that is cancelled before its first step runs no `finally`.
         return lambda: task.get_loop().call_soon(task.cancel)
 
     def sibling(self) -> AsyncRuntime:
-        """See `Runtime`."""
+        """Return a new runtime with its own tasks and connections. The caller must close it."""
         return AsyncRuntime()
 
     async def close(self) -> None:
         """Cancel the background tasks and close the connections."""
-        await asyncio.sleep(0)  # see `spawn`
+        # Let new tasks take their first step, so that their `finally` runs when they are cancelled.
+        await asyncio.sleep(0)
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)

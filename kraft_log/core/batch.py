@@ -1,4 +1,4 @@
-"""`atomic`: gathers records in memory, and writes them when the block ends."""
+"""Implements `atomic`: gathers records in memory, and writes them in one request when the `with` block ends."""
 
 from __future__ import annotations
 
@@ -18,13 +18,16 @@ if TYPE_CHECKING:
 
 
 class OpenBatch:
-    """What `Batch` and `AsyncBatch` share."""
+    """The base of `Batch` and `AsyncBatch`, which gathers the records of an atomic batch."""
 
     def __init__(self, writers: Writers, member: Member | None) -> None:
         self.is_written = False
-        """True after the block, unless it has raised or the consumer's records have gone to another member."""
+        """Whether the batch was written when its block ended.
+
+        It stays False if the block has raised, or if the records of the consumer in `commit` will be delivered again.
+        """
         self.receipts: list[Receipt] = []
-        """After the block: one for each record, in their order."""
+        """The receipt of each record, in the order of the calls of `send`. It is empty until the batch is written."""
         self._writers = writers
         self._member = member
         self._pid = os.getpid()
@@ -41,7 +44,7 @@ class OpenBatch:
         timestamp: int | None = None,
         schema: bool = False,
     ) -> None:
-        """Add a record, with the arguments of `Client.send`. It waits for nothing, so it needs no `await`."""
+        """Add a record to the batch, with the arguments of `Client.send`. It sends nothing, so it needs no `await`."""
         if self._entries is None:
             raise RuntimeError("a batch takes records only inside its `with` block")
         self._entries.append(to_entry(topic, Message(value, key, headers, partition, timestamp), schema=schema))
@@ -52,6 +55,7 @@ class OpenBatch:
         self._entries, self.is_written, self.receipts = [], False, []
 
     async def _end(self, *, is_clean: bool) -> None:
+        """Write the gathered records if the block has ended without an exception, and otherwise drop them."""
         entries, self._entries = self._entries if is_clean else None, None
         if os.getpid() != self._pid:  # a forked child leaves the block too, and the batch is its parent's
             if entries is not None:

@@ -1,4 +1,4 @@
-"""The runtime of threads, with `http.client`. Its coroutines block and never suspend, so `run` needs no event loop."""
+"""The `Runtime` for threads, which uses `http.client`. Its coroutines never suspend, so `run` needs no event loop."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _STREAM: Final = "application/x-ndjson"
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine that uses a `BlockingRuntime`."""
+    """Run a coroutine that uses a `BlockingRuntime` to its end in the calling thread, and return its result."""
     try:
         work.send(None)
     except StopIteration as end:
@@ -64,24 +64,30 @@ class _Lock:
 
 
 class BlockingRuntime:
-    """Keeps idle connections and idle threads for the next use. Any thread may call it."""
+    """The `Runtime` of `Client` and the command line. It reuses idle connections and threads, and is thread-safe."""
 
     can_await = False
 
     def __init__(self, on_long_poll: Callable[[socket.socket, float], None] | None = None) -> None:
-        """`on_long_poll` gets the socket and the time left before the answer is read, and may raise to end the wait."""
+        """`on_long_poll` is called after a long poll is sent, with the socket and the seconds left for the answer.
+
+        It may wait for the answer itself, and may raise an exception to end the request.
+        """
         self._on_long_poll = on_long_poll
         self._idle: dict[tuple[int, str, int], list[http.client.HTTPConnection]] = {}
-        """By process and address: a reader that was made before a fork must not use its parent's connections."""
+        """The open connections that are not in use, by process id, host and port.
+
+        The process id is in the key so that a reader that was created before a fork does not use its parent's sockets.
+        """
         self._busy: list[http.client.HTTPConnection] = []
         self._idle_threads: list[SimpleQueue[Coroutine[Any, Any, None] | None]] = []
         self._closings_count = 0
-        """What was in use during a `release` is not kept afterwards."""
+        """The number of calls of `release`. A connection or thread that was busy during such a call is not reused."""
 
     # ---- HTTP
 
     async def exchange(self, attempt: Attempt) -> Answer:
-        """See `Runtime`."""
+        """Send one request, on an idle connection if there is one, and return its answer. Raises NoAnswerError."""
         closings_count = self._closings_count
         idle = self._idle.setdefault((os.getpid(), attempt.server.host, attempt.server.port), [])
         connection = _take_open(idle) or _connect(attempt)
@@ -115,31 +121,35 @@ class BlockingRuntime:
         return Answer(response.status, {name.lower(): text for name, text in response.getheaders()}, body)
 
     def stop_waiting(self) -> None:
-        """Let the nodes end all long polls; an answer on its way still arrives. A signal handler may call it."""
+        """Make the nodes end all running long polls, by closing the sending side of each busy connection.
+
+        An answer that is on its way still arrives. A signal handler may call this method.
+        """
         for connection in self._busy[:]:
             if (connected := connection.sock) is not None:
                 with contextlib.suppress(OSError):
-                    socket.socket.shutdown(connected, socket.SHUT_WR)  # that of a TLS socket would end its decryption
+                    # A TLS socket's own `shutdown` would also stop decrypting the answer.
+                    socket.socket.shutdown(connected, socket.SHUT_WR)
 
     # ---- threads
 
     async def sleep(self, seconds: float) -> None:
-        """See `Runtime`."""
+        """Block the calling thread for this time."""
         time.sleep(seconds)  # noqa: ASYNC251 - this runtime blocks
 
     async def let_others_run(self) -> None:
-        """See `Runtime`."""
+        """Do nothing, because other threads run without being given a turn."""
 
     def signal(self) -> _Signal:
-        """See `Runtime`."""
+        """Return a new signal, which is not set. Waiting for it blocks the thread."""
         return _Signal()
 
     def lock(self) -> _Lock:
-        """See `Runtime`."""
+        """Return a new lock for `async with`. Waiting for it blocks the thread."""
         return _Lock()
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
-        """See `Runtime`."""
+        """Run the coroutine in an idle or a new thread. The returned function for cancelling does nothing."""
         try:
             self._idle_threads.pop().put(work)
         except IndexError:
@@ -152,6 +162,7 @@ class BlockingRuntime:
         return lambda: None
 
     def _serve(self, work: Coroutine[Any, Any, None] | None, closings_count: int) -> None:
+        """Run `work`, and then each coroutine that `spawn` gives this thread, until it is idle for long or released."""
         inbox: SimpleQueue[Coroutine[Any, Any, None] | None] = SimpleQueue()
         while work is not None:
             run(work)
@@ -167,11 +178,11 @@ class BlockingRuntime:
                     return
 
     def sibling(self) -> BlockingRuntime:
-        """See `Runtime`."""
+        """Return a new runtime with its own threads and connections. The caller must close it."""
         return BlockingRuntime()
 
     async def close(self) -> None:
-        """See `Runtime`."""
+        """Close the idle connections and end the idle threads, as `release` does."""
         self.release()
 
     def release(self) -> None:
@@ -187,7 +198,10 @@ class BlockingRuntime:
 
 
 def _read_stream(response: http.client.HTTPResponse, deadline_s: float) -> bytes:
-    """The socket's timeout alone would never end a stream that goes on sending."""
+    """Read a streamed answer to its end, and raise TimeoutError if it goes on after the deadline.
+
+    The socket's timeout is not enough, because it never ends a stream that keeps sending.
+    """
     pieces = []
     while piece := response.read1():
         if time.monotonic() > deadline_s:
@@ -205,7 +219,7 @@ def _take_open(idle: list[http.client.HTTPConnection]) -> http.client.HTTPConnec
 
 
 def _is_closed_by_peer(connection: http.client.HTTPConnection) -> bool:
-    """Whether the node has closed this idle connection, which is readable then."""
+    """Whether the node has closed this idle connection. An idle socket becomes readable when that happens."""
     if connection.sock is None:
         return True
     poll = select.poll()  # `select.select` fails for descriptors above 1023, which a server process has

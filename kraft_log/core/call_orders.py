@@ -1,10 +1,10 @@
-"""What `kraft work --call` passes to the interpreter of `kraft_log/_call_worker.py`."""
+"""The data that `kraft work --call` passes to `kraft_log/_call_worker.py`."""
 
 from typing import TypedDict
 
 
 class Orders(TypedDict):
-    """What the command has found out."""
+    """The handler, the queue, the cluster and the login, as the command has resolved them from its options."""
 
     function: str
     topics: list[str]
@@ -16,7 +16,7 @@ class Orders(TypedDict):
     user: str | None
     password: str | None
     authorities: str
-    """Certificates in PEM; without any, those of the system count."""
+    """The certificates to trust, in PEM. If it is empty, the system's certificates are trusted."""
     timeout_s: float | None
     exit_codes: dict[str, int]
-    """By the status of a refusal."""
+    """The exit code for a request that has failed with an HTTP status, by that status as text."""

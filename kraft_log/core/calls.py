@@ -1,4 +1,4 @@
-"""A request as a value, and the decorator that turns a function which builds one into a method of `kraft.api`."""
+"""Describes a request as a value (`Call`), and turns the functions that build calls into the methods of `kraft.api`."""
 
 from __future__ import annotations
 
@@ -40,31 +40,34 @@ class Call(NamedTuple, Generic[T_co]):
     content_type: str = JSON
     accept: str = JSON
     is_write: bool = False
-    """Whether it changes something, so that a lost answer leaves its outcome unknown."""
+    """Whether the request changes something, so that a lost answer leaves its outcome unknown."""
     is_repeatable: bool = True
-    """Whether sending it twice does no harm."""
+    """Whether the request may be sent again after a lost answer, because sending it twice does no harm."""
     wait_s: float = 0.0
-    """For how long it asks the node to wait, as a long poll does."""
+    """How long the request asks the node to wait, as a long poll does. The client waits this much longer."""
 
     def __repr__(self) -> str:
         return f"<Call {self.method} {self.target}>"  # the body may have a password
 
 
 class Options(TypedDict, total=False):
-    """How a call is made."""
+    """The options for sending a call, which `kraft.api.using` takes."""
 
     timeout_s: float
-    """Instead of the client's."""
+    """How long the call keeps trying, in place of the client's `timeout_s`."""
     attempt_s: float
-    """For how long one node may be silent before the next one is asked."""
+    """How long to wait for the answer of one node before the next node is asked."""
     retry: bool
-    """False: raise a passing refusal at once, unless an earlier attempt may have changed something."""
+    """Whether to retry after a temporary refusal (429 or 503), which is the default.
+
+    With False the error is raised at once, unless an attempt may have changed something.
+    """
     patient: bool
     """Whether to go on trying while no node is reachable."""
     repeatable: bool
-    """Instead of what the route says."""
+    """Whether the request may be sent again after a lost answer, in place of what its route declares."""
     first_page: bool
-    """Return only the first page of a list; by default its `data` has all pages."""
+    """Whether to return only the first page of a list. By default the answer's `data` has the items of all pages."""
     headers: Mapping[str, str]
 
 
@@ -86,7 +89,10 @@ def segment(name: object) -> str:
 
 
 def build(request: str, query: Mapping[str, object] | None = None, body: object = None, **fields: Any) -> Call[Any]:
-    """Build a call from `METHOD /path`. Parameters that are None are left out, and a body that is no bytes is JSON."""
+    """Build a call from `request`, which is `METHOD /path`. `fields` are further fields of the `Call`.
+
+    Query parameters that are None are left out. A body that is not bytes is encoded as JSON.
+    """
     method, _, target = request.partition(" ")
     given = {
         name: str(value).lower() if isinstance(value, bool) else value
@@ -108,7 +114,11 @@ class _Async(Protocol):
 
 
 class route(Generic[P, T]):  # noqa: N801 - a decorator, as `property` is
-    """Makes one definition serve three classes: it returns the answer, a coroutine, or the call itself."""
+    """A decorator for a method that builds a `Call`, so that one definition of a route serves three classes.
+
+    On `Api` the method sends the call and returns the answer. On `AsyncApi` it returns a coroutine that does so. On
+    plain `Routes` it returns the call without sending it.
+    """
 
     def __init__(self, builder: Callable[Concatenate[Any, P], Call[T]]) -> None:
         self._builder = builder

@@ -1,8 +1,11 @@
-"""The writes of one client to one partition: one request at a time, with all the records that wait.
+"""A lane sends the records of one client to one partition, in one request at a time with all the records that wait.
 
-Invariants: records are written in the order of `add`. A request has a producer's id and sequence, so it is repeated
-until it has an answer, and is written once (S13). After an unknown outcome the lane goes on with a higher epoch, so
-that the doubtful records can't be written after later ones, and no later ones are taken for their repetition.
+Invariants:
+- Records are written in the order of the calls of `add`.
+- A request has a producer id and a sequence number. So it can be repeated until it has an answer, and is still written
+  only once (S13).
+- After an unknown outcome, the lane continues with a higher producer epoch. So the doubtful records can't be written
+  after later records, and the leader can't mistake later records for their repetition.
 """
 
 from __future__ import annotations
@@ -34,11 +37,12 @@ REQUEST_BYTES_MAX: Final = 512 * 1024
 REQUEST_RECORDS_MAX: Final = 5_000
 RECORD_OVERHEAD_BYTES: Final = 16
 STALLED_S: Final = 1.0
+"""How long a request may take before its partition counts as stalled."""
 OUT_OF_ORDER: Final = 40901
 WRITTEN_BEFORE: Final = 40902
 FENCED: Final = 40302
 _ABOUT_RECORDS: Final = (400, 413, 422)
-"""A request with one of these statuses may have a single bad record, or too many good ones."""
+"""The statuses that may mean a single bad record or too many records, so that the lane tries smaller requests."""
 _SEQUENCES: Final = 2**31
 
 
@@ -52,7 +56,7 @@ class Row(Struct, gc=False, omit_defaults=True):
 
     @property
     def size(self) -> int:
-        """Its bytes, roughly."""
+        """The approximate size of the record in bytes."""
         size = len(self.value or b"") + len(self.key or b"") + RECORD_OVERHEAD_BYTES
         return (
             size + sum(len(header.name) + len(header.value or b"") for header in self.headers) if self.headers else size
@@ -72,7 +76,10 @@ _decode_offsets: Final = msgspec.json.Decoder(_Offsets).decode
 
 
 class Parcel(Struct, eq=False):
-    """The records of one caller for one partition. They are written from the first on, up to the first failure."""
+    """The records that one caller gives to a lane, with their outcome once `ended` is set.
+
+    The records are written in their order, up to the first failure.
+    """
 
     rows: list[Row]
     size: int
@@ -80,11 +87,11 @@ class Parcel(Struct, eq=False):
     needs_schema: bool
     ended: Signal
     is_withdrawn: bool = False
-    """Its caller was cancelled. It is left out unless it is on its way already."""
+    """Whether the caller was cancelled. The parcel is then not sent, unless its request has already begun."""
     first_offset: int = -1
     written_count: int = 0
     doubtful_count: int = 0
-    """So many records after the written ones have an unknown outcome."""
+    """The number of records, directly after the written records, whose outcome is unknown."""
     error: BaseException | None = None
 
 
@@ -104,7 +111,10 @@ class Identities:
         self._newest: Identity | None = None
 
     async def after(self, spent: Identity | None, deadline_s: float) -> Identity:
-        """Return an identity that is newer than `spent`."""
+        """Return the producer id and epoch for a lane that can't go on with `spent`, or has no identity yet.
+
+        The cluster is asked only if no other lane has already got a newer identity.
+        """
         async with self._lock:
             if self._newest is None or self._newest == spent:
                 call = CALLS.create_producer(
@@ -117,13 +127,19 @@ class Identities:
 
 
 class Lane:
-    """Any thread may add parcels. They are sent in the background, so that no caller's cancellation ends a request."""
+    """Sends the parcels for one partition. Any thread may add parcels.
+
+    The requests run in the background, so that cancelling one caller does not end a request that others share.
+    """
 
     def __init__(self, session: Session, identities: Identities, topic: str, partition: int) -> None:
         self.partition = partition
         self.waiting_bytes = 0
         self.stalls_s = math.inf
-        """When its request will have taken so long that the partition seems to have no leader; never while idle."""
+        """The time from which the running request counts as stalled, as if the partition had no leader.
+
+        It is infinite exactly while the lane is idle.
+        """
         self._session = session
         self._identities = identities
         self._topic = topic
@@ -132,12 +148,14 @@ class Lane:
         self._last: Parcel | None = None
         self._identity: Identity | None = None
         self._is_spent = True
+        """Whether the next request needs a new producer epoch, with which the sequence begins again at 0."""
         self._sequence = 0
 
     def add(self, parcel: Parcel) -> None:
-        """Queue a parcel; its signal is set when it is written or has failed."""
+        """Queue a parcel for sending. Its signal `ended` is set when it is written or has failed."""
         with self._mutex:
-            if self.stalls_s == math.inf:  # first, so that nothing is queued if no thread can be started
+            # The sender is started first, so that nothing is queued if no thread can be started.
+            if self.stalls_s == math.inf:
                 self._session.runtime.spawn(self._send_all())
                 self.stalls_s = time.monotonic() + STALLED_S
             self._waiting.append(parcel)
@@ -145,7 +163,7 @@ class Lane:
             self.waiting_bytes += parcel.size
 
     async def wait_until_idle(self) -> None:
-        """Wait for all parcels that have been added."""
+        """Wait until every parcel that was added so far is written or has failed."""
         if (last := self._last) is not None:
             await last.ended.wait()
 
@@ -163,15 +181,17 @@ class Lane:
                         parcel.error = own_copy(error)
             for parcel in parcels:
                 parcel.ended.set()
-            # The callers that were just woken send again first. Otherwise those that have once missed a request would
-            # form a second convoy for good, and the same records would take twice the requests and syncs.
+            # Let the callers that were just woken add their next records before the next request is formed. Otherwise
+            # the callers would split into two groups that alternate for good, and the same records would take twice as
+            # many requests and syncs.
             await self._session.runtime.let_others_run()
 
     def _take(self) -> list[Parcel]:
-        """Return the parcels of the next request; without any, the lane is idle from now on."""
+        """Remove and return the parcels for the next request. If there are none, mark the lane as idle."""
         parcels: list[Parcel] = []
         size, count, now_s = 0, 0, time.monotonic()
-        # A request has the deadline of its oldest parcel. One with little time left would end in doubt for all.
+        # A request has the deadline of its oldest parcel. A parcel with little time left fails unsent, because its
+        # timeout would leave the outcome unknown for all parcels in the request.
         too_late_s = now_s + min(STALLED_S, self._session.timeout_s / 4)
         with self._mutex:
             while self._waiting:
@@ -193,7 +213,7 @@ class Lane:
         return parcels
 
     async def _apply_schema(self, parcels: Sequence[Parcel]) -> None:
-        """Have a node encode the values. A parcel with a value that does not fit fails as a whole."""
+        """Have a node encode the values with the topic's schema. One value that does not fit fails its parcel."""
         owned = [(parcel, row) for parcel in parcels for row in parcel.rows if row.value is not None]
         if not owned:
             return
@@ -216,7 +236,10 @@ class Lane:
                 parcel.error = Refused(message, 422, {"error_code": 42206, "message": message})
 
     async def _send_together(self, parcels: Sequence[Parcel]) -> None:
-        """Send the parcels in one request, or in smaller ones, so that a bad record fails no other caller."""
+        """Send the parcels in one request, and record the outcome in each parcel.
+
+        If the node refuses the records, each half is sent by itself, so that a bad record fails only its own caller.
+        """
         if len(parcels) == 1:
             await self._send_part(parcels[0], len(parcels[0].rows))
             return
@@ -236,7 +259,7 @@ class Lane:
         await self._send_together(parcels[len(parcels) // 2 :])
 
     async def _send_part(self, parcel: Parcel, count: int) -> None:
-        """Send the next `count` records of a parcel."""
+        """Send the next `count` records of a parcel. If they are refused, send halves, up to the first bad record."""
         start = parcel.written_count
         try:
             offset = await self._post(parcel.rows[start : start + count], parcel.deadline_s)
@@ -253,7 +276,10 @@ class Lane:
             await self._send_part(parcel, count - count // 2)
 
     async def _post(self, rows: list[Row], deadline_s: float, *, may_restart: bool = True) -> int:
-        """Write the records, all or none; returns the offset of the first, or -1 if the leader has forgotten it."""
+        """Write the records in one request, all or none, and return the offset of the first record. Raises KraftError.
+
+        The offset is -1 if an earlier attempt wrote the records so long ago that the leader has forgotten their offset.
+        """
         session = self._session
         if self._is_spent or self._identity is None:
             self._identity = await self._identities.after(self._identity, deadline_s)
@@ -278,7 +304,9 @@ class Lane:
             offset = _decode_offsets(answer.body).offsets[0].offset
         except KraftError as error:
             if error.code != WRITTEN_BEFORE:
-                has_lost_place = error.code in (OUT_OF_ORDER, FENCED)  # the log was cut, or restored from a backup
+                # The leader does not expect this epoch or sequence, as after a log has lost records or was restored
+                # from a backup. If nothing was written, one more attempt is made with a new epoch.
+                has_lost_place = error.code in (OUT_OF_ORDER, FENCED)
                 self._is_spent = has_lost_place or isinstance(error, OutcomeUnknown)
                 if has_lost_place and may_restart and isinstance(error, Refused):
                     return await self._post(rows, deadline_s, may_restart=False)
@@ -292,7 +320,7 @@ class Lane:
 
 @functools.lru_cache(maxsize=1024)
 def _produce_call(topic: str, partition: int, timeout_ms: int) -> Call[object]:
-    """The call without its body. It is the same for all requests of a lane that have their full time."""
+    """Return the produce call without its body. It is cached, because most requests of a lane have the same timeout."""
     call = CALLS.produce_record_to_partition(topic, partition, {}, timeout=timeout_ms)
     return call._replace(content_type=MSGPACK, is_repeatable=True)
 
@@ -303,7 +331,10 @@ def _fail(parcel: Parcel, error: BaseException, count: int) -> None:
 
 
 def own_copy(error: BaseException) -> BaseException:
-    """Each caller raises an error of its own, since a traceback and a progress are added to it."""
+    """Return a copy of a KraftError for one of the callers that share it. Other errors are returned as they are.
+
+    Each caller needs its own copy, because a traceback and a `progress` are added to the error that it raises.
+    """
     if not isinstance(error, KraftError):
         return error
     own = type(error)(str(error), error.status, error.details)

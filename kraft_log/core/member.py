@@ -1,8 +1,10 @@
-"""`consume`: a member of a consumer group, through a consumer instance at the group's coordinator.
+"""Implements `consume`: a member of a consumer group, which uses a consumer instance at the group's coordinator.
 
-Invariants: only finished records are committed. The instance moves its position past every record that it sends, so
-the member drops a record only where that position is given up too: with the instance, with the partition, or after
-the coordinator has rewound it. An instance whose answer was lost is therefore never polled again.
+Invariants:
+- Only records that the application has finished are committed.
+- No record is skipped. The instance moves its position past every record that it sends. So the member drops a polled
+  record only if that position is given up too: when the instance or the partition is lost, or the coordinator has
+  rewound the position. For the same reason, an instance is never polled again after an answer was lost.
 """
 
 from __future__ import annotations
@@ -39,10 +41,10 @@ if TYPE_CHECKING:
 
 Partition: TypeAlias = tuple[str, int]
 Ranges: TypeAlias = dict[Partition, tuple[int, int]]
-"""The first offset that is not committed, and the one after the last finished record."""
+"""The finished but uncommitted records of each partition: their first offset, and the offset after the last."""
 
 INSTANCE_TIMEOUT_MS: Final = 30_000
-"""So long after the death of this process the other members get its partitions."""
+"""How long after the death of this process the other members of the group get its partitions."""
 HEARTBEAT_S: Final = 1.0
 POLL_MS: Final = 1_000
 POLL_RECORDS: Final = 2_000
@@ -56,7 +58,10 @@ _decode_records: Final = msgspec.msgpack.Decoder(list[Record]).decode
 
 
 class Member:
-    """One thread or task takes its records. Requests run in the background, so a cancelled wait loses nothing."""
+    """One member of a consumer group, behind a `Consumer` or `AsyncConsumer`.
+
+    Only one thread or task may take its records. Requests run in the background, so a cancelled wait loses nothing.
+    """
 
     def __init__(self, session: Session, writers: Writers, topics: Sequence[str], group: str, *, schema: bool) -> None:
         if not topics or not group:
@@ -68,20 +73,24 @@ class Member:
         self._group = group
         self._schema = schema
         self._requests = session.runtime.lock()
-        """One request at a time uses the instance."""
+        """The lock that lets only one request at a time use the consumer instance."""
         self._left = session.runtime.signal()
         self._has_entered = False
         self._instance: str | None = None
         self._poll: Background[None] | None = None
         self._mutex = threading.Lock()
-        """For the fields below."""
+        """The lock that protects the fields below, which the application and the background work share."""
         self._polled: deque[Record] = deque()
         self._current: Record | None = None
+        """The record that the application is working on, which is not finished yet."""
         self._finished: Ranges = {}
         self._is_in_batch = False
-        """While an atomic batch is open, its records are finished only if the batch is written."""
+        """Whether an atomic batch is open. Records are then committed only together with that batch."""
         self._is_batch_void = False
-        """A record that the application is working on will be delivered again, here or to another member."""
+        """Whether a record that the application is working on will be delivered again, here or to another member.
+
+        An atomic batch must then not be written, because the record's results would be written twice.
+        """
         self._has_used_batches = False
 
     async def enter(self) -> None:
@@ -99,7 +108,11 @@ class Member:
         self.session.runtime.spawn(self._keep_alive())
 
     async def exit(self, *, is_clean: bool) -> None:
-        """Commit what is finished and leave. After an exception in the block, a failure to commit is not raised."""
+        """Commit the finished records and leave the group.
+
+        `is_clean` is false if the block has raised. The current record is then not finished, and a failure to commit is
+        not raised.
+        """
         if os.getpid() != self.session.pid:
             return  # a forked child leaves the block too, and the membership is its parent's
         with self._mutex:
@@ -110,7 +123,7 @@ class Member:
         await Background(self.session.runtime, self._leave(is_clean=is_clean)).result()
 
     def next_polled(self) -> Record | None:
-        """Finish the current record, and return the next one if it is here already."""
+        """Mark the current record as finished, and return the next polled record, or None if none is waiting."""
         with self._mutex:
             self._finish_current()
             if not self._polled or self.is_stopped:
@@ -121,7 +134,7 @@ class Member:
             return self._current
 
     async def next_record(self) -> Record | None:
-        """As `next_polled`, but wait for a record; None once it is stopped."""
+        """Mark the current record as finished, and wait for the next. Returns None once the member is stopped."""
         if not self._has_entered or os.getpid() != self.session.pid:
             raise RuntimeError("a consumer is read inside its `with` block, in the process that has entered it")
         while (record := self.next_polled()) is None and not self.is_stopped:
@@ -135,23 +148,25 @@ class Member:
         if (record := self._current) is not None:
             self._current, partition = None, (record.topic, record.partition)
             first, end = self._finished.get(partition, (record.offset, record.offset))
-            if record.offset < end:  # the partition has been away, and begins again at its committed offset
+            # The member has lost the partition and got it back, so it has begun again at the committed offset.
+            if record.offset < end:
                 first, self._is_batch_void = record.offset, self._is_in_batch
             self._finished[partition] = first, record.offset + 1
 
     # ---- atomic batches
 
     def begin_batch(self) -> None:
-        """Commit nothing until `end_batch`."""
+        """Open an atomic batch. The member commits nothing by itself until `end_batch`."""
         with self._mutex:
             if self._is_in_batch or not self._has_entered or self._left.is_set():
                 raise RuntimeError("a batch commits a consumer inside its `with` block, and one batch at a time")
             self._is_in_batch = self._has_used_batches = True
 
     async def end_batch(self, entries: list[AtomicBatchRequestEntry] | None) -> AtomicBatchResponse | None:
-        """Write the entries and commit every record taken so far; None if these records will be delivered again.
+        """Write the batch's entries, and commit all records that the application has taken, in one atomic step.
 
-        Without `entries` the block has raised, and so its records are not finished.
+        `entries` is None if the block has raised. In that case, or if the member has lost some of the records, nothing
+        is written, the result is None, and the records are delivered again.
         """
         async with self._requests:
             try:
@@ -160,6 +175,7 @@ class Member:
                     ranges = dict(self._finished)
                 if entries is not None and not self._is_batch_void:
                     return await self._commit_atomically(entries, ranges)
+                # Giving up the instance makes the group deliver the uncommitted records again.
                 if ranges:
                     await self._discard_instance()
             except BaseException:
@@ -172,6 +188,7 @@ class Member:
     async def _commit_atomically(
         self, entries: list[AtomicBatchRequestEntry], ranges: Ranges, timeout_s: float | None = None
     ) -> AtomicBatchResponse | None:
+        """Write the entries and commit the ranges in one batch. Returns None if the group refuses these offsets."""
         offsets: ConsumedOffsets = {
             "consumer_group_id": self._group,
             "instance_id": self._instance or "",
@@ -201,6 +218,7 @@ class Member:
             await self._join()
 
     async def _join(self) -> None:
+        """Create a consumer instance and subscribe it, unless the member has one. The caller holds `_requests`."""
         session, deadline_s = self.session, time.monotonic() + self.session.timeout_s
         while self._instance is None and not self._left.is_set():
             name = f"python-{session.pid}-{os.urandom(4).hex()}"
@@ -224,7 +242,10 @@ class Member:
                     raise
 
     async def _refill(self) -> None:
-        """Commit and poll once. A lost instance is replaced for as long as the timeout allows."""
+        """Commit the finished records, and poll once for new records.
+
+        If the instance is gone or the answer is lost, it tries again with a new instance, until the client's timeout.
+        """
         deadline_s = time.monotonic() + self.session.timeout_s
         while not self.is_stopped:
             async with self._requests:
@@ -257,7 +278,7 @@ class Member:
         return _decode_records(answer.body)
 
     async def _keep_alive(self) -> None:
-        """Commit now and then, and keep the instance from expiring while the application works on a record."""
+        """Commit every `HEARTBEAT_S`, and keep the instance from expiring while the application works on a record."""
         while True:
             await self._left.wait(HEARTBEAT_S)
             async with self._requests:
@@ -272,15 +293,17 @@ class Member:
                         self._forget()
 
     async def _commit(self, timeout_s: float | None = None) -> bool:
-        """Commit the finished records of the partitions that this member still has; False if there are none."""
+        """Commit the finished records of the partitions that this member still has. Returns False if it has none."""
         with self._mutex:
             ranges = {} if self._is_in_batch else dict(self._finished)
         if not ranges or self._instance is None:
             return False
-        if self._has_used_batches:  # a plain commit could move the group back, and a batch would be written twice
+        # A plain commit could move the group back behind an atomic batch, which would then be written twice.
+        if self._has_used_batches:
             await self._commit_atomically([], ranges, timeout_s)
             return True
         offsets: list[InstanceOffset] = [
+            # This route takes the offset of the last processed record, and not the next offset.
             {"topic": topic, "partition": partition, "offset": end - 1}
             for (topic, partition), (_, end) in ranges.items()
         ]
@@ -313,7 +336,7 @@ class Member:
                 await self._discard_instance()
 
     async def _discard_instance(self) -> None:
-        """Leave the group, which would otherwise wait for this instance until its timeout."""
+        """Drop all uncommitted records, and delete the instance so that the group does not wait for its timeout."""
         instance = self._instance
         self._forget()
         if instance is not None:
@@ -330,7 +353,10 @@ class Member:
                     self._finished[partition] = committed, end
 
     def _forget(self, partitions: Collection[Partition] | None = None) -> None:
-        """Drop the records of these partitions, or the instance with all records. They will be delivered again."""
+        """Drop the polled and uncommitted records of these partitions, which the group will deliver again.
+
+        Without `partitions`, drop the records of all partitions, and forget the consumer instance too.
+        """
         with self._mutex:
             if partitions is None:
                 self._instance = None

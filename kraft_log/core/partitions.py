@@ -1,4 +1,4 @@
-"""The partition of a key, as Kafka's Java client chooses it (`Utils.murmur2`). A test compares it with the nodes'."""
+"""Chooses a key's partition as Kafka's Java client does (`Utils.murmur2`). A test checks that nodes choose the same."""
 
 import struct
 from typing import Final
@@ -9,7 +9,7 @@ _MASK: Final = 0xFFFFFFFF
 
 
 def partition_for_key(key: bytes, partitions_count: int) -> int:
-    """Return a number from 0 to `partitions_count - 1`."""
+    """Return the partition for records with this key, from 0 to `partitions_count - 1`."""
     if partitions_count == 1:
         return 0
     value, whole = _SEED ^ len(key), len(key) & ~3

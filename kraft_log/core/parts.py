@@ -16,7 +16,10 @@ if TYPE_CHECKING:
 
 
 class Parts:
-    """A forked child makes its own, because connections, locks and a producer's sequences can't be shared."""
+    """The session, the producer and the atomic writers that a client has in one process or event loop.
+
+    A forked child creates its own parts, because connections, locks and a producer's sequences can't be shared.
+    """
 
     def __init__(self, settings: Settings, runtime: Runtime) -> None:
         self.session = Session(settings, runtime)
@@ -32,5 +35,5 @@ class Parts:
 
 
 def topic_names(topics: str | Sequence[str]) -> Sequence[str]:
-    """One name or several."""
+    """Return the argument `topics`, which is one name or several names, as a sequence of names."""
     return [topics] if isinstance(topics, str) else topics

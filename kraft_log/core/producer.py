@@ -1,6 +1,7 @@
-"""`send` and `send_many`: chooses the partitions of messages, and hands them to the lanes of these partitions.
+"""Implements `send` and `send_many`: chooses each message's partition, and gives the message to that partition's lane.
 
-Invariant: concurrent sends reach their lanes in the order in which they began, also while the topic is looked up.
+Invariant: concurrent sends reach their lanes in the order in which they began, even while the client is looking up the
+topic's number of partitions.
 """
 
 from __future__ import annotations
@@ -31,13 +32,13 @@ if TYPE_CHECKING:
     from kraft_log.core.session import Session
 
 WAITING_BYTES_MAX: Final = 32 * 2**20
-"""While so much waits for topics and partitions that do not answer, further sends to them fail at once."""
+"""The limit on records that wait to be sent. Above it, a send to a stalled topic or partition fails at once."""
 GATHERING_S: Final = 0.1
-"""`send_many` writes what it has gathered when a message arrives so much later than the first."""
+"""`send_many` writes the gathered messages when a message arrives at least this long after the first of them."""
 
 
 def to_row(message: Message, *, schema: bool) -> Row:
-    """Convert a message; raises TypeError or ValueError."""
+    """Convert a message to the record that a request carries. Raises TypeError or ValueError for an invalid message."""
     if message.partition is not None:
         _check_number("partition", message.partition)
     if message.timestamp is not None:
@@ -53,14 +54,16 @@ def _check_number(name: str, number: object) -> None:
 
 
 class _Topic:
+    """The lanes of one topic, and the state of the sends that wait for its number of partitions."""
+
     def __init__(self, session: Session, identities: Identities, name: str) -> None:
         self.name = name
         self.look_up: Background[int] | None = None
         self.look_up_began_s = 0.0
         self.waiters_count = 0
-        """The sends that wait for the topic's size."""
+        """The number of sends that are waiting for the look-up of the topic's number of partitions."""
         self.waiting_bytes = 0
-        """The size of their records."""
+        """The total size of the records of the sends that are waiting for that look-up."""
         self._mutex = threading.Lock()
         self.lanes: dict[int, Lane] = {}
         self._session = session
@@ -79,7 +82,11 @@ class _Topic:
         return lanes.setdefault(partition, Lane(self._session, self._identities, self.name, partition))
 
     def any_lane(self, count: int, now_s: float) -> Lane:
-        """Choose for records without a key: they join the request that is forming, else the next partition's."""
+        """Choose the lane for records without a key, among the topic's `count` partitions.
+
+        The records join the current lane if records are already waiting there and more fit into its next request.
+        Otherwise they go to the next partition that is not stalled.
+        """
         lane = self.lane(self._turn % count)
         if 0 < lane.waiting_bytes < REQUEST_BYTES_MAX and now_s < lane.stalls_s:
             return lane
@@ -91,7 +98,7 @@ class _Topic:
 
 
 class Producer:
-    """Any thread may call it."""
+    """Sends the records of one client, through a lane for each partition. Any thread may call it."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -99,7 +106,7 @@ class Producer:
         self._topics: dict[str, _Topic] = {}
 
     async def send(self, name: str, message: Message, *, schema: bool) -> Receipt:
-        """See `Client.send`."""
+        """Write one message to the topic `name`, and wait for its outcome. This implements `Client.send`."""
         row, now_s, session = to_row(message, schema=schema), time.monotonic(), self._session
         topic, size = self._topics.get(name) or self._topic(name), row.size
         parcel = Parcel([row], size, now_s + session.timeout_s, schema, session.runtime.signal())
@@ -120,7 +127,7 @@ class Producer:
         return Receipt(name, lane.partition, parcel.first_offset)
 
     async def send_many(self, name: str, messages: Iterable[object] | AsyncIterable[object], *, schema: bool) -> int:
-        """See `Client.send_many`."""
+        """Write all messages to the topic `name`, and return their number. This implements `Client.send_many`."""
         if isinstance(messages, str | bytes | bytearray | Mapping):
             raise TypeError(f"send_many would send each element of this {type(messages).__name__}: use send, or a list")
         run = _Run(self, self._topic(name), schema=schema)
@@ -134,7 +141,9 @@ class Producer:
                     if run.add(message):
                         await run.write()
         except Exception as error:
-            if not run.has_failed:  # the source has raised it: what it has yielded before is written
+            # The error comes from the caller's iterable or from an invalid message. The messages before it are still
+            # written.
+            if not run.has_failed:
                 await run.write()
                 error.add_note(f"send_many has written the {run.written_count} messages before this error")
                 if isinstance(error, KraftError):
@@ -146,7 +155,11 @@ class Producer:
     async def write_rows(
         self, topic: _Topic, rows: list[Row], named: Mapping[int, int], size: int, *, schema: bool
     ) -> list[tuple[Parcel, list[int]]]:
-        """Write to all partitions at once; returns each parcel with the indexes of its rows."""
+        """Write the rows to their partitions at the same time, and wait until each partition has an outcome.
+
+        `named` has the partition of each row that names its own, by the row's index. Returns the parcel of each
+        partition, with the indexes of its rows. A failed write is not raised, but is in its parcel's `error`.
+        """
         deadline_s = time.monotonic() + self._session.timeout_s
         count = await self._size(topic, size)
         now_s = time.monotonic()
@@ -182,7 +195,11 @@ class Producer:
         return self._topics.get(name) or self._topics.setdefault(name, _Topic(self._session, self._identities, name))
 
     async def _size(self, topic: _Topic, records_bytes: int) -> int:
-        """All waiters go on in one turn of the event loop, in their order. With a lock, each would send alone."""
+        """Return the topic's number of partitions. Concurrent sends share one look-up, and keep their order.
+
+        All waiting sends continue in the same turn of the event loop, so that their records share a request. With a
+        lock around the look-up, each would be sent alone.
+        """
         session = self._session
         if (count := session.known_size(topic.name, time.monotonic())) is not None and not topic.waiters_count:
             return count
@@ -206,6 +223,7 @@ class Producer:
             topic.count_waiters(-1, -records_bytes)
 
     def _add(self, lane: Lane, parcel: Parcel, now_s: float) -> None:
+        """Give the parcel to the lane, or fail it at once if the lane is stalled and too many bytes are waiting."""
         if now_s > lane.stalls_s and self._waiting_bytes() > WAITING_BYTES_MAX:
             parcel.error = _too_much_waits()
             parcel.ended.set()
@@ -223,7 +241,7 @@ def _too_much_waits() -> Unavailable:
 
 
 class _Run:
-    """One `send_many`. It holds the messages of one request at most, and stops at the first failure."""
+    """The state of one call of `send_many`. It gathers one request's worth of messages at a time, and writes them."""
 
     def __init__(self, producer: Producer, topic: _Topic, *, schema: bool) -> None:
         self.written_count = 0
@@ -233,12 +251,12 @@ class _Run:
         self._schema = schema
         self._rows: list[Row] = []
         self._named: dict[int, int] = {}
-        """The partitions that messages name themselves, by index."""
+        """The partition of each gathered message that names its own, by the message's index in `_rows`."""
         self._size = 0
         self._due_s = 0.0
 
     def add(self, message: object) -> bool:
-        """Take a message or a plain value; returns whether it is time to write."""
+        """Gather a `Message` or a plain value. Returns whether it is time to call `write`."""
         if isinstance(message, Message):
             row = to_row(message, schema=self._schema)
             if message.partition is not None:
@@ -252,7 +270,7 @@ class _Run:
         return self._size >= REQUEST_BYTES_MAX or len(self._rows) >= REQUEST_RECORDS_MAX or now_s >= self._due_s
 
     async def write(self) -> None:
-        """Write what has been added; raises KraftError with its progress."""
+        """Write the gathered messages. Raises KraftError, whose `progress` says which messages were written."""
         rows, named, size, first = self._rows, self._named, self._size, self.written_count
         self._rows, self._named, self._size, self._due_s = [], {}, 0, 0.0
         if not rows:
@@ -264,6 +282,7 @@ class _Run:
             error.progress = Progress(first)
             raise
         if errors := [parcel.error for parcel, _ in parcels if parcel.error is not None]:
+            # An unknown outcome takes precedence, because the other errors promise that nothing has changed.
             worst = next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
             progress = _progress(parcels, first)
             worst.add_note(f"send_many has written the first {progress.written_count} messages: see error.progress")
@@ -275,6 +294,7 @@ class _Run:
 
 
 def _progress(parcels: list[tuple[Parcel, list[int]]], first: int) -> Progress:
+    """Return which messages are written, given the parcels of a failed write that began with message `first`."""
     missing = min(own[parcel.written_count] for parcel, own in parcels if parcel.error is not None)
     later = [index for parcel, own in parcels for index in own[: parcel.written_count] if index > missing]
     doubtful = [index for parcel, own in parcels for index in own[parcel.written_count :][: parcel.doubtful_count]]

@@ -1,6 +1,6 @@
-"""`read`: the committed records of a topic, page by page, without a group. Also parses the records of JSON answers.
+"""Implements `read`: reads a topic's committed records page by page, without a group. Also parses records in JSON.
 
-Invariant: the records of a partition come in their order, and none is skipped without an error.
+Invariant: the records of a partition come in their order, and no record is skipped without an error.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ TRY_AGAIN: Final = 50003
 
 
 class Data(Struct, gc=False):
-    """A key or value in JSON."""
+    """A key or value in a JSON answer. `type` says how `data` represents it, such as STRING or BINARY."""
 
     type: str
     data: Raw
 
 
 class JsonRecord(Struct, gc=False):
-    """A record in JSON."""
+    """A record as a node sends it in a JSON answer."""
 
     partition_id: int
     offset: int
@@ -51,7 +51,7 @@ class JsonRecord(Struct, gc=False):
     value: Data | None
 
     def record(self, topic: str) -> Record:
-        """Return it with bytes."""
+        """Convert this record to a `Record` of `topic`, with its key and value as bytes."""
         return Record(
             topic=topic,
             partition=self.partition_id,
@@ -64,7 +64,7 @@ class JsonRecord(Struct, gc=False):
 
 
 class JsonPartition(Struct):
-    """The records of a partition in JSON, or its error."""
+    """One partition in a JSON answer, with its records or its error."""
 
     partition_id: int
     topic_name: str = ""
@@ -91,7 +91,7 @@ _decode_page: Final = msgspec.msgpack.Decoder(_PackedPage).decode
 
 
 def content_of(data: Data | None) -> bytes | None:
-    """The stored bytes, or the JSON that a schema has decoded from them."""
+    """Return a key or value as bytes: the stored bytes, or the JSON text if the node has decoded it with a schema."""
     if data is None:
         return None
     if data.type == "STRING":
@@ -105,7 +105,7 @@ def partitions_in(body: bytes) -> list[JsonPartition]:
 
 
 class Reader:
-    """Notes where the partitions begin and end when the first page is asked for."""
+    """The state of one call of `read`. It looks up where the partitions begin and end at the first `next_page`."""
 
     def __init__(
         self, session: Session, topic: str, start: Start, partition: int | None, *, follow: bool, schema: bool
@@ -126,12 +126,16 @@ class Reader:
         self._positions: dict[int, int] = {}
         self._ends: dict[int, int] = {}
         self._unread: set[int] = set()
-        """Partitions that start at their oldest record, wherever retention has moved that by their first page."""
+        """The partitions that are to be read from their oldest record, and whose first page has not been read yet.
+
+        If retention deletes records of such a partition meanwhile, the reader moves to the new start without an error.
+        """
         self._behind: deque[int] = deque()
+        """The partitions that have not reached their end yet, in the order of their turns. Empty with `follow`."""
         self._failing_since_s: dict[int, float] = {}
 
     async def next_page(self) -> list[Record] | None:
-        """Return the next records, possibly none; None at the end."""
+        """Return the next records, which may be an empty list. Returns None once all partitions are at their end."""
         if not self._has_begun:
             await self._begin()
         try:
@@ -146,6 +150,7 @@ class Reader:
             return []
 
     async def _begin(self) -> None:
+        """Find the start and the end of each partition, with a read that asks for only one record."""
         start = self._start
         request: ConsumeRequest = {"max_poll_records": 1, "fetch_max_bytes": 1}
         if start == "earliest":
@@ -196,7 +201,10 @@ class Reader:
         return records if following <= end else [record for record in records if record.offset < end]
 
     async def _read_new(self) -> list[Record]:
-        """Wait for records of any partition, also of those that the topic has got since the start."""
+        """Wait for the next records of any partition. This is how a reader with `follow` reads.
+
+        Partitions that were added to the topic are read too, unless the caller has named the partitions to read.
+        """
         if self._only is None and not isinstance(self._start, int | Mapping):
             for partition in range(len(self._positions), await self._session.size(self._topic)):
                 self._positions[partition] = 0
@@ -224,7 +232,11 @@ class Reader:
         self._failing_since_s.pop(partition, None)
 
     def _are_readable(self, parts: list[JsonPartition]) -> bool:
-        """Whether no partition has failed. Raises if one is damaged, or has failed for as long as the timeout."""
+        """Return whether no partition is failing at present.
+
+        Raises Refused for a lasting error, such as damage, and Unavailable if a partition has failed for the whole
+        timeout.
+        """
         for part in parts:
             if part.error_code is None:
                 self._failing_since_s.pop(part.partition_id, None)

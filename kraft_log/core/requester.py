@@ -19,39 +19,40 @@ if TYPE_CHECKING:
     from kraft_log.core.runtime import Runtime
 
 AVOIDED_S: Final = 30.0
+"""For how long a node that has failed to answer is not asked first, even if it leads the partition."""
 
 S = TypeVar("S", bound=Address)
 S_contra = TypeVar("S_contra", bound=Address, contravariant=True)
 
 
 class Credentials(Protocol[S_contra]):
-    """How the client proves who it is, and whom it trusts."""
+    """Provides the client's login and its TLS context for each server."""
 
     def authorization(self, server: S_contra) -> str | None:
-        """The value of the header `Authorization`."""
+        """Return the value of the header `Authorization` for this server, or None to send no login."""
 
     def tls_context(self, server: S_contra) -> ssl.SSLContext:
-        """The context for an HTTPS listener."""
+        """Return the TLS context for connecting to this HTTPS listener."""
 
 
 class Requester(Generic[S]):
-    """Stays with the first of `servers` until that one fails. Any thread may call it."""
+    """Sends requests to the first of `servers`, and moves on to the next when that fails. Any thread may call it."""
 
     def __init__(self, runtime: Runtime, servers: Sequence[S], credentials: Credentials[S], timeout_s: float) -> None:
         assert servers, "no server to try"
         self.runtime = runtime
         self.servers = list(servers)
-        """In the order in which they are tried. The list is replaced and not changed, so that it needs no lock."""
+        """The servers in the order in which they are tried. The list is only ever replaced, so it needs no lock."""
         self.timeout_s = timeout_s
         self.user_agent: str | None = None
         self.has_connected = False
         self.check_server: Callable[[S, Attempt], Awaitable[None]] | None = None
-        """Runs before each attempt, and raises NoAnswerError to pass over its server."""
+        """An optional check that runs before each attempt. It raises NoAnswerError to skip the attempt's server."""
         self._credentials = credentials
         self._silent_s: dict[tuple[str, int], float] = {}
 
     async def request(self, call: Call[Any], options: Options, preferred: S | None = None) -> Answer:
-        """Return a successful answer, or raise KraftError. `preferred` is asked first."""
+        """Send a call until it has a successful answer, or raise KraftError. The server `preferred` is asked first."""
         count = len(self.servers)
         attempts = Attempts(call, options, servers_count=count, timeout_s=self.timeout_s, now_s=time.monotonic())
         server = preferred or self.servers[0]
@@ -77,15 +78,15 @@ class Requester(Generic[S]):
                 await self.runtime.sleep(following.pause_s)
 
     async def ask(self, call: Call[T], options: Options) -> T:
-        """As `request`, with the answer as `read_answer` returns it."""
+        """Send a call as `request` does, and return the answer's parsed body, with all pages of a list."""
         return await read_answer(lambda page: self.request(page, options), call, options)
 
     def was_silent_lately(self, server: S) -> bool:
-        """Whether an attempt at this server has ended without an answer, not long ago."""
+        """Whether an attempt at this server has ended without an answer within the last `AVOIDED_S`."""
         return time.monotonic() < self.last_silence_s(server) + AVOIDED_S
 
     def last_silence_s(self, server: S) -> float:
-        """When an attempt at this server last ended without an answer."""
+        """Return the monotonic time at which an attempt at this server last got no answer, or minus infinity."""
         return self._silent_s.get((server.host, server.port), -math.inf)
 
     def put_last(self, server: S) -> None:
@@ -105,7 +106,8 @@ class Requester(Generic[S]):
         except Exception as error:
             if not attempts.is_in_doubt:
                 raise
-            # The error of a function for tokens must not hide that an earlier attempt may have been carried out.
+            # The application's token function has raised. Its error must not hide that an earlier attempt may have been
+            # carried out.
             raise NoAnswerError(server, f"its login has raised {type(error).__name__}", is_sent=False) from error
         if authorization is not None:
             headers["Authorization"] = authorization
@@ -116,7 +118,10 @@ class Requester(Generic[S]):
 
 
 async def read_answer(request: Callable[[Call[T]], Awaitable[Answer]], call: Call[T], options: Options) -> T:
-    """Return the answer as its route declares it: a document with all its pages, or bytes."""
+    """Send a call with `request`, and return the answer's body: parsed if the call accepts JSON, otherwise as bytes.
+
+    If the answer is a list with further pages, they are fetched and joined, unless the option `first_page` is set.
+    """
     answer = await request(call)
     result: Any = _document(answer) if call.accept.endswith(("/json", "+json")) else answer.body
     while not options.get("first_page") and (target := _next_page(result)):
@@ -141,7 +146,10 @@ def _document(answer: Answer) -> Any:
 
 
 def _next_page(document: object) -> str | None:
-    """The link's path and query. Its host is ignored, since a login goes only to the servers that the client knows."""
+    """Return the path and query of a list's next page, or None if there is no next page.
+
+    The host in the link is ignored, so that the login goes only to servers that the client knows.
+    """
     if not isinstance(document, dict) or "data" not in document:
         return None
     link: str | None = (document.get("metadata") or {}).get("next")

@@ -1,7 +1,9 @@
 """The rules for one request: when it is sent again, to which node, and which error ends it. No I/O and no clock.
 
-Invariants: a request that may have reached a node is sent again only if it is repeatable. Once an attempt may have
-changed something, every error is `OutcomeUnknown` (S15). No attempt and no pause begins after the deadline.
+Invariants:
+- A request that a node may have carried out is sent again only if it is repeatable.
+- Once an attempt may have changed something, every error is `OutcomeUnknown` (S15).
+- No attempt and no pause begins after the deadline.
 """
 
 from __future__ import annotations
@@ -16,17 +18,18 @@ if TYPE_CHECKING:
 
 CONNECT_S: Final = 5.0
 READ_ATTEMPT_S: Final = 5.0
-"""For how long a node may be silent after a read before another node is asked."""
+"""How long the client waits for a node's answer to a read before it asks another node."""
 ANSWER_S_MAX: Final = 600.0
-"""No node works on a request for so long. This bounds an attempt of a client without a timeout."""
+"""The longest wait for one answer, even in a client without a timeout. No node works on a request for so long."""
 WAIT_S_MIN: Final = 0.05
 PAUSE_S: Final = 0.1
 ABOVE_QUOTA: Final = 429
 DAMAGED: Final = 50002
 _RETRIED: Final = frozenset({ABOVE_QUOTA, 503})
 _PASSING: Final = _RETRIED | {408, 502, 504, 507}
+"""The statuses of temporary errors, which are raised as `Unavailable`. Only those in `_RETRIED` are retried."""
 _AFTER_ANYTHING: Final = frozenset({500, 502, 504})
-"""A node's bug, or the answer of a proxy, does not say how far the request has come."""
+"""The statuses of a node's bug or of a proxy's failure, which do not say whether the request was carried out."""
 
 
 class NoAnswerError(Exception):
@@ -39,10 +42,10 @@ class NoAnswerError(Exception):
         self.server = server
         self.reason = reason
         self.is_sent = is_sent
-        """False: there was no connection, so the node has got nothing."""
+        """Whether the node may have got the request. It is False if no connection was made."""
         self.is_of_tls = is_of_tls
         self.is_final = is_final
-        """The node's certificate is not trusted, which waiting does not change."""
+        """Whether retrying is useless, because the node's certificate is not trusted."""
 
 
 class Next(NamedTuple):
@@ -66,12 +69,17 @@ class Attempts:
         self._deadline_s = now_s + self._timeout_s
         self._began_s = now_s
         self.is_in_doubt = False
+        """Whether an attempt may have changed something, so that any error must be `OutcomeUnknown`."""
         self._last_answer: Answer | None = None
         self._silences: list[NoAnswerError] = []
-        """Since the last answer or pause."""
+        """The attempts that have got no answer, since the last answer or the last pause."""
 
     def connect_s(self, now_s: float) -> float:
-        """How long the next connection may take. A node that is cut off must leave time for the others."""
+        """Return how long the next attempt may take to connect.
+
+        While other nodes remain to be tried, it gets at most half of the time that is left, in case its node is cut
+        off.
+        """
         share = 2 if len(self._silences) + 1 < self._servers_count else 1
         return max(WAIT_S_MIN, min(CONNECT_S, (self._deadline_s - now_s) / share))
 
@@ -84,12 +92,13 @@ class Attempts:
         return max(WAIT_S_MIN, attempt_s + self._call.wait_s)
 
     def on_silence(self, silence: NoAnswerError, now_s: float) -> Next:
-        """The connection has failed, has broken or has timed out."""
+        """Decide how to go on after a connection has failed, broken or timed out, or raise KraftError."""
         self._silences.append(silence)
         self.is_in_doubt |= silence.is_sent and self._call.is_write
         if silence.is_sent:  # the wait that a long poll has asked for does not count against its timeout
             self._deadline_s = min(now_s, self._began_s + self._call.wait_s) + self._timeout_s
         if silence.is_sent and not self._is_repeatable:
+            # The request can't be sent again, and an earlier refusal must not hide that this answer was lost.
             self._last_answer = None
         elif now_s < self._deadline_s:
             # A kept connection can break for no fault of its node, so a node that was reached gets a second attempt.
@@ -99,12 +108,13 @@ class Attempts:
             if self._options.get("patient") and not is_hopeless and now_s + PAUSE_S < self._deadline_s:
                 self._silences.clear()
                 return Next(PAUSE_S, changes_node=True)
-        if self._last_answer is not None:  # it says more than a timeout does
+        # A node's earlier refusal explains more than a timeout does.
+        if self._last_answer is not None:
             raise self._answer_error(self._last_answer) from None
         raise self._silence_error()
 
     def on_refusal(self, answer: Answer, now_s: float) -> Next:
-        """A node has answered with an error."""
+        """Decide how to go on after a node has answered with an error, or raise that error as a KraftError."""
         self._silences.clear()
         self._last_answer = answer
         details = _details(answer)
@@ -114,7 +124,8 @@ class Attempts:
         may_retry = answer.status in _RETRIED and (self._is_repeatable or not is_unknown)
         pause_s = retry_after_s(answer) if answer.status == ABOVE_QUOTA else PAUSE_S
         if may_retry and (self._options.get("retry", True) or self.is_in_doubt) and now_s + pause_s < self._deadline_s:
-            return Next(pause_s, changes_node=answer.status != ABOVE_QUOTA)  # this node may be cut off from the others
+            # After a 503 another node is asked, because this node may be cut off from the others.
+            return Next(pause_s, changes_node=answer.status != ABOVE_QUOTA)
         raise self._answer_error(answer)
 
     def _answer_error(self, answer: Answer) -> KraftError:
@@ -146,7 +157,7 @@ class Attempts:
 
 
 def retry_after_s(answer: Answer) -> float:
-    """For how long a node asks a client above its quota to wait."""
+    """Return the seconds that the answer's header `Retry-After` asks the client to wait, or 1 if it names none."""
     text = answer.headers.get("retry-after", "")
     return (float(text) if text.isdecimal() else 0.0) or 1.0
 

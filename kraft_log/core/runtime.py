@@ -1,4 +1,4 @@
-"""What the shared coroutines need of threads or of asyncio: HTTP, pauses, signals, locks and background work."""
+"""The interface that the shared coroutines need from threads or asyncio: HTTP, pauses, signals, locks and tasks."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class Address(Protocol):
-    """An HTTP listener; `host` has no brackets."""
+    """The address of an HTTP listener. An IPv6 `host` is written without brackets."""
 
     @property
     def scheme(self) -> str: ...
@@ -28,7 +28,7 @@ class Address(Protocol):
 
 
 class Attempt(NamedTuple):
-    """One request to one node."""
+    """One try to send a call to one node, with its headers and its time limits for connecting and for the answer."""
 
     server: Address
     tls: ssl.SSLContext | None
@@ -42,31 +42,32 @@ class Attempt(NamedTuple):
 
 
 class Signal(Protocol):
-    """An event."""
+    """An event that the shared coroutines can wait for, like `threading.Event` or `asyncio.Event`."""
 
     def set(self) -> None: ...
     def clear(self) -> None: ...
     def is_set(self) -> bool: ...
     def wait(self, timeout_s: float | None = None) -> Awaitable[None]:
-        """Return when it is set or the time is over. An interruption of the waiter changes nothing else."""
+        """Wait until the signal is set or the timeout has passed. Interrupting one waiter affects no other waiter."""
 
 
 class Runtime(Protocol):
-    """Threads or asyncio."""
+    """The way in which a client waits and does I/O: `BlockingRuntime` with threads, or `AsyncRuntime` with asyncio."""
 
     can_await: bool
+    """Whether there is an event loop, so that the application's own coroutines can be awaited."""
 
     async def exchange(self, attempt: Attempt) -> Answer:
         """Send the request and return the answer, of any status; raises NoAnswerError."""
 
     async def sleep(self, seconds: float) -> None: ...
     async def let_others_run(self) -> None:
-        """Give the tasks that are ready their turn. It is never cancelled, and threads need no such turn."""
+        """Let the other tasks that are ready run first. It ignores a cancellation, and does nothing with threads."""
 
     def signal(self) -> Signal: ...
     def lock(self) -> AbstractAsyncContextManager[object]: ...
     def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
-        """Run the coroutine in the background. The returned function cancels a task, and does nothing to a thread."""
+        """Run the coroutine in the background, and return a function that cancels it. Threads can't be cancelled."""
 
     def sibling(self) -> Runtime:
         """Return a runtime that shares no thread with this one; the caller closes it."""
@@ -90,7 +91,7 @@ class Background(Generic[T]):
         self.ended.set()
 
     async def result(self) -> T:
-        """Wait for the end, and return or raise what the work did."""
+        """Wait until the work has ended, and return its result or raise its exception."""
         await self.ended.wait()
         if self._error is not None:
             raise self._error
@@ -98,7 +99,7 @@ class Background(Generic[T]):
 
 
 def no_answer(server: Address, error: BaseException, *, is_sent: bool) -> NoAnswerError:
-    """Describe the error of a socket in a few words."""
+    """Return the NoAnswerError for an error of a socket or an HTTP library, with a reason of a few words."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return NoAnswerError(server, error.verify_message, is_sent=False, is_final=True)
     if isinstance(error, TimeoutError):

@@ -1,4 +1,7 @@
-"""What a client knows of its cluster, in one process: the nodes, the sizes of topics, and who has led a partition."""
+"""Sends a client's requests, and caches what it learns: the nodes, the topics' sizes and the partitions' leaders.
+
+The size of a topic is its number of partitions.
+"""
 
 from __future__ import annotations
 
@@ -22,17 +25,18 @@ if TYPE_CHECKING:
     from kraft_log.core.runtime import Attempt, Runtime
 
 CALLS: Final = Routes()
-"""Its methods return calls, and send nothing."""
+"""The builder of calls: each of its methods returns the `Call` for a route, and sends nothing."""
 ATTEMPT_S: Final = 10.0
-"""For how long a node may be silent before a repeatable write goes to the next one."""
+"""How long the client waits for a node's answer to a repeatable write before it asks the next node."""
 NODES_AGE_S: Final = 60.0
+"""For how long the list of nodes, and the check that an address belongs to this cluster, stay valid."""
 TOPIC_AGE_S: Final = 5.0
-"""After a topic has grown, keys may go to their former partitions for so long."""
+"""For how long a topic's size is cached. After a topic has grown, keys may go to their old partitions for this long."""
 _NEVER_READ: Final = (0, -math.inf)
 
 
 class Session:
-    """Any thread may call it."""
+    """A client's access to its cluster in one process or event loop. Any thread may call it."""
 
     def __init__(self, settings: Settings, runtime: Runtime) -> None:
         self.runtime = runtime
@@ -46,14 +50,14 @@ class Session:
         self._requester.check_server = self._check_cluster
         self._cluster_id: str | None = None
         self._confirmed_s: dict[Server, float] = {}
-        """When each learnt address last led to this cluster."""
+        """When each address that the nodes advertise was last confirmed to belong to this cluster."""
         self._nodes: dict[int, Server] = {}
         self._nodes_read_s = -math.inf
         self._leaders: dict[tuple[str, int], int] = {}
         self._sizes: dict[str, tuple[int, float]] = {}
 
     async def _prepare(self, options: Options) -> Options:
-        """Look for the cluster's nodes if that is due, and return the options for the time that is left."""
+        """Refresh the list of nodes if that is due, and return the options with the remaining time as timeout."""
         began_s = time.monotonic()
         await self._find_nodes(options)
         left_s = options.get("timeout_s", self.timeout_s) - (time.monotonic() - began_s)
@@ -67,9 +71,13 @@ class Session:
     async def request(
         self, call: Call[Any], leader_of: tuple[str, int] | None = None, **options: Unpack[Options]
     ) -> Answer:
-        """As `ask`, for a caller that parses the answer. It goes to the leader of a partition, if that is known."""
+        """Make a call and return its answer unparsed. Raises KraftError.
+
+        If `leader_of` names a topic and partition, the call goes first to that partition's last known leader.
+        """
         options = await self._prepare(options)
-        # The entry returns only with a success, so that a leader which has failed is not asked first again.
+        # The cached leader is removed now and stored again only after a success, so that a leader which has failed is
+        # not asked first again.
         leader = None if leader_of is None else self._nodes.get(self._leaders.pop(leader_of, -1))
         if leader is not None and self._requester.was_silent_lately(leader):
             leader = None  # any node passes the request on, also to a leader that this client can't reach
@@ -79,11 +87,15 @@ class Session:
         return answer
 
     def change_node(self, error: KraftError | None = None) -> None:
-        """Send the next requests to another node. After an `error` without an answer that has happened already."""
+        """Send the next requests to another node.
+
+        It does nothing if `error` is a failure without an answer, because the requester has then moved on already.
+        """
         if error is None or error.status is not None:
             self._requester.put_last(self._requester.servers[0])
 
     async def _find_nodes(self, options: Options) -> None:
+        """Ask the cluster for its nodes if the list is older than `NODES_AGE_S`, and add the usable ones as servers."""
         now_s = time.monotonic()
         if now_s < self._nodes_read_s + NODES_AGE_S or not self._settings.finds_nodes:
             return
@@ -92,6 +104,7 @@ class Session:
         try:
             brokers = await self._requester.ask(CALLS.list_brokers(), {"timeout_s": timeout_s, "retry": False})
         except KraftError:
+            # Try again after `TOPIC_AGE_S`, instead of a whole `NODES_AGE_S`.
             self._nodes_read_s = time.monotonic() - NODES_AGE_S + TOPIC_AGE_S
             return  # the caller's own request reports the failure if it lasts
         self._cluster_id = next((broker["cluster_id"] for broker in brokers["data"]), self._cluster_id)
@@ -104,10 +117,11 @@ class Session:
         self._requester.servers = list(dict.fromkeys([*kept, *wanted]))
 
     async def _check_cluster(self, server: Server, attempt: Attempt) -> None:
-        """Raise NoAnswerError unless the server was given, or says that it is a node of this cluster.
+        """Raise NoAnswerError unless the application gave this server, or the server confirms the cluster's id.
 
         An advertised address can lead to another cluster, through a tunnel or after its node has stopped. That cluster
-        would acknowledge the records, so the address is checked before its first use, after a silence, and by age.
+        would acknowledge the records. So an address is checked before its first use, after it has failed to answer, and
+        every `NODES_AGE_S`.
         """
         if server in self._settings.servers:
             return
@@ -132,19 +146,19 @@ class Session:
     # ---- topics
 
     def known_size(self, topic: str, now_s: float) -> int | None:
-        """The number of the topic's partitions, if it was read lately."""
+        """Return the topic's cached number of partitions, or None if it was not read within `TOPIC_AGE_S`."""
         count, read_s = self._sizes.get(topic, _NEVER_READ)
         return count if now_s < read_s + TOPIC_AGE_S else None
 
     async def size(self, topic: str, **options: Unpack[Options]) -> int:
-        """The number of the topic's partitions; raises Refused if there is no such topic."""
+        """Return the topic's number of partitions, which may be cached. Raises Refused for a missing topic."""
         if (count := self.known_size(topic, time.monotonic())) is None:
             count = (await self.ask(CALLS.get_topic(topic), **options))["partitions_count"]
             self._sizes[topic] = count, time.monotonic()
         return count
 
     def forget_size(self, topic: str | None = None) -> None:
-        """Read the size of this topic, or of all, again before its next use."""
+        """Drop the cached number of partitions of this topic, or of all topics, so that it is read again."""
         if topic is None:
             self._sizes.clear()
         else:
@@ -153,7 +167,7 @@ class Session:
     async def create_topic(
         self, name: str, partitions: int | None, replicas: int | None, settings: Mapping[str, object], *, exist_ok: bool
     ) -> None:
-        """See `Client.create_topic`."""
+        """Create a topic. This implements `Client.create_topic`."""
         topic: NewTopic = {
             "topic_name": name,
             "partitions_count": partitions,
@@ -167,24 +181,28 @@ class Session:
             if not exist_ok or error.status not in (400, 403):  # the status of an existing topic, or of a missing right
                 raise
             try:
+                # The status does not prove that the topic exists, so look it up.
                 await self.size(name)
             except Refused:
                 raise error from None
 
 
 def setting_text(value: object) -> str:
-    """The value of a setting as nodes take it."""
+    """Return the value of a setting as the text that nodes take, with `true` and `false` in lower case."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def usable_nodes(
     given: Sequence[Server], listeners: Mapping[int, tuple[str, int]], *, has_login: bool
 ) -> dict[int, Server]:
-    """Choose the advertised listeners that the client may use besides the servers that it was given.
+    """Return the advertised listeners that the client may use besides the `given` servers, by node id.
 
-    Behind a proxy or a container's mapped port, an advertised address can lead to anything, even to another cluster.
-    So the addresses count only if one of the given servers is among them. A login is never sent unencrypted over a
-    network unless the application has chosen that itself.
+    Behind a proxy or a container's mapped port, an advertised address can lead anywhere, even to another cluster. So
+    the addresses are used only if one of the given servers is among them.
+
+    Loopback addresses are used only if that given server is on this machine too. If the client sends a login over plain
+    HTTP to this machine, it uses no other machine, because the application has not chosen to send its login unencrypted
+    over a network.
     """
 
     def place(host: str, port: int) -> tuple[str, int]:

@@ -1,4 +1,4 @@
-"""Where the cluster is and how to log in: from arguments, else as the `kraft` command finds it.
+"""Finds a client's servers and login: in its arguments, or else in the places where the `kraft` command looks.
 
 Invariant: no `repr` and no error shows a password or a token.
 """
@@ -33,7 +33,7 @@ _SYNONYMS: Final = {
 
 
 class Server(NamedTuple):
-    """An HTTP listener; `host` has no brackets."""
+    """The address of an HTTP listener. An IPv6 `host` is written without brackets."""
 
     scheme: str
     host: str
@@ -65,7 +65,7 @@ def parse_server(text: str, default_scheme: str = "http") -> Server:
 
 
 class BaseClient:
-    """The arguments of both clients."""
+    """The base of `Client` and `AsyncClient`, which takes their common arguments."""
 
     _environment: ClassVar[Mapping[str, str]] = os.environ
     _finds_nodes = True
@@ -83,15 +83,16 @@ class BaseClient:
         config_file: File | None = None,
         timeout_s: float = 30.0,
     ) -> None:
-        """Describe a cluster. Nothing is sent until the first call.
+        """Create a client for a cluster. It connects only when you make the first call.
 
-        `servers`: HTTP listeners, as `"a:8082,b:8082"` or `"https://a:8082"`. Without them the client looks at
-        `config_file`, KRAFT_BOOTSTRAP_SERVER and the folder `kraft-data`, and then takes 127.0.0.1:8082.
-        `user` and `password`, or `token`: the login. A function is asked for the token before each request.
-        `ca_file`: the authority to trust, in PEM. `certificate`: the client's own with its key, in one file or two.
-        `tls`: a context to use in place of these two.
-        `config_file`: a file of `kraft client-config`, with servers, login and authority.
-        `timeout_s`: for how long a call goes on trying; `math.inf` waits for the cluster for ever.
+        - `servers` are HTTP listeners, such as `"a:8082,b:8082"` or `"https://a:8082"`. Without them, the client looks
+          in `config_file`, KRAFT_BOOTSTRAP_SERVER and the folder `kraft-data`, and finally uses 127.0.0.1:8082.
+        - `user` and `password`, or `token`, are the login. If `token` is a function, it is called for each request.
+        - `ca_file` is a PEM file with the certificate authority to trust.
+        - `certificate` is the client's own certificate with its key, as one file or as `(chain, key)`.
+        - `tls` is a context to use in place of `ca_file` and `certificate`.
+        - `config_file` is a file from `kraft client-config`, with the servers, the login and the authority.
+        - `timeout_s` is how long a call keeps trying. With `math.inf`, it waits for the cluster for ever.
         """
         self._settings = Settings(
             servers,
@@ -149,7 +150,8 @@ class Settings:
         scheme = "https" if asks_for_tls else "http"
         if named is not None:
             self.servers = _parse_servers(named if isinstance(named, str) else ",".join(named), scheme)
-            if servers is None and _are_local_secure_nodes(self.servers):  # as for the command, which may have set it
+            # The `kraft` command may have set the variable. So use TLS and the local cluster's login, as it does.
+            if servers is None and _are_local_secure_nodes(self.servers):
                 self.servers = [server._replace(scheme="https") for server in self.servers]
                 config = _local_cluster(scheme)[1] | config
         elif "bootstrap.servers" in config:
@@ -170,7 +172,7 @@ class Settings:
         return self._token is not None or self._basic is not None
 
     def authorization(self, server: Server) -> str | None:  # noqa: ARG002 - the same for all nodes
-        """See `Credentials`."""
+        """Return the value of the header `Authorization`, or None without a login. A token function is called here."""
         if self._token is None:
             return self._basic
         token = (self._token() if callable(self._token) else self._token).strip()
@@ -179,13 +181,15 @@ class Settings:
         return f"Bearer {token}"
 
     def tls_context(self, server: Server) -> ssl.SSLContext:  # noqa: ARG002 - as above
-        """See `Credentials`."""
+        """Return the client's TLS context, which is the same for all servers."""
         assert self._tls is not None, "the client learns only of nodes with a scheme that it was given"
         return self._tls
 
 
 def _parse_servers(text: str, scheme: str) -> list[Server]:
-    if "@" in text:  # before it is divided, since a password may have a comma
+    # Refuse a login in an address before the text is split. A password may have a comma, and the error about a piece of
+    # the text would show a part of that password.
+    if "@" in text:
         parse_server(text)
     if servers := [parse_server(address, scheme) for address in text.replace(",", " ").split()]:
         return list(dict.fromkeys(servers))
@@ -195,6 +199,10 @@ def _parse_servers(text: str, scheme: str) -> list[Server]:
 def _basic_login(
     user: str | None, password: str | None, config: Mapping[str, str], environment: Mapping[str, str]
 ) -> str | None:
+    """Return the header value for HTTP Basic authentication, or None if no user is named anywhere.
+
+    The user comes from the argument, else from KRAFT_USER, else from the file. Raises ValueError without a password.
+    """
     user = user or environment.get("KRAFT_USER")
     if user is None:
         user, password = config.get("sasl.username"), config.get("sasl.password") if password is None else password
@@ -217,7 +225,11 @@ def _first_line(path: Path) -> str:
 
 
 def tls_context(file: File | None, text: str | None, certificate: File | tuple[File, File] | None) -> ssl.SSLContext:
-    """Trust as nodes do: each given certificate counts by itself, and no version of Python demands more."""
+    """Return a client's TLS context that trusts the certificates in `file` or `text`, or else those of the system.
+
+    It verifies as nodes do. Each given certificate is trusted by itself, even if it is not a root, and the checks are
+    the same in every version of Python. Raises ValueError for a file that can't be used.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -240,7 +252,7 @@ def tls_context(file: File | None, text: str | None, certificate: File | tuple[F
 
 
 def _read_config(path: Path) -> dict[str, str]:
-    """Read the settings for Java, librdkafka or kafka-python, under the names that librdkafka has for them."""
+    """Read a client's settings for Java, librdkafka or kafka-python, and return them under librdkafka's names."""
     config: dict[str, str] = {}
     for line in path.read_text(encoding="utf-8-sig").splitlines():
         key, _, value = (part.strip() for part in line.partition("="))
@@ -260,7 +272,7 @@ def _read_config(path: Path) -> dict[str, str]:
 
 
 def _unescape(text: str) -> str:
-    """Undo the escapes of Java, which writes a character beyond 16 bits as two."""
+    """Undo the backslash escapes of a Java properties file, which writes a character beyond 16 bits as two escapes."""
 
     def character(escape: re.Match[str]) -> str:
         return chr(int(escape[1][1:], 16)) if len(escape[1]) > 1 else {"n": "\n", "t": "\t"}.get(escape[1], escape[1])
@@ -269,7 +281,11 @@ def _unescape(text: str) -> str:
 
 
 def _beside(kafka: Server) -> Server:
-    """The HTTP listener beside a Kafka listener: that of a node on this machine, else at the usual distance."""
+    """Return the HTTP listener of the node that has this Kafka listener, because a config file names only the latter.
+
+    For a node of the local cluster, the port is in `cluster.json`. Otherwise the ports must follow the default scheme,
+    in which 9092 belongs to 8082, 9102 to 8092, and so on. Raises ValueError for any other port.
+    """
     cluster = _local_description()
     own_hosts = (*LOOPBACK_HOSTS, (cluster.get("secure") or {}).get("host"))
     for node in cluster.get("nodes", ()):
@@ -289,6 +305,7 @@ def _local_folder() -> Path:
 
 
 def _local_description() -> dict[str, Any]:
+    """Return the content of `cluster.json` of the cluster that `kraft up` has created, or {} if there is none."""
     try:
         description: dict[str, Any] = json.loads((_local_folder() / "cluster.json").read_text(encoding="utf-8"))
     except (FileNotFoundError, NotADirectoryError):
@@ -297,7 +314,7 @@ def _local_description() -> dict[str, Any]:
 
 
 def _are_local_secure_nodes(servers: Sequence[Server]) -> bool:
-    """Whether all servers are nodes of the secure cluster on this machine, so that its login goes to no other."""
+    """Whether all servers are nodes of the secure cluster on this machine. Only then may the client use its login."""
     try:
         cluster = _local_description()
     except (OSError, ValueError):  # the folder of another user, whose cluster can still be asked by its address
@@ -309,7 +326,11 @@ def _are_local_secure_nodes(servers: Sequence[Server]) -> bool:
 
 
 def _local_cluster(scheme: str) -> tuple[list[Server], dict[str, str]]:
-    """Its listeners, and for a secure one its authority, its administrator and the file of the password."""
+    """Return the HTTP listeners of the cluster of `kraft up`, or 127.0.0.1:8082 if there is none, and its settings.
+
+    Only a secure cluster has settings: its certificate authority, its administrator and the administrator's password
+    file.
+    """
     cluster, security = _local_description(), _local_folder() / "security"
     ports = [node["http_port"] for node in cluster.get("nodes", ())] or [FIRST_HTTP_PORT]
     if cluster.get("secure") is None:

@@ -1,8 +1,12 @@
-"""`work`: one loop acquires jobs for the free slots, each job runs by itself, and one loop renews locks and verdicts.
+"""Implements `work`: acquires jobs from a queue, runs the handler for each, and reports the verdicts.
 
-Invariants: a job is accepted only after its handler has returned. Its slot is free only when the cluster has the
-verdict or the lock is lost. A job at its last delivery runs with no other, so that a job which kills the worker takes
-no other along.
+One loop acquires jobs for the free slots, and each job runs in its own thread or task. A second loop renews the locks
+and sends the verdicts: accept, release or reject.
+
+Invariants:
+- A job is accepted only after its handler has returned.
+- A job's slot is freed only when its handler has ended, and the cluster has the verdict or the lock is lost.
+- A job at its last delivery runs alone, so that a job which kills the worker costs no other job its last delivery.
 """
 
 from __future__ import annotations
@@ -36,19 +40,23 @@ WAIT_MS: Final = 1_000
 DRAIN_WAIT_MS: Final = 250
 PAUSE_S: Final = 0.1
 ASK_AGAIN_S: Final = 0.5
-"""A busy worker takes nothing for so long if a last delivery waits. The time doubles until the worker is free."""
+"""How long a busy worker stops acquiring when the next job is at its last delivery, and so must run alone.
+
+The pause doubles each time, until the worker has no running job.
+"""
 FIRST_RENEWAL_S: Final = 0.2
-"""Only a renewed lock outlives the partition's leader, so a job that is not over at once gets an early renewal."""
+"""How soon a job's lock is first renewed. It is early, because only a renewed lock survives a change of the leader."""
 SLOW_ANSWER_S: Final = 15.0
-"""For so long a node may hold a request while it waits for a leader or a coordinator."""
+"""How long a node may hold a request while it waits for a leader or a coordinator."""
 LAST_VERDICTS_S: Final = 30.0
+"""The longest time for which a stopping worker keeps trying to send its last verdicts."""
 REASON_LENGTH_MAX: Final = 500
 
 _log: Final = logging.getLogger("kraft_log")
 
 
 class Stop(Protocol):
-    """Such as an `Event` of threading or asyncio."""
+    """An event that stops `work` when it is set, such as a `threading.Event` or an `asyncio.Event`."""
 
     def is_set(self) -> bool: ...
 
@@ -80,17 +88,19 @@ _GIVE_BACK: Final = _Verdict("release", "the worker was stopped", 0)
 
 
 class _Slot(Struct, eq=False):
+    """A job that this worker has acquired. `verdict` is None while the job's handler is running."""
+
     job: Job
     receipt: str
     lock_s: float
     due_s: float
-    """When its lock is renewed next."""
+    """The time at which the job's lock must next be renewed."""
     verdict: _Verdict | None = None
     cancel: Callable[[], object] = lambda: None
 
 
 class Worker:
-    """One call of `work`."""
+    """The state of one call of `work`."""
 
     def __init__(
         self,
@@ -121,7 +131,11 @@ class Worker:
         self._schema = schema
         self._stop = stop
         self._handlers = session.runtime.sibling()
-        """Handlers have threads of their own, so that there are no more of their thread-locals than slots."""
+        """The runtime in which the handlers run.
+
+        It is separate so that handlers use no more threads, and so no more thread-local resources, than there are
+        slots.
+        """
         self._mutex = threading.Lock()
         self._slots: dict[str, _Slot] = {}
         self._slot_freed = session.runtime.signal()
@@ -168,6 +182,7 @@ class Worker:
     # ---- acquiring
 
     async def _acquire_all(self) -> None:
+        """Acquire and start jobs whenever slots are free, until the worker stops or the queue is drained."""
         must_be_alone, pause_s, due_s = False, ASK_AGAIN_S, 0.0
         while not self._is_stopping and not (self._stop is not None and self._stop.is_set()):
             self._slot_freed.clear()
@@ -190,7 +205,10 @@ class Worker:
                 return
 
     async def _acquire(self, running_count: int) -> _Acquired | None:
-        """Ask for jobs once; None after a failure that may pass. The locks of a lost answer end by their time."""
+        """Ask for jobs once, and return the answer, or None after a temporary failure.
+
+        If an answer with jobs is lost, these jobs are delivered again when their locks have expired.
+        """
         request: AcquireRequest = {
             "topics": self._topics,
             "max_records": self._concurrency - running_count,
@@ -208,10 +226,11 @@ class Worker:
         return _decode_acquired(answer.body)
 
     async def _wait_out(self, error: KraftError, began_s: float) -> None:
-        """Pause after a failure; raise it if it is final, or has lasted as long as the timeout."""
+        """Pause after a failed request. Raise instead after a refusal, or once failures outlast the timeout."""
         if isinstance(error, Refused):
             raise error
-        if error.retry_after_s is not None:  # above its quota a worker is slow, and the cluster is not away
+        # A quota only slows the worker down. The cluster is answering, so this does not count towards the timeout.
+        if error.retry_after_s is not None:
             await self._session.runtime.sleep(min(error.retry_after_s, SLOW_ANSWER_S))
             return
         if self._failing_since_s == math.inf:
@@ -223,6 +242,7 @@ class Worker:
         await self._session.runtime.sleep(PAUSE_S)
 
     async def _is_drained(self) -> bool:
+        """Whether the group has no unfinished job in any of the worker's topics, not even at other workers."""
         began_s = time.monotonic()
         try:
             group = await self._session.ask(CALLS.get_share_group(self._group), retry=False, patient=False)
@@ -259,6 +279,7 @@ class Worker:
             self._fail(error)
 
     async def _run(self, slot: _Slot) -> None:
+        """Call the handler for a job, and store the verdict that follows from its return or its exception."""
         job = slot.job
         try:
             result = self._handler(job)
@@ -280,6 +301,7 @@ class Worker:
             verdict = _Verdict("release", _reason(str(error) or "its handler asked for a retry"), delay_ms)
         except BaseException as error:  # noqa: BLE001 - also `sys.exit` in a handler fails its job, and not the worker
             verdict = _GIVE_BACK
+            # If the worker itself has cancelled the handler, the job is only given back. All else is its failure.
             if isinstance(error, Exception) or (job.has_lock and not self._is_cancelled):
                 verdict = _Verdict("release", _reason(_described(error)))
                 _log.exception("%s failed, %s", _name(job), "given up" if job.is_last_delivery else "it will run again")
@@ -287,11 +309,13 @@ class Worker:
         self._has_news.set()
 
     def _fail(self, error: BaseException) -> None:
+        """Stop the worker. `run` raises the first such error after the running jobs have ended."""
         self._failure, self._is_stopping = self._failure or error, True
 
     # ---- locks and verdicts
 
     async def _settle_all(self) -> None:
+        """Renew locks and send verdicts, until the worker has stopped acquiring and all slots are free."""
         give_up_s = math.inf
         while True:
             self._has_news.clear()
@@ -313,7 +337,7 @@ class Worker:
                 await self._has_news.wait(min((slot.due_s for slot in locked), default=now_s + SLOW_ANSWER_S) - now_s)
 
     async def _acknowledge(self, request: AcknowledgeRequest, slots: list[_Slot]) -> None:
-        """Send the request once. What it has not settled is part of the next one."""
+        """Send verdicts and renewals once, and update their slots. Temporary failures go into the next request."""
         began_s = time.monotonic()
         attempt_s = min(max(min(slot.lock_s for slot in slots) / 3, 1.0), 5.0)
         call = CALLS.acknowledge_share_group_records(self._group, request)
@@ -337,7 +361,11 @@ class Worker:
             await self._session.runtime.sleep(PAUSE_S)
 
     async def _on_failed_request(self, error: Exception, request: AcknowledgeRequest, slots: list[_Slot]) -> None:
-        """A node that answers "try again" proves nothing against a lock, which begins again at a new leader."""
+        """Handle a failed request with verdicts and renewals, and give up the locks that must be taken as lost.
+
+        A temporary error does not end a lock, because the lock's time starts again at a new leader. A lock is given up
+        after a lasting error, or when no node has answered for the lock's duration plus `SLOW_ANSWER_S`.
+        """
         if isinstance(error, Refused) and error.status == 400 and "reason" in request:
             for slot in slots:  # a node of release 0.2.0 knows no reason
                 slot.verdict = slot.verdict and slot.verdict._replace(reason=None)
@@ -354,6 +382,7 @@ class Worker:
         await self._session.runtime.sleep(PAUSE_S)
 
     def _lose(self, slot: _Slot, reason: str) -> None:
+        """Mark a job's lock as lost, cancel its handler if that is a task, and log the reason."""
         if slot.job.has_lock:
             slot.job.has_lock = False
             slot.cancel()
@@ -368,7 +397,11 @@ class Worker:
 
 
 def _next_request(slots: list[_Slot], now_s: float) -> tuple[AcknowledgeRequest, list[_Slot]]:
-    """All renewals that are due, all accepts, and the failures with one reason, since a request has only one."""
+    """Return the next request with verdicts and renewals, and the slots that the request names.
+
+    It has all accepted jobs and all renewals that are due. Of the failed jobs it has only those with the same verdict
+    as the first, because a request has only one reason and one delay.
+    """
     verdicts = [(slot, slot.verdict) for slot in slots]  # handlers set them meanwhile
     failure = next((verdict for _, verdict in verdicts if verdict not in (None, _ACCEPT)), None)
     accepted = [slot for slot, verdict in verdicts if verdict == _ACCEPT]
@@ -397,6 +430,7 @@ def _described(error: BaseException) -> str:
 
 
 def _reason(text: str) -> str:
+    """Return the text as a reason that a node accepts: shortened, and without characters that UTF-8 can't encode."""
     return text[:REASON_LENGTH_MAX].encode(errors="replace").decode()
 
 

@@ -1,4 +1,4 @@
-"""Sends atomic batches under a writer's name and sequence, with which a repetition gets the first answer."""
+"""Sends atomic batches. Each has a writer's name and a sequence number, so that the cluster recognizes a repetition."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def to_entry(topic: str, message: Message, *, schema: bool) -> AtomicBatchRequestEntry:
-    """Convert a message; raises TypeError or ValueError."""
+    """Convert a message to an entry of an atomic batch. Raises TypeError or ValueError for an invalid message."""
     row = to_row(message, schema=schema)
     entry: AtomicBatchRequestEntry = {"topic_name": topic}
     if row.value is not None and schema:
@@ -50,7 +50,11 @@ def _base64(content: bytes | None) -> str | None:
 
 
 class Writers:
-    """A writer has one batch at a time, and the cluster remembers it for days, so idle writers are used again."""
+    """A pool of writer names for atomic batches, each with its next sequence number.
+
+    A writer can send only one batch at a time, so concurrent batches need several writers. Idle writers are used again,
+    because the cluster remembers each name for days.
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -62,7 +66,7 @@ class Writers:
         offsets: ConsumedOffsets | None = None,
         timeout_s: float | None = None,
     ) -> AtomicBatchResponse:
-        """Write all or none, once; raises KraftError."""
+        """Write the entries and commit the `offsets`, all or nothing, and only once. Raises KraftError."""
         if not entries and offsets is None:
             return {"successes": [], "duplicate": False, "is_readable": True}
         try:
