@@ -25,6 +25,7 @@ from metadata.versions import check_command, check_setting
 from wire.errors import ErrorCode, RefusedError
 
 KEEPING: Final = (WANTED_VOTERS, REPLICA_MOVES, LOST_AFTER, DISK_PERCENT_MAX)
+"""The settings with which the cluster maintains its voters and replicas (`metadata/keeping.py`)."""
 
 Validate = Callable[[str, str], str]
 NOTHING: Final[Mapping[str, str]] = {}
@@ -37,18 +38,19 @@ class ConfigChanges(NamedTuple):
     to_delete: tuple[str, ...]
 
     def after(self, configs: Mapping[str, str]) -> dict[str, str]:
-        """The settings after these changes."""
+        """Return `configs` with these changes applied."""
         return {name: value for name, value in configs.items() if name not in self.to_delete} | self.to_set
 
 
 def alter_topic_configs(request: AlterConfigsRequest, context: DecisionContext) -> AlterTopicConfigs | AdminAnswer:
-    """The command, or the answer where nothing changes."""
+    """Return the command that changes a topic's settings, or `Done` if nothing changes or the request only validates."""
     topic = find_topic_by_name(context.image, request.name)
     defaults = context.topic_defaults
     changes = topic_config_changes(request.changes, lambda name: topic_configs.in_force(name, topic.configs, defaults))
     check_topic_settings(context.image, changes.to_set.keys() - {MIRROR_SOURCE})  # which is refused below
     if request.replaces:
-        # The cluster may have written this setting itself, and a tool that does not know it must not end the copy.
+        # `remote.storage.enable` is deleted only if the request names it. The cluster may have written this setting
+        # itself, and a tool that does not know the setting must not end the copying to the store.
         names = (name for name in topic.configs if name != STORAGE_ENABLE or name in changes.to_delete)
         changes = _delete_unnamed(changes, names)
     after = changes.after(topic.configs)
@@ -71,7 +73,7 @@ def alter_topic_configs(request: AlterConfigsRequest, context: DecisionContext) 
 def alter_broker_configs(
     request: AlterBrokerConfigsRequest, context: DecisionContext
 ) -> AlterBrokerConfigs | AdminAnswer:
-    """The command, or the answer where nothing changes."""
+    """Return the command that changes dynamic broker settings, or `Done` if nothing changes or is only validated."""
     broker_id = request.broker_id
     if broker_id != CLUSTER_WIDE and broker_id not in context.image.brokers:
         raise RefusedError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker_id {broker_id} is not registered")
@@ -91,7 +93,7 @@ def alter_broker_configs(
     for name in changes.to_set:
         check_setting(context.image, name, broker_settings.DYNAMIC_SETTINGS[name].metadata_version)
     if request.replaces:
-        # A tool that does not know these must not change the voters.
+        # The settings in `KEEPING` are deleted only by name, so that a tool that lacks them changes no voters.
         changes = _delete_unnamed(
             changes, (name for name in configs if name not in KEEPING or name in changes.to_delete)
         )
@@ -106,7 +108,7 @@ def alter_broker_configs(
 
 
 def alter_group_configs(request: AlterGroupConfigsRequest, image: Image) -> AlterGroupConfigs | AdminAnswer:
-    """The command, or the answer where nothing changes."""
+    """Return the command that changes a group's settings, or `Done` if nothing changes or the request only validates."""
     if not 0 < len(request.group_id) <= MAX_GROUP_ID_CHARACTERS:
         raise RefusedError(
             ErrorCode.INVALID_REQUEST, f"name a group, with at most {MAX_GROUP_ID_CHARACTERS} characters"
@@ -128,14 +130,17 @@ def alter_group_configs(request: AlterGroupConfigsRequest, image: Image) -> Alte
 
 
 def check_topic_settings(image: Image, names: Collection[str]) -> None:
-    """Refuse a topic's setting that some node of the cluster might not know."""
+    """Raise RefusedError if one of these topic settings needs a higher metadata version than the cluster has."""
     for name in sorted(WITHOUT_BROKER_KEY):
         if name in names:
             check_setting(image, name, OPERATIONS_METADATA_VERSION)
 
 
 def topic_config_changes(changes: Sequence[ConfigChange], in_force: Callable[[str], str]) -> ConfigChanges:
-    """Validate changes of a topic's settings; `in_force` returns the current value, for APPEND and SUBTRACT."""
+    """Validate changes of a topic's settings, and return what to set and what to delete.
+
+    `in_force` returns the current value of a setting, which APPEND and SUBTRACT need.
+    """
 
     def type_of(name: str) -> ConfigType | None:
         return None if topic_configs.is_removed(name) else topic_configs.find_config(name).type
@@ -148,6 +153,7 @@ def topic_config_changes(changes: Sequence[ConfigChange], in_force: Callable[[st
 
 
 def _delete_unnamed(changes: ConfigChanges, names: Iterable[str]) -> ConfigChanges:
+    """Return the changes with every setting in `names` deleted, unless the changes set it."""
     return ConfigChanges(changes.to_set, tuple(name for name in names if name not in changes.to_set))
 
 
@@ -158,7 +164,11 @@ def _changes(
     validate: Validate,
     in_force: Callable[[str], str],
 ) -> ConfigChanges:
-    """Validate the changes. `type_of` returns None for a name that can only be deleted, as Kafka's tools do."""
+    """Validate the changes, and return what to set and what to delete.
+
+    `type_of` returns a setting's type, and raises RefusedError for an unknown name. It returns None for a name that is
+    accepted without a look-up, because Kafka's tools also delete settings that this release does not have.
+    """
     if len(changes) > MAX_CONFIGS:
         raise RefusedError(ErrorCode.INVALID_CONFIG, f"{len(changes)} configs in one request: at most {MAX_CONFIGS}")
     to_set: dict[str, str] = {}

@@ -1,14 +1,15 @@
 """The active controller: registers and fences brokers, elects leaders, and turns admin requests into commands.
 
-It owns the brokers' sessions, in memory only. A new controller starts without sessions: it places replicas only on
-brokers that have sent it a heartbeat, and fences a broker that sends none within the session timeout. So it places
-nothing until the first heartbeats have had time to arrive, or it would take living brokers for absent. Every other
-state is in the image, changed through the log.
+The controller owns the brokers' sessions, which are only in memory. All other state is in the image, and changes
+through the log. A new controller starts without sessions. It places replicas only on brokers that have sent it a
+heartbeat, and fences a broker that sends none within the session timeout. It places nothing until the first heartbeats
+have had time to arrive, because it would otherwise take running brokers for absent.
 
-A broker with the sign of death (`kraft/peers/deaths.py`) is fenced early, without the timeout. Since the sign can lie,
-only a minority of the brokers is fenced so, and such a broker keeps its node id for the whole session (S24).
+A broker shows the *sign of death* when its link has closed and its port refuses connections (`kraft/peers/deaths.py`).
+The controller fences such a broker *early*, without waiting for the timeout. The sign can be false, so only a minority
+of the brokers is fenced early, and each of them keeps its node id until its session ends (S24).
 
-Every proposal has preconditions, so it is harmless when repeated, late, or made by two controllers.
+Every proposal has preconditions, so it is harmless when it is repeated, late, or made by two controllers.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -79,22 +80,25 @@ class ControllerSettings:
     """Timeouts and leader balance of the controller, and its policy for topics."""
 
     session_timeout_ms: int | None
-    """A broker without a heartbeat for this long is fenced; None: as the image says. Brokers send one every 0.5 s."""
+    """The controller fences a broker that sends no heartbeat for this long. Brokers send one every 0.5 s.
+
+    With None, the timeout in the image applies.
+    """
     proposal_retry_ms: int = 1000
-    """A proposal that has not changed the image by then is repeated."""
+    """How long the controller waits before it repeats a proposal that has not changed the image."""
     rebalances_leaders: bool
     """Kafka's `auto.leader.rebalance.enable`."""
     leader_imbalance_check_interval_ms: int
     leader_imbalance_per_broker_percentage: int
-    """Preferred leaders are elected for a broker if other brokers lead more of its preferred partitions than this."""
+    """A broker gets its preferred partitions back if other brokers lead more than this percentage of them."""
     topics: TopicPolicy
     keeping: Mapping[str, str] = field(default_factory=dict)
-    """The settings of the controller's file, as text, for `keeping_settings`."""
+    """The settings that the configuration file of this node states, as text. `keeping_settings` reads them."""
 
 
 @dataclass(slots=True, kw_only=True)
 class Session:
-    """The last heartbeat of one broker epoch."""
+    """What a broker has said in its last heartbeat, and when that heartbeat arrived."""
 
     broker_epoch: int
     heartbeat_ms: int
@@ -105,7 +109,7 @@ class Session:
     reported_lost_replicas: bool
     report: BrokerReport | None
     is_outdated: bool = False
-    """The broker has had the sign of death since, so this heartbeat does not show that it lives."""
+    """Whether the broker has shown the sign of death since, so that this heartbeat does not prove it alive."""
 
 
 class Controller:
@@ -117,7 +121,7 @@ class Controller:
         self._activated_ms = 0
         self._silent_since_ms: dict[int, int] = {}
         self._dead_since_ms: dict[int, int] = {}
-        """The nodes with the sign of death, in the order in which they got it."""
+        """By node id, since when each node has shown the sign of death. The node with the oldest sign comes first."""
         self._proposed_ms: dict[Command, int] = {}
         self._elected_for: Image | None = None
         self._settled = SettledTopics()
@@ -126,17 +130,17 @@ class Controller:
         self._overload_handover = OverloadHandover()
         self._upgraded_ms: int | None = None
         self._summary: tuple[object, ClusterTroubles] = (None, ClusterTroubles())
-        """The last troubles with their facts: every heartbeat asks for them, and they seldom change."""
+        """The inputs and the result of the last summary in `troubles`, cached because every heartbeat needs it."""
         self.voters_count: Callable[[], int] = lambda: 1
-        """How many voters the quorum has; the driver sets it."""
+        """Returns how many voters the quorum has. The driver replaces this function."""
         self._session_timeout_ms = settings.session_timeout_ms or EARLIER_SESSION_TIMEOUT_MS
         self.hold = StaleMetadataHold(self._session_timeout_ms)
 
     def activate(self, image: Image, now_ms: int, silent_since_ms: Mapping[int, int] | None = None) -> None:
-        """Start without sessions, after this node became the quorum's leader and passed its `barrier`.
+        """Reset the controller's state, after this node has become the quorum's leader and passed its `barrier`.
 
-        `silent_since_ms`: when a broker, such as the last leader, is known to have fallen silent. Every other broker
-        has a whole session timeout from now to send a heartbeat.
+        `silent_since_ms` says, by broker id, since when a broker is known to be silent, such as the previous leader.
+        That broker's session timeout counts from then. Every other broker has a whole timeout from now.
         """
         assert image.applied_index >= 0
         self._sessions.clear()
@@ -148,8 +152,9 @@ class Controller:
         self._activated_ms = self._balanced_ms = now_ms
 
     def on_deaths(self, dead_ids: Collection[int], *, now_ms: int) -> None:
-        """Note which nodes have the sign of death now, also while this controller is not active."""
-        # Also for a sign that has ended: the last heartbeat of a process may have been handled after its sign.
+        """Note which nodes show the sign of death at present. Call it also while this controller is not active."""
+        # This includes brokers whose sign has just ended, because the last heartbeat of a dead process may have been
+        # handled after the sign appeared.
         for broker_id in self._sessions.keys() & {*self._dead_since_ms, *dead_ids}:
             self._sessions[broker_id].is_outdated = True
         kept = {broker_id: since_ms for broker_id, since_ms in self._dead_since_ms.items() if broker_id in dead_ids}
@@ -158,17 +163,20 @@ class Controller:
     def register(
         self, image: Image, request: RegistrationRequest, *, now_ms: int
     ) -> Proposal | RegistrationAnswer | DirectoriesJudged:
-        """The proposal for a starting broker, or the answer if this incarnation is registered already.
+        """Return the proposal that registers a starting broker, or an answer if there is nothing to propose.
 
-        Raises RefusedError(INCONSISTENT_CLUSTER_ID), or DUPLICATE_BROKER_REGISTRATION while another incarnation with
-        other directories is alive (KIP-631). A broker with the same directories is a restart and need not wait for the
-        old session to end: the old process held the lock of the directories until it exited.
+        The answer is `RegistrationAnswer` if this process is registered already. It is `DirectoriesJudged` if the
+        broker must first store the verdicts on its log directories (S22). If `would_hold` is true for the request, the
+        caller must make sure that `image` is the latest committed image.
 
-        An unknown broker with partitions is refused too: this cluster is a new one without their metadata, and the
-        broker would delete them as those of unknown topics. Only a broker that this cluster has removed joins again,
-        and sets its partitions aside (S21).
+        Raises RefusedError(DUPLICATE_BROKER_REGISTRATION) while another process with this id and other directories is
+        alive (KIP-631). A broker with the same directories has restarted. It need not wait for the old session to end,
+        because the old process held the lock of the directories until it exited.
 
-        The broker's directories are judged by their proofs (S22). If `would_hold`, `image` must be the latest one.
+        Raises RefusedError(INCONSISTENT_CLUSTER_ID) for a broker of another cluster, and while the cluster is held. An
+        unknown broker that has partitions gets this error too, because the cluster lacks their metadata and the broker
+        would delete them. The exception is a broker that this cluster has removed: it joins again, and sets its
+        partitions aside (S21).
         """
         if request.cluster_id != image.cluster_id:
             raise RefusedError(
@@ -197,12 +205,20 @@ class Controller:
         return Proposal(command=registration_of(image, request))
 
     def would_hold(self, image: Image, request: RegistrationRequest, *, now_ms: int) -> bool:
-        """Whether this broker would begin to hold the cluster, since its directories are ahead of `image`."""
+        """Whether the request would put the cluster on hold, because the broker's directories are newer than `image`.
+
+        It is False for a broker that holds the cluster already.
+        """
         is_holding = request.broker_id in self.hold.broker_ids(now_ms)
         return not is_holding and Verdict.AHEAD in _verdicts(image, request)
 
     def _judge(self, image: Image, request: RegistrationRequest, now_ms: int) -> DirectoriesJudged | None:
-        """The verdicts if the broker has not stored them yet; raises RefusedError(INCONSISTENT_CLUSTER_ID)."""
+        """Judge the broker's log directories, and begin or end the broker's hold on the cluster accordingly.
+
+        Return the verdicts if the broker must act on them before it registers, and None if it may register. Raises
+        RefusedError(INCONSISTENT_CLUSTER_ID) while the cluster is held, or if a directory or the broker's metadata
+        journal has another history.
+        """
         by_directory = _verdicts(image, request)
         verdicts = tuple(verdict for verdict in by_directory if verdict is not None)
         if Verdict.AHEAD in verdicts:
@@ -229,9 +245,9 @@ class Controller:
         return None
 
     def on_heartbeat(self, image: Image, heartbeat: Heartbeat, *, now_ms: int) -> HeartbeatAnswer:
-        """Renew the broker's session; the next `tick` acts on it.
+        """Renew the broker's session and return the answer. The next `tick` acts on what the heartbeat asks for.
 
-        Raises RefusedError(BROKER_ID_NOT_REGISTERED | STALE_BROKER_EPOCH): the broker must register again.
+        Raises RefusedError(BROKER_ID_NOT_REGISTERED | STALE_BROKER_EPOCH) if the broker must register again.
         """
         broker = image.brokers.get(heartbeat.broker_id)
         if broker is None:
@@ -267,11 +283,12 @@ class Controller:
         )
 
     def _applied_by_all(self, image: Image) -> int:
+        """Return the log index that all brokers in service have reported as applied, or 0 if a report is missing."""
         sessions = [self._session(broker) for broker in image.brokers.values() if broker.in_service]
         return min((0 if session is None else session.applied_index for session in sessions), default=0)
 
     def troubles(self, image: Image, now_ms: int, *, controller_id: int) -> ClusterTroubles:
-        """The problems of brokers that the image does not show; `controller_id` is this node."""
+        """Summarize the brokers' reports: the problems that the image does not show. `controller_id` is this node."""
         alive = {b.broker_id for b in image.brokers.values() if self._is_alive(b, now_ms)}
         sessions = {broker_id: self._sessions[broker_id] for broker_id in alive}
         reports = {broker_id: one.report for broker_id, one in sessions.items() if one.report is not None}
@@ -285,9 +302,10 @@ class Controller:
     def decide(
         self, image: Image, request: DecidedRequest, *, command_id: CommandId | None, new_id: UUID, now_ms: int
     ) -> Proposal | AdminAnswer:
-        """The proposal for a request, or its answer if there is nothing to propose; raises RefusedError.
+        """Return the proposal for a request, or the answer if there is nothing to propose. Raises RefusedError.
 
-        `new_id`: a new random uuid, used as topic id and as the random bits of placement.
+        A request whose `command_id` was applied before gets its first answer again. `new_id` must be a new random uuid,
+        which serves as the id of a new topic and as the random bits of its placement.
         """
         first = None if command_id is None else image.first_answer(command_id)
         if first is not None:
@@ -305,7 +323,7 @@ class Controller:
         return Proposal(command=decision, command_id=command_id)
 
     def context(self, image: Image, now_ms: int, *, new_id: UUID) -> DecisionContext:
-        """What a decision depends on."""
+        """Return the inputs of a decision: the image, and what the controller knows from the brokers' heartbeats."""
         wanted_voters = self.keeping_settings(image).wanted_voters
         return DecisionContext(
             image=image,
@@ -321,17 +339,17 @@ class Controller:
         return keeping_settings(image, self._settings.keeping)
 
     def disk_percents(self) -> dict[int, int]:
-        """How full each broker has last reported its fullest disk to be."""
+        """Return, by broker id, how many percent of its fullest disk each broker has last reported as used."""
         return {b: one.report.disk_percent or 0 for b, one in self._sessions.items() if one.report is not None}
 
     def usable_brokers(self, image: Image, now_ms: int) -> tuple[int, ...]:
-        """The brokers that may get new partitions: in service, with a live session."""
+        """Return the brokers that may get new replicas: they are in service, and their heartbeats show them alive."""
         return tuple(sorted(b.broker_id for b in image.brokers.values() if b.in_service and self._is_alive(b, now_ms)))
 
     def awaited_brokers(self, image: Image, now_ms: int) -> list[int]:
-        """The brokers in service whose first heartbeat may still be on its way to this new controller.
+        """Return the brokers in service whose first heartbeat may still be on its way to this new controller.
 
-        A broker with the sign of death is not awaited, so a crash of the last controller causes no such wait.
+        A broker with the sign of death is not awaited, so that a crash of the previous controller causes no wait.
         """
         return sorted(
             broker.broker_id
@@ -351,14 +369,14 @@ class Controller:
         return DiskSpeeds(disk for report in reports for disk in report.disk_speeds or ())
 
     def _passed_over(self) -> set[int]:
-        """The brokers that become leaders only if no other can: their disks are full or slow."""
+        """Return the brokers with a full or slow disk, which are elected only if no other broker can lead."""
         return self._full_brokers() | self._disk_speeds().passed_over()
 
     def upgrade_new_cluster(self, image: Image, now_ms: int, new_id: Callable[[], UUID]) -> Proposal | None:
-        """The proposal that gives a new cluster the latest metadata version, if it is due.
+        """Return the proposal that raises a new cluster to the latest metadata version, or None if none is due.
 
-        A cluster with topics may have been upgraded from an older release. Its operator decides, since there is no way
-        back.
+        Only a cluster without topics counts as new. A cluster with topics may come from an older release, and there its
+        operator decides, because the version can never be lowered again.
         """
         if image.topics or not image.cluster_metadata_version < LATEST_METADATA_VERSION <= supported_version(image):
             return None
@@ -373,16 +391,19 @@ class Controller:
         return Proposal(command=structs.replace(command, first_voters_count=self.voters_count()))
 
     def tick(self, image: Image, now_ms: int) -> list[Proposal]:
-        """The proposals that are due, in order. Call it about every 100 ms, after a heartbeat, and after an image with
-        changed brokers or partitions.
+        """Return the proposals that are due, in the order in which they must be proposed.
 
-        Fences silent and stopping brokers, unfences those that returned, elects leaders and completes reassignments. If
-        none of that is due, elects preferred leaders at intervals. Cheap if nothing changed.
+        They fence silent and stopping brokers, unfence brokers that have returned, elect leaders and complete
+        reassignments. If none of that is due, they elect preferred leaders at intervals.
+
+        Call it about every 100 ms, after a heartbeat, and after an image with changed brokers or partitions. It is
+        cheap if nothing has changed.
         """
         self._session_timeout_ms = self._settings.session_timeout_ms or image.session_timeout_ms
         if self.hold.broker_ids(now_ms):
             return self._tick_while_held(image, now_ms)
         commands: list[Command] = list(self._fence_and_shutdown_commands(image, now_ms))
+        # Elect as if the commands were applied already, so that a fence and its elections go out in the same tick.
         election = self._elect_with(image, _brokers_after(image.brokers, commands)) if commands else self._elect(image)
         returning = [b for b in image.brokers.values() if b.fenced and self._may_return(b, election, now_ms)]
         if returning:
@@ -395,19 +416,20 @@ class Controller:
         return [Proposal(command=command) for command in commands if self._is_due(command, now_ms)]
 
     def _tick_while_held(self, image: Image, now_ms: int) -> list[Proposal]:
-        """Fence the brokers that run, and change nothing else: the older metadata stays as the operator put it."""
+        """Return proposals that only fence the running brokers, so that the held metadata is otherwise unchanged."""
         running = [broker for broker in image.brokers.values() if not broker.fenced and self._is_alive(broker, now_ms)]
         commands = [FenceBroker(broker_id=broker.broker_id, broker_epoch=broker.epoch) for broker in running]
         return [Proposal(command=command) for command in commands if self._is_due(command, now_ms)]
 
     def _balance(self, image: Image, now_ms: int) -> Iterator[ChangePartitions]:
-        """Elect preferred leaders if the interval has passed; those beyond one command follow at the next tick."""
+        """Yield the command that elects preferred leaders, if the interval has passed and leaders are unbalanced."""
         settings = self._settings
         if not settings.rebalances_leaders or now_ms - self._balanced_ms < settings.leader_imbalance_check_interval_ms:
             return
         usable, reports = set(self.usable_brokers(image, now_ms)) - self._passed_over(), self._sessions
         able = [b for b in usable if self._overload_handover.may_lead_more(b, reports[b].report, now_ms=now_ms)]
         changes = preferred_elections(image, able, percentage=settings.leader_imbalance_per_broker_percentage)
+        # After a full command more elections may be due, so the next tick goes on without waiting for the interval.
         if len(changes) < MAX_CHANGES_PER_COMMAND:
             self._balanced_ms = now_ms
         if changes:
@@ -431,20 +453,26 @@ class Controller:
                 yield BeginControlledShutdown(broker_id=broker.broker_id, broker_epoch=broker.epoch)
 
     def _ids_to_fence_early(self, image: Image, now_ms: int) -> list[int]:
-        """The brokers with the sign of death, as long as they are a minority of those that were in service.
+        """Return the brokers to fence now because they show the sign of death (S24).
 
-        If most brokers seem dead at once, the fault is more likely in the network of this node.
+        The brokers that are fenced early must remain a minority of those that were in service. If most brokers seem
+        dead at once, the fault is more likely in the network of this node.
         """
         if not self._dead_since_ms or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
             return []
         dead = [image.brokers[broker_id] for broker_id in self._dead_since_ms if broker_id in image.brokers]
-        # After a session the timeout would have fenced a broker too, so it counts no longer.
+        # An early fence counts against the minority for one session only, because by then the timeout would have fenced
+        # the broker too.
         since_ms = now_ms - self._session_timeout_ms
         fenced_count = sum(bool(b.is_fenced_early) and self._dead_since_ms[b.broker_id] >= since_ms for b in dead)
         minority = (fenced_count + sum(not broker.fenced for broker in image.brokers.values()) - 1) // 2
         return [broker.broker_id for broker in dead if not broker.fenced][: max(0, minority - fenced_count)]
 
     def _may_return(self, broker: Broker, election: Election, now_ms: int) -> bool:
+        """Whether a fenced broker may be unfenced: it is alive, has caught up and has reported its lost replicas.
+
+        A broker that `election` demotes must wait until that change is applied (S10).
+        """
         session = self._session(broker)
         return (
             session is not None
@@ -458,7 +486,7 @@ class Controller:
         )
 
     def _elect(self, image: Image) -> Election:
-        """`elect`, skipping the topics that were settled at the last call."""
+        """Return the result of `elect` for the image, reusing the last call's work while the brokers are unchanged."""
         last = self._elected_for
         if last is None or last.brokers is not image.brokers:
             self._settled = SettledTopics()
@@ -475,7 +503,7 @@ class Controller:
         return elect(image, brokers, defaults, settled, full=self._passed_over())
 
     def _is_due(self, command: Command, now_ms: int) -> bool:
-        """False for `proposal_retry_ms` after the same command was proposed."""
+        """Return True and note the time, unless the same command was proposed within `proposal_retry_ms`."""
         proposed_ms = self._proposed_ms.get(command)
         if proposed_ms is not None and now_ms - proposed_ms < self._settings.proposal_retry_ms:
             return False
@@ -483,6 +511,7 @@ class Controller:
         return True
 
     def _last_heartbeat_ms(self, broker: Broker, session: Session | None) -> int:
+        """Return the time from which the broker's session timeout counts, also if it has sent no heartbeat yet."""
         if session is not None:
             return session.heartbeat_ms
         return min(self._activated_ms, self._silent_since_ms.get(broker.broker_id, self._activated_ms))
@@ -492,11 +521,16 @@ class Controller:
         return session if session is not None and session.broker_epoch == broker.epoch else None
 
     def _is_in_use(self, broker: Broker, now_ms: int) -> bool:
-        """Whether the broker's session lasts and it was not allowed to stop; the sign of death does not end this."""
+        """Whether a running process may still have the broker's node id.
+
+        That is so until the session ends, or until the broker has asked to stop and is fenced. The sign of death does
+        not free the id, because the sign may be false (S24).
+        """
         session = self._live_session(broker, now_ms)
         return session is not None and not (session.wants_shutdown and broker.fenced)
 
     def _is_alive(self, broker: Broker, now_ms: int) -> bool:
+        """Whether the broker has a live session, and has shown no sign of death since its last heartbeat."""
         session = self._live_session(broker, now_ms)
         return session is not None and not session.is_outdated and broker.broker_id not in self._dead_since_ms
 
@@ -506,7 +540,10 @@ class Controller:
 
 
 def _verdicts(image: Image, request: RegistrationRequest) -> tuple[Verdict | None, ...]:
-    """The verdict on each directory of a known or removed broker; None if it is of a separately formed quorum."""
+    """Return a verdict for each log directory of a registering broker, or no verdicts if the broker is new.
+
+    None in place of a verdict means that the directory comes from a quorum that was formed separately (V14).
+    """
     if (broker := image.brokers.get(request.broker_id)) is None:
         is_back = request.has_partitions and is_of_removed_broker(image, request.proofs)
         return (Verdict.UNPROVEN,) * len(request.proofs) if is_back else ()
@@ -517,7 +554,7 @@ def _verdicts(image: Image, request: RegistrationRequest) -> tuple[Verdict | Non
 
 
 def registration_of(image: Image, request: RegistrationRequest) -> RegisterBroker:
-    """The command for a broker's request."""
+    """Return the command that registers the broker in place of the registration that `image` has, if any."""
     existing = image.brokers.get(request.broker_id)
     return RegisterBroker(
         broker_id=request.broker_id,
@@ -535,6 +572,7 @@ def registration_of(image: Image, request: RegistrationRequest) -> RegisterBroke
 
 
 def _is_restart(existing: Broker, request: RegistrationRequest) -> bool:
+    """Whether the registering process has a log directory of the registered broker, which must then have exited."""
     return bool(request.directory_ids) and not set(request.directory_ids).isdisjoint(existing.directory_ids)
 
 
@@ -553,7 +591,11 @@ def _brokers_after(brokers: Mapping[int, Broker], commands: list[Command]) -> Ma
 
 
 def _may_leave(image: Image, broker: Broker, session: Session | None) -> bool:
-    """Whether a stopping broker leads no partition that another could lead, and has sent its clients to the others."""
+    """Whether a stopping broker may be fenced now.
+
+    It must lead no partition that a broker in service could take over. While any broker is in service, it must also
+    have finished sending its clients to the new leaders (`delays_fence`).
+    """
     able = {b.broker_id for b in image.brokers.values() if b.in_service}
     if able and session is not None and session.delays_fence:
         return False
@@ -565,7 +607,7 @@ def _may_leave(image: Image, broker: Broker, session: Session | None) -> bool:
 
 
 def _split(election: Election) -> Iterator[ChangePartitions]:
-    """The changes in commands that fit the log."""
+    """Yield the election's changes as commands that each fit into one log entry."""
     for start in range(0, len(election.changes), MAX_CHANGES_PER_COMMAND):
         changes = tuple(election.changes[start : start + MAX_CHANGES_PER_COMMAND])
         yield ChangePartitions(cause="brokers came or went", changes=changes)

@@ -22,48 +22,48 @@ class TopicPolicy:
     default_replication_factor: int
     """Kafka's `default.replication.factor`, or `keeping.GROWING`."""
     max_partitions_count: int = MAX_PARTITIONS_PER_TOPIC
-    """So that a topic fits one command of the metadata log."""
+    """The most partitions of one topic, limited so that a topic fits into one command of the metadata log."""
     broker_defaults: Mapping[str, str] = field(default_factory=dict)
-    """The values of topic configs in the controller's file, by topic key (`retention.ms`)."""
+    """The defaults of topic settings in the controller's file, by the topic setting's name (`retention.ms`)."""
     has_store: bool = False
     """Whether the controller's node has `remote.storage.url`."""
     stores_new_topics: bool = False
-    """`log.remote.storage.enable`."""
+    """Whether new topics use tiered storage by default (`log.remote.storage.enable`)."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class DecisionContext:
-    """The committed image, the live brokers, and a random id."""
+    """The inputs of a decision besides the request: the committed image, the live brokers, and a random id."""
 
     image: Image
     usable_brokers: Sequence[int]
-    """Brokers in service with a live session, ascending."""
+    """The ids of the brokers that are in service and have a live session, in ascending order."""
     policy: TopicPolicy
     new_id: UUID
     full_brokers: Collection[int] = ()
     """Brokers that have reported a full disk."""
     disk_speeds: DiskSpeeds = NO_SLOW_DISKS
     growing_factor: int = 1
-    """The replicas that a growing topic should have now."""
+    """The replication factor that a topic which grows with the cluster should have now."""
 
     @cached_property
     def locations(self) -> Locations:
-        """Where the registered brokers run."""
+        """The rack and the machine of each registered broker."""
         return {b.broker_id: location_of(b.rack, b.peer.host) for b in self.image.brokers.values()}
 
     @cached_property
     def passed_over(self) -> Collection[int]:
-        """The brokers that become leaders only if no other can: their disks are full or slow."""
+        """The brokers with a full or slow disk, which are elected only if no other broker can lead."""
         return {*self.full_brokers, *self.disk_speeds.passed_over()}
 
     @property
     def brokers_with_space(self) -> Sequence[int]:
-        """The usable brokers without a full disk; all usable ones if each has one."""
+        """The usable brokers without a full disk, or all usable brokers if each of them has a full disk."""
         return [b for b in self.usable_brokers if b not in self.full_brokers] or self.usable_brokers
 
     @cached_property
     def topic_defaults(self) -> Mapping[str, str]:
-        """The values for topics without a setting of their own, by topic key."""
+        """The values that apply where a topic has no setting of its own, by the name of the topic setting."""
         return topic_defaults(self.policy.broker_defaults, self.image.broker_configs)
 
     def rules_of(self, topic: Topic) -> TopicRules:

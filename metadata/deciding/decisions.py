@@ -87,7 +87,7 @@ USE_DEFAULT: Final = -1
 
 
 def decide(request: DecidedRequest, context: DecisionContext) -> Command | AdminAnswer:  # noqa: C901, PLR0911, PLR0912 - a line a kind
-    """The command to propose, or the answer if there is nothing to propose; raises RefusedError."""
+    """Return the command for a request, or the answer if there is nothing to propose. Raises RefusedError."""
     match request:
         case CreateTopicRequest():
             return _create_topic(request, context)
@@ -164,6 +164,7 @@ def _create_topic(request: CreateTopicRequest, context: DecisionContext) -> Comm
         command = _as_growing(command, context)
     if not request.validate_only:
         return command
+    # Encoding refuses a command that is too large for the log, as it would without `validate_only`.
     encode_proposal(Proposal(command=command))
     return TopicCreated(
         index=context.image.applied_index,
@@ -179,7 +180,11 @@ def _requested_factor(request: CreateTopicRequest, context: DecisionContext) -> 
 
 
 def _as_growing(command: CreateTopic, context: DecisionContext) -> CreateTopic:
-    """A topic that gets more replicas later, or one that has them all and needs two of them for a write."""
+    """Adapt the command for a topic that grows with the cluster (`default.replication.factor=-1`).
+
+    With fewer than three replicas, the topic is marked so that it gets more later. With three, it gets
+    `min.insync.replicas=2`, unless the request or the brokers' defaults set that minimum.
+    """
     if len(command.assignments[0].replicas) < GROWN_REPLICAS:
         can_mark = context.image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
         return structs.replace(command, grows=True) if can_mark else command
@@ -190,7 +195,7 @@ def _as_growing(command: CreateTopic, context: DecisionContext) -> CreateTopic:
 
 
 def _drain(broker_id: int, image: Image) -> MarkBroker | Done:
-    """A broker that a recovery has marked as lost keeps that mark."""
+    """Return the command that marks a broker as drained, or `Done` if a recovery has marked it as lost."""
     if broker_id in image.brokers and image.brokers[broker_id].mark == "lost":
         return Done(index=image.applied_index)
     return MarkBroker(broker_id=broker_id, mark="drained")
@@ -209,10 +214,11 @@ def _place_replicas(request: CreateTopicRequest, context: DecisionContext) -> tu
 def _spread_replicas(
     context: DecisionContext, *, partitions: int, factor: int, start: int, shift: int, first_partition: int = 0
 ) -> tuple[PartitionAssignment, ...]:
-    """Spread replicas over the usable brokers, and over the others only if those are too few (as KRaft).
+    """Return assignments that spread the replicas of new partitions over the usable brokers.
 
-    So a topic can be created while a broker is down. Drained brokers, and those with a full disk, are left out if the
-    others are enough.
+    As in KRaft, the other registered brokers get replicas only if the usable brokers are too few, so that a topic can
+    be created while a broker is down. Drained brokers and brokers with a full disk are left out if enough others
+    remain.
     """
     with_space = context.brokers_with_space
     staying = [one for one in with_space if context.image.brokers[one].mark != "drained"]
@@ -230,7 +236,7 @@ def _spread_replicas(
 
 
 def _random_start_and_shift(context: DecisionContext) -> tuple[int, int]:
-    """The random arguments of `spread`, from the bits of the new id."""
+    """Return the two random arguments of `spread`, taken from the bits of `context.new_id`."""
     brokers = len(context.usable_brokers)
     return context.new_id.int % brokers, (context.new_id.int >> 64) % brokers
 
@@ -241,7 +247,11 @@ def _new_assignments(placed: Sequence[tuple[int, ...]], context: DecisionContext
 
 
 def _new_assignment(replicas: tuple[int, ...], context: DecisionContext) -> PartitionAssignment:
-    """The assignment with the first replica in service as leader, one with space if possible; none if all are down."""
+    """Return the assignment of a new partition with these replicas, and choose its first leader.
+
+    The leader is the first replica in service, preferring brokers whose disks are neither full nor slow. If no replica
+    is in service, the partition has no leader (-1).
+    """
     leader = first_with_space([r for r in replicas if context.image.brokers[r].in_service], context.passed_over)
     epoch = -1 if leader == -1 else context.image.brokers[leader].epoch
     return PartitionAssignment(replicas=replicas, leader=leader, leader_broker_epoch=epoch)
@@ -293,7 +303,7 @@ def _requested_assignments(
     first_partition: int = 0,
     factor: int | None = None,
 ) -> tuple[PartitionAssignment, ...]:
-    """The assignments that the request names, validated by Kafka's rules for manual assignment."""
+    """Validate assignments that a client has chosen itself, by Kafka's rules, and return them with their leaders."""
     if not 1 <= len(assignments) <= context.policy.max_partitions_count:
         raise RefusedError(
             ErrorCode.INVALID_PARTITIONS,
@@ -365,7 +375,7 @@ def _create_partitions(request: CreatePartitionsRequest, context: DecisionContex
 
 
 def _place_new_partitions(topic: Topic, added: int, context: DecisionContext) -> tuple[PartitionAssignment, ...]:
-    """Assignments of new partitions, which continue the round robin of the topic's first partition."""
+    """Return assignments for partitions that are added to a topic, continuing the topic's round robin."""
     factor = topic.partitions[0].target_count
     _check_replication_factor(factor, context)
     start, shift = _random_start_and_shift(context)
@@ -384,6 +394,7 @@ def _unregister(request: UnregisterBrokerRequest, image: Image) -> Command:
 
 
 def _lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Command | AdminAnswer:
+    """Return the command that takes a broker's lost replicas out of the in-sync and eligible replicas, or `Done`."""
     broker = context.image.brokers.get(request.broker_id)
     if broker is None or broker.epoch != request.broker_epoch:
         raise RefusedError(
@@ -404,7 +415,8 @@ def _lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Co
         change = next_state(
             topic_id, index, partition, context.image.brokers, rules, lost=lost, full=context.passed_over
         )
-        # New epochs in any case, so that a leader with an old state cannot add the replica to the in-sync ones.
+        # The epochs rise even if nothing else changes, so that a leader with an old state can't add the replica to the
+        # in-sync replicas.
         change = change or raise_partition_epoch(topic_id, index, partition, context.image.brokers)
         changes.append(structs.replace(change, ends_leader_epoch=True))
     if not changes:
@@ -413,7 +425,11 @@ def _lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Co
 
 
 def _shortened_logs(request: LostReplicasRequest, image: Image) -> Command | AdminAnswer:
-    """Note a cut where the shorter log may be the next leader's. Under another leader it only catches up again."""
+    """Return the command that notes a cut in each partition whose next leader may be the broker with the shorter log.
+
+    A cut lets groups move their commits back (G4). A partition that has a leader needs no cut, because the shorter log
+    only catches up with that leader. Return `Done` if no partition needs a cut.
+    """
     if image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
         return Done(index=image.applied_index)
     changes = []

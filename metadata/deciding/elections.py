@@ -1,16 +1,18 @@
-"""Elect leaders and choose in-sync replicas for the brokers that are in service (KIP-966, rules S3, S10, L2).
+"""Elects leaders and chooses the in-sync replicas, given which brokers are in service (KIP-966, S3, S10, L2).
 
-Pure functions from an image to partition changes. Candidates are the in-sync replicas, then the eligible leader
-replicas, in the partition's replica order, those with a full or slow disk last (S19). Other replicas lead only if the
-topic allows unclean elections, the last known leader first. A stopping broker leads on only where no other broker is in
-sync.
+These are pure functions from an image to partition changes. The candidates for leader are the in-sync replicas, and
+then the eligible leader replicas. Within each set the partition's replica order decides, but brokers with a full or
+slow disk come last (S19). Other replicas lead only if the topic allows unclean elections, and then the last known
+leader comes first. A stopping broker keeps a leadership only if no in-sync replica is in service.
 
-Invariants
-- A replica that leaves the in-sync ones stays eligible while fewer than the minimum are in sync: until then the high
-  watermark does not move. After an unclean stop a replica with relaxed flush settings stays eligible only if no other
-  is.
-- A restart ends the leadership of the old broker epoch.
-- A reassignment (KIP-455) completes only under a leader of its target.
+Invariants:
+
+- A replica that leaves the in-sync replicas stays eligible while fewer than the minimum are in sync, because the high
+  watermark does not move during that time.
+- If a topic counts unsynced records (`flush.messages` above 1), a replica whose broker has crashed stays eligible only
+  if no other replica is.
+- A restart ends the leaderships of the old broker epoch.
+- A reassignment (KIP-455) completes only under a leader that is one of the target's replicas.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -47,16 +49,20 @@ class TopicRules:
 
 @dataclass(slots=True)
 class Election:
-    """Partition changes, and the brokers that they demote: those may not be unfenced before (S10)."""
+    """The partition changes that `elect` has found, and the brokers that these changes demote.
+
+    A demoted broker must not be unfenced until the changes are applied (S10).
+    """
 
     changes: list[PartitionChange] = field(default_factory=list)
     demoted: set[int] = field(default_factory=set)
 
 
 class SettledTopics:
-    """Topics in which no partition needs a change while the brokers stay the same.
+    """A cache of the topics that need no election for as long as the brokers stay the same.
 
-    By `id`, which no other topic can get while this object holds the topic.
+    A `Topic` is immutable, so the cache knows it by its `id()`. The cache keeps a reference to each topic, so that no
+    other object can get the same `id()`.
     """
 
     def __init__(self) -> None:
@@ -80,9 +86,10 @@ def elect(
     *,
     full: Collection[int] = (),
 ) -> Election:
-    """The changes that the state of `brokers` requires; checks the partitions of topics that are not `settled`.
+    """Return the partition changes that the state of `brokers` requires.
 
-    `full`: brokers with a full or slow disk.
+    Topics in `settled` are skipped, and topics that turn out to be settled are added to it. `full` are the brokers with
+    a full or slow disk.
     """
     known = SettledTopics() if settled is None else settled
     election = Election()
@@ -102,7 +109,11 @@ def elect(
 
 
 def _is_settled(partition: Partition, leading: Mapping[int, int]) -> bool:
-    """Whether the leader and all in-sync replicas are in service, no other replica is eligible, and none is moving."""
+    """Whether the partition certainly needs no change. `leading` has the epoch of each broker in service.
+
+    That is so if the leader and all in-sync replicas are in service, no replica is merely eligible, and no reassignment
+    is in progress.
+    """
     return (
         leading.get(partition.leader) == partition.leader_broker_epoch
         and not partition.eligible_leader_replicas
@@ -113,6 +124,7 @@ def _is_settled(partition: Partition, leading: Mapping[int, int]) -> bool:
 
 
 def _demoted_brokers(partition: Partition, change: PartitionChange) -> set[int]:
+    """Return the brokers that the change takes out of the in-sync replicas, or that stop being electable by it."""
     was_eligible = {*partition.in_sync_replicas, *partition.eligible_leader_replicas}
     stays_eligible = was_eligible.intersection(change.eligible_leader_replicas) - {*partition.in_sync_replicas}
     return was_eligible - stays_eligible - {*change.in_sync_replicas}
@@ -129,16 +141,18 @@ def next_state(
     placement: Placement | None = None,
     full: Collection[int] = (),
 ) -> PartitionChange | None:
-    """The change that one partition needs, or None.
+    """Return the change that one partition needs for the state of `brokers`, or None if it needs no change.
 
-    `lost`: replicas with damaged or missing data (S18). `placement`: the new placement; without one the partition keeps
-    its own, or completes its reassignment. `full`: brokers with a full or slow disk.
+    `lost` are the replicas with damaged or missing data (S18), and `full` the brokers with a full or slow disk.
+    `placement` gives the partition new replicas. With or without it, a reassignment that can complete is completed.
     """
     lost |= _lost_everything(partition, brokers)
     state = partition if placement is None else with_placement(partition, placement)
     in_sync = _in_sync(state, brokers, lost)
     target = final_placement(state, [r for r in in_sync if _in_service(brokers, r)], rules.min_in_sync_replicas)
     leaving = -1
+    # If the reassignment can complete but would remove the leader, this change only hands the leadership over, and the
+    # next change completes the reassignment (decision 0010).
     if target is not None and state.leader in target.replicas:
         state, in_sync = with_placement(state, target), tuple(r for r in in_sync if r in target.replicas)
     elif target is not None:
@@ -149,6 +163,7 @@ def next_state(
     if leader == -1 and not in_sync and rules.allows_unclean_election:
         leader = last_resort(state, [r for r in state.replicas if _in_service(brokers, r) and r not in lost])
         unclean = leader != -1
+    # A leader that was only eligible, or was elected uncleanly, starts as the only in-sync replica.
     if leader != -1 and leader not in in_sync:
         in_sync = (leader,)
         eligible = () if unclean else _eligible(state, in_sync, brokers, rules, lost)
@@ -162,8 +177,9 @@ def next_state(
 def change_leader(
     topic_id: UUID, index: int, partition: Partition, leader: int, brokers: Mapping[int, Broker], *, unclean: bool
 ) -> PartitionChange:
-    """The change that makes a replica in service the leader: an in-sync one, or `unclean` and then the only in-sync
-    one.
+    """Return the change that makes `leader`, a replica in service, the leader of the partition.
+
+    The replica must be in sync, unless the election is `unclean`. An unclean leader becomes the only in-sync replica.
     """
     in_sync = (leader,) if unclean else partition.in_sync_replicas
     assert leader in in_sync, (leader, partition)
@@ -175,7 +191,7 @@ def change_leader(
 def raise_partition_epoch(
     topic_id: UUID, index: int, partition: Partition, brokers: Mapping[int, Broker]
 ) -> PartitionChange:
-    """The change that only raises the partition epoch, so that earlier changes are refused."""
+    """Return a change that only raises the partition epoch, so that changes for the earlier epoch are refused."""
     change = _change(
         topic_id,
         index,
@@ -194,13 +210,16 @@ def raise_partition_epoch(
 
 
 def next_leader(partition: Partition, brokers: Mapping[int, Broker]) -> Broker | None:
-    """The broker that would lead if the leader were fenced now, or None."""
+    """Return the first other in-sync replica in service, which would lead if the leader were fenced, or None."""
     able = (brokers[r] for r in partition.replicas if r != partition.leader and r in partition.in_sync_replicas)
     return next((broker for broker in able if broker.in_service), None)
 
 
 def last_resort(partition: Partition, candidates: Collection[int]) -> int:
-    """The leader of an unclean election, or -1: the last known leader if possible, since it has the most records."""
+    """Choose the leader of an unclean election among `candidates`, or return -1 if there is no candidate.
+
+    The last known leader is preferred, because it has the most records.
+    """
     if partition.last_known_leader in candidates:
         return partition.last_known_leader
     return next((r for r in partition.replicas if r in candidates), -1)
@@ -233,7 +252,7 @@ def _change(
 
 
 def _in_sync(partition: Partition, brokers: Mapping[int, Broker], lost: LostReplicas) -> tuple[int, ...]:
-    """The in-sync replicas in service, or the stopping ones if there is no other."""
+    """Return the replicas that stay in sync: those in service, or the stopping replicas if none is in service."""
     members = [r for r in partition.in_sync_replicas if r in brokers and not brokers[r].fenced and r not in lost]
     in_service = tuple(r for r in members if brokers[r].in_service)
     return in_service or tuple(members)
@@ -242,7 +261,7 @@ def _in_sync(partition: Partition, brokers: Mapping[int, Broker], lost: LostRepl
 def eligible_after(
     partition: Partition, in_sync: tuple[int, ...], brokers: Mapping[int, Broker], rules: TopicRules
 ) -> tuple[int, ...]:
-    """The eligible leader replicas after the leader changed the in-sync replicas to `in_sync` (S3)."""
+    """Return the eligible leader replicas that the partition has once its in-sync replicas are `in_sync` (S3)."""
     return _eligible(partition, in_sync, brokers, rules, _lost_everything(partition, brokers))
 
 
@@ -257,11 +276,14 @@ def _eligible(
     rules: TopicRules,
     lost: LostReplicas,
 ) -> tuple[int, ...]:
+    """Return the replicas outside `in_sync` that may still be elected, because they have all committed records (S3)."""
     before = {*partition.in_sync_replicas, *partition.eligible_leader_replicas} - lost
+    # If the topic counts unsynced records as stored, a broker that has crashed may lack committed records (S10).
     trusted = {r for r in before if not (rules.counts_unsynced_offsets and _stopped_uncleanly(brokers, r))}
     if before and not trusted and not in_sync:
         if partition.leader == -1 and partition.leader_epoch == 0:
             return tuple(r for r in partition.replicas if r in before)  # it was never led, so it is empty
+        # Every candidate has crashed. Only the last leader stays eligible, because it had the most records.
         last = _last_known(partition, -1, lost)
         return () if last == -1 else (last,)
     return _eligible_below_minimum(partition, in_sync, trusted - {*in_sync}, rules)
@@ -270,7 +292,10 @@ def _eligible(
 def _eligible_below_minimum(
     partition: Partition, in_sync: tuple[int, ...], eligible: set[int], rules: TopicRules
 ) -> tuple[int, ...]:
-    """No replica is eligible while enough are in sync, since the high watermark moves without the others."""
+    """Return `eligible` in replica order while too few replicas are in sync, and otherwise no replicas.
+
+    With enough in-sync replicas the high watermark moves on, so the other replicas may lack committed records.
+    """
     if len(in_sync) >= min(rules.min_in_sync_replicas, partition.assigned_count):
         return ()
     return tuple(r for r in partition.replicas if r in eligible)
@@ -285,10 +310,11 @@ def _leader(
     leaving: int,
     full: Collection[int],
 ) -> int:
-    """The current leader while it is in sync, else the first candidate, or -1.
+    """Return the partition's leader after the change: the current leader if it stays in sync, else the first candidate.
 
-    `leaving`: a leader that must hand over to a replica of the reassignment's target. A last known leader that becomes
-    eligible with this change is elected by the next one: only replicas that were in sync or eligible can be elected.
+    Return -1 if there is no candidate. `leaving` is a leader that must hand over to a replica of the reassignment's
+    target, or -1. Only a replica that was in sync or eligible before the change can be elected. So a last known leader
+    that becomes eligible with this change is elected by the next change.
     """
     if partition.leader in in_sync and partition.leader != leaving:
         return partition.leader
@@ -300,11 +326,12 @@ def _leader(
 
 
 def first_with_space(candidates: Sequence[int], full: Collection[int]) -> int:
-    """The first candidate whose disks have space, else the first one; -1 without any."""
+    """Return the first candidate that is not in `full`, else the first candidate, or -1 if there are no candidates."""
     return min(candidates, key=lambda broker_id: broker_id in full, default=-1)
 
 
 def _last_known(partition: Partition, leader: int, lost: LostReplicas) -> int:
+    """Return the newest leader that the partition has had, or -1 if that replica is lost or was removed."""
     last = leader if leader != -1 else partition.leader if partition.leader != -1 else partition.last_known_leader
     return -1 if last in lost or last not in partition.replicas else last
 

@@ -1,7 +1,7 @@
-"""The controller's hold on a cluster whose metadata is older than some broker's log directories (S22).
+"""The controller's hold on a cluster whose metadata is older than some broker's log directories (pure, S22).
 
-Such metadata would give leader epochs and producer ids a second time. So the controller fences all brokers and accepts
-no change for as long as that broker asks to be registered. The hold is in memory only, and pure.
+Such metadata would give out leader epochs and producer ids a second time. So the controller fences all brokers and
+accepts no change, for as long as that broker keeps asking to be registered. The hold is only in memory.
 """
 
 from collections.abc import Sequence
@@ -13,7 +13,7 @@ RECOVER_COMMAND: Final = "kraft quorum recover"
 
 
 def hold_reason(broker_ids: Sequence[int]) -> str:
-    """Why the cluster serves nothing, and the ways out."""
+    """Return the message that explains to an operator why the cluster is held, and how to end the hold."""
     nodes = f"node{'s' if len(broker_ids) > 1 else ''} {', '.join(map(str, broker_ids))}"
     return (
         f"the cluster's metadata is older than the log directories of {nodes}, so nothing is served. Put the newest "
@@ -23,10 +23,13 @@ def hold_reason(broker_ids: Sequence[int]) -> str:
 
 
 class StaleMetadataHold:
-    """The brokers whose directories are ahead of the metadata; `now_ms` is monotonic time."""
+    """Tracks the brokers that hold the cluster, because their directories are newer than the metadata.
+
+    Times are monotonic.
+    """
 
     def __init__(self, lasts_ms: int) -> None:
-        """`lasts_ms`: how long the hold outlasts a broker's last request."""
+        """`lasts_ms` is how long a broker holds the cluster after its last request to be registered."""
         self._lasts_ms = lasts_ms
         self._asked_ms: dict[int, int] = {}
 
@@ -40,7 +43,7 @@ class StaleMetadataHold:
         self._asked_ms.clear()
 
     def broker_ids(self, now_ms: int) -> tuple[int, ...]:
-        """The brokers that hold the cluster; empty if it may serve."""
+        """Return the brokers that keep the cluster on hold. Without any, the cluster may serve."""
         return tuple(sorted(one for one, asked_ms in self._asked_ms.items() if now_ms - asked_ms <= self._lasts_ms))
 
     def check(self, now_ms: int) -> None:

@@ -18,7 +18,10 @@ from wire.errors import ErrorCode, RefusedError
 
 
 def alter_partitions(request: AlterPartitionRequest, context: DecisionContext) -> ChangePartitions | PartitionsChanged:
-    """The command, or the answer if every change is refused; raises RefusedError(STALE_BROKER_EPOCH, ...)."""
+    """Return the command that changes the in-sync replicas, or the answer if every change is refused.
+
+    Raises RefusedError(STALE_BROKER_EPOCH | BROKER_ID_NOT_REGISTERED) unless the sender is registered in its epoch.
+    """
     registered_broker(context.image, request.broker_id, request.broker_epoch)
     changes, refusals = collect_changes(
         context.image, request.changes, lambda requested: _change(request, requested, context)
@@ -54,6 +57,7 @@ def _change(
         last_known_leader=request.broker_id,
     )
     check_change(image.brokers, current, change)
+    # `check_change` also accepts elections, so without this check an in-sync follower could make itself the leader.
     if (current.leader, current.leader_broker_epoch) != (request.broker_id, request.broker_epoch):
         raise RefusedError(
             ErrorCode.INVALID_REQUEST,
@@ -64,6 +68,6 @@ def _change(
 
 
 def _in_replica_order(current: Partition, in_sync: list[int]) -> tuple[int, ...]:
-    """Sort by the order of the replicas; brokers that are no replica come last, and are refused later."""
+    """Sort `in_sync` in the partition's replica order. A broker that is no replica comes last, and is refused later."""
     order = {broker_id: position for position, broker_id in enumerate(current.replicas)}
     return tuple(sorted(in_sync, key=lambda broker_id: order.get(broker_id, len(order))))

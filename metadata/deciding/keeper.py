@@ -1,7 +1,7 @@
-"""The part of the active controller that keeps the voters and the replicas, as `metadata/keeping.py` asks. Pure.
+"""Plans how the cluster maintains its voters and replicas, by the settings in `metadata/keeping.py` (pure).
 
-It owns the times since which nodes are down or in service. They are in memory only, so a new controller starts them
-again: a node never counts as lost too early.
+The keeper tracks since when each node has been down or in service. These times are only in memory, so a new controller
+starts them again. A node may therefore count as lost later than the settings say, but never earlier.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -17,7 +17,7 @@ from metadata.locations import Location
 
 LOSS_NOTICE_MS: Final = 24 * 3_600_000
 SETTLED_MS: Final = 10_000
-"""A node takes the place of a working voter only after this long in service."""
+"""How long a node must have been in service before it may replace a working voter."""
 UNKNOWN_LOCATION: Final = Location(None, "")
 
 
@@ -27,13 +27,13 @@ class QuorumView(NamedTuple):
     leader_id: int
     voters: Collection[int]
     up_to_date: Collection[int]
-    """The voters and observers that answer, and have nearly all entries."""
+    """The voters and observers that answer the leader and have nearly all entries of the log."""
     barred: Collection[int] = ()
-    """Observers whose `process.roles` lacks `controller`."""
+    """The observers that may not become voters, because their `process.roles` lacks `controller`."""
 
 
 class Keeping(NamedTuple):
-    """What to do now, and what moves or waits, for the operator."""
+    """The keeper's decision: a change of the voters, commands to propose, and notes that explain it to an operator."""
 
     voter_step: VoterStep | None
     commands: list[Command]
@@ -41,16 +41,17 @@ class Keeping(NamedTuple):
 
 
 class RedundancyKeeper:
-    """The decisions of one controller; `now_ms` is monotonic time."""
+    """Decides which nodes vote and which replicas move, for one term of a controller. `now_ms` is monotonic time."""
 
     def __init__(self) -> None:
         self._oversized_copies: dict[Copy, int] = {}
+        """The copies that have nearly filled their receiver's disk, each with the broker epoch of that receiver."""
         self._since_ms: dict[int, tuple[bool, int]] = {}
-        """For each node: whether it is down, and since when it is so."""
+        """By node id: whether the node is down, and since when it has been down or up."""
         self._planned_for: tuple[object, ...] = ()
         self._plan = ReplicaPlan([], [])
         self._losses_since_ms: dict[int, int] = {}
-        """When this controller has first seen each loss, by its index."""
+        """When this controller first saw each `Loss` in the image, by the log index of the loss."""
 
     def decide(
         self,
@@ -61,13 +62,14 @@ class RedundancyKeeper:
         disk_percents: Mapping[int, int],
         now_ms: int,
     ) -> Keeping:
-        """The next steps. Cheap if nothing has changed."""
+        """Return the next change of the voters and the next moves of replicas. It is cheap if nothing has changed."""
         image = context.image
         self._note_states(image, quorum.voters, now_ms)
         down_ms = {node_id: now_ms - since_ms for node_id, (is_down, since_ms) in self._since_ms.items() if is_down}
         lost = {node_id for node_id, ms in down_ms.items() if ms >= settings.lost_after_ms}
         lost |= {broker.broker_id for broker in image.brokers.values() if broker.mark == "lost"}
         crowded = {broker_id for broker_id, used in disk_percents.items() if used > settings.disk_percent_max}
+        # A disk above the limit gets no further copy. Halfway from there to 100 %, its running copies are cancelled.
         nearly_full = {one for one, used in disk_percents.items() if 2 * used > settings.disk_percent_max + 100}
         self._note_oversized_copies(image, nearly_full | set(context.full_brokers))
         plan = self._replica_plan(context, settings.replica_moves, lost, crowded | set(context.full_brokers))
@@ -80,7 +82,7 @@ class RedundancyKeeper:
         return Keeping(step, plan.commands, [*_voter_notes(nodes, chosen, settings.wanted_voters, quorum), *notes])
 
     def end_old_notices(self, image: Image, *, now_ms: int) -> list[ForgetLosses]:
-        """Return the command that removes the losses which have had their notice for a day, if there are any (H1).
+        """Return the command that removes the losses which health has reported for a day, if there are any (H1).
 
         A new controller begins that day again, so that no wall clock is needed and no notice is too short.
         """
@@ -96,7 +98,10 @@ class RedundancyKeeper:
             self._since_ms[node_id] = is_down, since_ms if was_down == is_down else now_ms
 
     def _note_oversized_copies(self, image: Image, nearly_full: Collection[int]) -> None:
-        """Remember the copies that go to these brokers, until the broker restarts, perhaps with a larger disk."""
+        """Remember the automatic copies that are going to `nearly_full` brokers, so that they are not tried again.
+
+        A copy is forgotten when its receiver restarts, because the broker may then have a larger disk.
+        """
         self._oversized_copies = {
             copy: epoch
             for copy, epoch in self._oversized_copies.items()
@@ -108,6 +113,7 @@ class RedundancyKeeper:
                     self._oversized_copies[topic.topic_id, index, broker_id] = image.brokers[broker_id].epoch
 
     def _replica_plan(self, context: DecisionContext, mode: str, lost: set[int], crowded: set[int]) -> ReplicaPlan:
+        """Return the plan for the replicas, which is computed again only if its inputs have changed."""
         image, oversized_copies = context.image, set(self._oversized_copies)
         facts = (
             image.applied_index,
@@ -144,6 +150,7 @@ class RedundancyKeeper:
 
 
 def _waiting_notes(settings: KeepingSettings, down_ms: Mapping[int, int]) -> Iterator[str]:
+    """Yield a note that says how soon the first of the nodes that are down will count as lost."""
     if down_ms and (settings.wanted_voters or settings.replica_moves != "off"):
         left_s = -((max(down_ms.values()) - settings.lost_after_ms) // 1000)
         left = f"{left_s} s" if left_s < 120 else f"{left_s // 60} min"

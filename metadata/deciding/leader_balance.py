@@ -1,8 +1,8 @@
-"""Elect preferred leaders, so that a restarted broker takes its share of the load again.
+"""Elects preferred leaders, so that a restarted broker takes its share of the load again (pure).
 
-Pure. Kafka's rule (`auto.leader.rebalance.enable`): if other brokers lead more than
-`leader.imbalance.per.broker.percentage` of a broker's preferred partitions, it gets back those that it is in sync for.
-Partitions in reassignment are skipped.
+The rule is Kafka's (`auto.leader.rebalance.enable`). If other brokers lead more than
+`leader.imbalance.per.broker.percentage` of a broker's preferred partitions, that broker gets back the partitions in
+which it is in sync. Partitions that are being reassigned are skipped.
 """
 
 from collections import defaultdict
@@ -15,7 +15,7 @@ from metadata.image import Image, Partition, Topic
 
 
 def preferred_elections(image: Image, usable_brokers: Collection[int], *, percentage: int) -> list[PartitionChange]:
-    """The elections that are due, at most `MAX_CHANGES_PER_COMMAND`; checks every partition."""
+    """Check all partitions, and return up to `MAX_CHANGES_PER_COMMAND` changes that elect preferred leaders."""
     preferred: dict[int, int] = defaultdict(int)
     led_by_others: dict[int, list[tuple[Topic, int, Partition]]] = defaultdict(list)
     for topic in image.topics.values():
@@ -36,5 +36,5 @@ def preferred_elections(image: Image, usable_brokers: Collection[int], *, percen
 
 
 def may_take_over(partition: Partition, broker_id: int) -> bool:
-    """Whether the broker is in sync and another one leads."""
+    """Whether the broker is an in-sync replica of the partition, and another broker leads the partition."""
     return partition.leader not in (-1, broker_id) and broker_id in partition.in_sync_replicas

@@ -1,8 +1,11 @@
-"""Turn an operator's request to elect leaders into a command (ElectLeaders, KIP-460).
+"""Turns an operator's request to elect leaders into a command (pure, ElectLeaders, KIP-460).
 
-Pure. Refuses a leader that is not in service, or not in sync unless the election is unclean; and an unclean election
-while the partition has a leader or can elect one without data loss (L2). A broker with a full disk does not replace a
-leader that has space, nor one with a slow disk a much faster leader: it would hand the partition back.
+An election is refused in these cases:
+
+- The new leader is not in service, or it is not in sync and the election is not unclean.
+- The election is unclean, but the partition has a leader or can elect one without a loss of records (L2).
+- The new leader has a full disk and the current leader has space, or it has a slow disk and the current leader is much
+  faster. The new leader would only hand the partition back.
 """
 
 from collections.abc import Iterator
@@ -20,7 +23,10 @@ from wire.errors import ErrorCode, RefusedError
 
 
 def elect_leaders(request: ElectLeadersRequest, context: DecisionContext) -> ChangePartitions | PartitionsChanged:
-    """The command, or the answer if nothing changes; raises RefusedError(INVALID_REQUEST)."""
+    """Return the command for the elections, or the answer if no leader changes.
+
+    Raises RefusedError(INVALID_REQUEST).
+    """
     if request.partitions is None:
         if request.election == "DESIGNATED" or request.leader is not None:
             raise RefusedError(
@@ -58,6 +64,7 @@ def _answer(
 
 
 def _changes_for_all(request: ElectLeadersRequest, context: DecisionContext) -> Iterator[PartitionChange]:
+    """Yield the elections of all partitions that allow one, as many as fit into one command."""
     left = MAX_CHANGES_PER_COMMAND
     for topic in context.image.topics.values():
         for index, partition in enumerate(topic.partitions):
@@ -114,6 +121,7 @@ def _preferred_leader(partition: Partition, context: DecisionContext) -> int:
 
 
 def _check_disk(partition: Partition, leader: int, context: DecisionContext, code: ErrorCode) -> None:
+    """Raise RefusedError with `code` if the new `leader` would hand the partition back for a full or slow disk."""
     if leader in context.full_brokers and partition.leader not in context.full_brokers:
         raise RefusedError(code, f"broker {leader} has a full disk and would refuse writes: free space there first")
     if partition.leader not in context.full_brokers and context.disk_speeds.must_wait(leader, behind=partition.leader):

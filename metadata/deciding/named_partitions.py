@@ -21,7 +21,10 @@ _R = TypeVar("_R", bound=PartitionRequest)
 
 
 def find_topic(image: Image, *, name: str | None, topic_id: UUID | None) -> Topic:
-    """The topic; raises RefusedError(UNKNOWN_TOPIC_ID | UNKNOWN_TOPIC_OR_PARTITION | INCONSISTENT_TOPIC_ID)."""
+    """Return the topic with this name or id. If both are given, they must belong to the same topic.
+
+    Raises RefusedError(UNKNOWN_TOPIC_ID | UNKNOWN_TOPIC_OR_PARTITION | INCONSISTENT_TOPIC_ID).
+    """
     if topic_id is None:
         if name is None:
             raise RefusedError(ErrorCode.INVALID_REQUEST, "name the topic by topic_name or topic_id")
@@ -53,9 +56,10 @@ def find_partition(image: Image, requested: PartitionName | PartitionReassignmen
 def collect_changes(
     image: Image, requests: Iterable[_R], decide: Callable[[_R], PartitionChange | None]
 ) -> tuple[list[PartitionChange], list[PartitionRefusal]]:
-    """The changes that `decide` returns, and a refusal for each RefusedError; None means that nothing changes.
+    """Call `decide` for each requested partition, and return the changes and the refusals.
 
-    A second change of the same partition is refused.
+    `decide` raises RefusedError to refuse a partition, and returns None if the partition needs no change. A second
+    change of the same partition is refused.
     """
     changes: dict[tuple[UUID, int], PartitionChange] = {}
     refusals = []

@@ -1,7 +1,7 @@
-"""Turn a request to reassign partitions, or to cancel reassignments, into a command (KIP-455).
+"""Turns a request to reassign partitions, or to cancel reassignments, into a command (pure, KIP-455).
 
-Pure. Refuses a target that names a broker twice, an unknown broker, or a new one that is not in service, and a change
-that would leave the partition without a leader.
+A target is refused if it names a broker twice, names an unknown broker, or adds a broker that is not in service. A
+change that would leave the partition without a leader is refused too.
 """
 
 from metadata.answers import PartitionsChanged
@@ -18,7 +18,7 @@ from wire.errors import ErrorCode, RefusedError
 def reassign_partitions(
     request: ReassignPartitionsRequest, context: DecisionContext
 ) -> ChangePartitions | PartitionsChanged:
-    """The command, or the answer if nothing changes."""
+    """Return the command that starts or cancels the moves, or the answer if nothing changes or is only validated."""
     changes, refusals = collect_changes(
         context.image,
         request.assignments,

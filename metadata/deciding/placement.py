@@ -21,11 +21,12 @@ def spread(
     first_partition: int = 0,
     absent: Sequence[int] = (),
 ) -> list[tuple[int, ...]]:
-    """The replicas of each partition, the preferred leader first.
+    """Return the replicas of each new partition, with the preferred leader first.
 
-    `start`: the position of the broker that leads partition 0. `shift`: the distance of the second replica from the
-    first; it grows by one with each round, to spread the followers too. `first_partition`: the index of the first new
-    partition. `absent`: brokers that get replicas only if `broker_ids` are too few.
+    `start` is the position, in the order of `in_turns`, of the broker that leads partition 0. `shift` sets the distance
+    of the second replica from the first. It grows by one with each round over the brokers, so that the followers are
+    spread too. `first_partition` is the index of the first new partition. The brokers in `absent` get replicas only if
+    `broker_ids` are too few.
     """
     count = len(broker_ids)
     assert 1 <= replication_factor <= count + len(absent), (replication_factor, count, absent)
@@ -54,7 +55,7 @@ def spread(
 
 
 def in_turns(broker_ids: Iterable[int], locations: Locations) -> list[int]:
-    """The brokers with alternating racks (Kafka's `getRackAlternatedBrokerList`), and machines within a rack."""
+    """Order the brokers so that racks alternate, and machines within a rack (Kafka's `getRackAlternatedBrokerList`)."""
     racks: dict[str | None, dict[str, list[int]]] = {}
     for broker_id in broker_ids:
         rack, host = locations[broker_id]
@@ -63,17 +64,17 @@ def in_turns(broker_ids: Iterable[int], locations: Locations) -> list[int]:
 
 
 def _alternate(groups: Iterable[Sequence[int]]) -> list[int]:
-    """The first of each group, then the second of each, and so on."""
+    """Return the first item of each group, then the second item of each group, and so on."""
     groups = list(groups)
     rounds = range(max(map(len, groups), default=0))
     return [group[turn] for turn in rounds for group in groups if turn < len(group)]
 
 
 def _add(replicas: list[int], others: Sequence[int], count: int, locations: Locations, widest: Spread) -> None:
-    """Add some of `others`, in their order, until there are `count` replicas.
+    """Append brokers from `others` to `replicas`, in their order, until there are `count` replicas.
 
-    A rack gets its second replica only when every rack has one; then the same holds for machines. `widest` is the
-    spread of all brokers that could have a replica.
+    A rack gets its second replica only when every rack has a replica, and then the same holds for machines. `widest`
+    counts the racks and machines of all brokers that could get a replica.
     """
     used = {locations[replica] for replica in replicas}
     racks = {location.rack for location in used}
@@ -95,5 +96,5 @@ def _add(replicas: list[int], others: Sequence[int], count: int, locations: Loca
 
 
 def _step(distance: int, count: int) -> int:
-    """The offset from the first replica to another one, never 0."""
+    """Return how many positions after the first replica a follower is. It is never 0, so the brokers differ."""
     return 1 + distance % (count - 1)

@@ -1,10 +1,9 @@
-"""Plans `kraft quorum recover`: the commands that let older metadata go on with the logs that the nodes have (S22).
+"""Plans `kraft quorum recover`, which lets older metadata go on with the logs that the nodes have (pure, S22).
 
-That is metadata from a backup, or what the survivors of a lost majority have.
-
-The in-sync replicas of older metadata mean nothing, so the longest log of each partition becomes its only eligible
-leader. Epochs and producer ids rise far beyond all that the nodes have seen, since nodes that are down may have seen
-more. A move that was under way is given up. Pure.
+The older metadata comes from a backup, or from the survivors of a lost majority. Its in-sync replicas are out of date,
+so the longest log of each partition becomes the partition's only eligible leader. Epochs and producer ids rise far
+beyond all that the running nodes have seen, because nodes that are down may have seen more. A reassignment that was in
+progress is given up.
 """
 
 from collections import defaultdict
@@ -33,19 +32,26 @@ from metadata.image import (
 from metadata.requests import RegistrationRequest
 
 PRODUCER_ID_STEP: Final = 2**32
+"""How many producer ids every recovery skips, because nodes that are down may have given some of them out."""
 GENERATION_PRODUCER_ID_STEP: Final = 2**40
-"""A lost majority may have run on, and each of its controllers skips up to 2^30 ids."""
+"""How many more producer ids a recovery from a lost majority skips.
+
+The lost majority may have kept running, and each of its controllers skips up to 2^30 ids.
+"""
 GENERATION_INDEX_STEP: Final = 2**32
 """How far the index jumps in a recovery from a lost majority, as `INDEX_JUMP` in kraft/generations.py."""
 INDEX_STEP: Final = 10_000
-"""More entries than a voter keeps with its default settings: every voter replaces the commands of the recovery by a
-snapshot, which older releases can read."""
+"""How many more log entries a recovery skips if a node is down, or the metadata version is below 4.
+
+This is more than a voter keeps with its default settings. So every voter replaces the commands of the recovery by a
+snapshot, which older releases can read.
+"""
 PARTITIONS_PER_COMMAND: Final = 10_000
 NAMED_TOPICS_MAX: Final = 100
 
 
 class LogEnd(Struct, frozen=True, kw_only=True, array_like=True):
-    """One log of a node."""
+    """Where one partition log of a node ends, how large it is, and whether it is intact."""
 
     topic_id: UUID
     topic_name: bounds.RequestedNameField
@@ -64,7 +70,7 @@ class NodeLogs(Struct, frozen=True, kw_only=True, tag="node_logs"):
 
 
 class UnknownTopic(Struct, frozen=True, kw_only=True):
-    """A topic with folders that the metadata lacks; `size_bytes` counts the largest replica of each."""
+    """A topic with partition folders that the metadata lacks. `size_bytes` sums each partition's largest replica."""
 
     topic_name: bounds.RequestedNameField
     partitions_count: bounds.CountField
@@ -81,15 +87,18 @@ class RecoveryReport(Struct, frozen=True, kw_only=True, tag="recovery_report"):
     unknown_topics_count: bounds.CountField
     unknown_topics: Annotated[tuple[UnknownTopic, ...], Meta(max_length=NAMED_TOPICS_MAX)]
     partitions_behind_count: bounds.CountField = 0
-    """Those whose longest log was not in sync by this metadata."""
+    """How many partitions have a log only on running nodes that the metadata lists as neither in sync nor eligible."""
     generation: bounds.CountField | None = None
-    """The quorum's new generation, if it has lost its majority."""
+    """The quorum's new generation after a recovery from a lost majority, and otherwise None."""
     was_done: bool = False
-    """An earlier command has done this recovery; the counts are not known."""
+    """Whether an earlier run of the command has done this recovery already. The counts are then not known."""
 
 
 class RecoveryPlan(NamedTuple):
-    """Commit `commands` in order, then skip `skipped_entries` indexes, so that no broker epoch is given twice."""
+    """The steps of a recovery: commit `commands` in order, and then skip `skipped_entries` indexes of the log.
+
+    A broker epoch is a log index, so the skip makes sure that no broker epoch is given out twice.
+    """
 
     commands: list[Recover]
     skipped_entries: int
@@ -97,11 +106,11 @@ class RecoveryPlan(NamedTuple):
 
 
 Holders = Mapping[tuple[UUID, int], Mapping[int, LogEnd]]
-"""The logs of each partition, by broker id."""
+"""The logs that the running nodes have, by (topic id, partition) and then by broker id."""
 
 
 def plan_recovery(image: Image, nodes: Sequence[NodeLogs]) -> RecoveryPlan:
-    """The plan for this image and the nodes that run."""
+    """Return the plan that lets `image` go on with the logs of `nodes`, which are the running nodes."""
     holders: defaultdict[tuple[UUID, int], dict[int, LogEnd]] = defaultdict(dict)
     for node in nodes:
         for log in node.logs:
@@ -136,19 +145,21 @@ def plan_recovery(image: Image, nodes: Sequence[NodeLogs]) -> RecoveryPlan:
 
 
 def _entries_ahead(index: int, image: Image) -> int:
-    """How many more entries were committed up to `index` than up to the image.
+    """Return how many more entries were committed up to `index` than up to the image.
 
-    The metadata may be from before a recovery from a lost majority, whose jump of the index does not count. No broker
-    has got one of those indexes as its epoch, and the quorum would need days and a whole disk to skip them one by one.
+    The image may be from before a recovery from a lost majority, which made the index jump. That jump is left out,
+    because no broker has got one of those indexes as its epoch, and because the quorum would need days and a whole disk
+    to skip them one by one.
     """
     return index % GENERATION_INDEX_STEP - image.applied_index % GENERATION_INDEX_STEP
 
 
 def next_generation(image: Image, plan: RecoveryPlan, *, index: int, timeline_id: UUID, secret: bytes) -> Image:
-    """The first image of a quorum that was recovered from a lost majority, with the plan applied from `index` on (V10).
+    """Return the first image of a quorum that is recovered from a lost majority (V10).
 
-    The new secret keeps brokers of the former quorum from fetching and calling here (V9). The silent brokers can return
-    with this release only, so they do not hold up an upgrade.
+    The plan's commands are applied from `index` on. The cluster gets a new `secret`, so that brokers of the former
+    quorum can't fetch from it or call it (V9). Brokers that are down are marked as lost. They count as supporting the
+    latest metadata version, so that they block no upgrade, because they can return only with this release.
     """
     if image.timelines:
         image = with_timeline(image, timeline_id)
@@ -171,6 +182,7 @@ def _is_behind(state: Partition | None, holders: Collection[int]) -> bool:
 
 
 def _epochs_ahead(image: Image, holders: Holders) -> Iterator[int]:
+    """Yield, for each partition, by how many leader epochs its newest log is ahead of the image."""
     for key, logs in holders.items():
         if (state := image.partition(*key)) is not None:
             yield max(0, max(log.last_epoch for log in logs.values()) - state.leader_epoch)
@@ -187,8 +199,11 @@ def _recovered_topic(topic: Topic, holders: Holders, running: Collection[int]) -
 def _replicas_and_eligible(
     state: Partition, logs: Mapping[int, LogEnd], running: Collection[int]
 ) -> tuple[tuple[int, ...], tuple[int, ...]]:
-    """Without any log the partition waits for a broker that is down. A longest log on a broker that is no replica was
-    moved there later: it replaces a replica.
+    """Return the replicas and the eligible leader replicas that a partition has after the recovery.
+
+    The longest log is the only eligible replica. If its broker is no replica in this metadata, the partition was moved
+    there later, so that broker replaces one of the replicas. If no running node has a log, the partition waits for the
+    in-sync and eligible replicas that are down.
     """
     replicas = state.original_replicas or state.replicas
     if not logs:
@@ -207,7 +222,7 @@ def _replicas_and_eligible(
 
 
 def _in_parts(topics: Sequence[RecoveredTopic]) -> Iterator[tuple[RecoveredTopic, ...]]:
-    """Parts that fit into a command; a topic's id takes as much space as a few partitions."""
+    """Split the topics into groups that each fit into one command. A topic's id counts as two partitions."""
     part: list[RecoveredTopic] = []
     weight = 0
     for topic in topics:

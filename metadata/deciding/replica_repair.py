@@ -1,10 +1,13 @@
-"""Decides which replicas the cluster copies by itself: of lost brokers, of growing topics, and to new brokers. Pure.
+"""Plans the moves of replicas that the cluster makes by itself (pure).
 
-Its commands are reassignments, marked as automatic. A partition moves only while it has a leader and no move of
-an operator, and only while most brokers are in service: many fenced ones point to the network, not to lost machines.
+A *repair* replaces the replicas of a lost broker, a *growth* adds replicas to a topic that grows with the cluster, and
+a *balance* moves replicas to a new broker. The commands are ordinary reassignments that are marked as automatic.
 
-Invariants (V13): no move lowers a replication factor, and none goes to a drained broker or a disk that is nearly full;
-a broker gets at most `COPIES_MAX` copies at a time.
+A partition moves only while it has a leader and no operator moves it. No move begins unless most brokers are in
+service, because many fenced brokers suggest a fault of the network rather than lost machines.
+
+Invariants (V13): No move lowers a replication factor. No move goes to a drained broker or to a disk that is nearly
+full. A broker receives at most `COPIES_MAX` copies at a time.
 """
 
 from collections import Counter
@@ -30,7 +33,7 @@ from metadata.topic_names import INTERNAL_TOPICS, OFFSETS_TOPIC
 
 COPIES_MAX: Final = 4
 CONSIDERED_MAX: Final = 200
-"""Partitions that one plan tries to place; the next plan follows when a copy has ended."""
+"""The most partitions that one plan tries to place. The next plan follows when a copy has ended."""
 CAUSES: Final = {
     "repair": "a broker is lost",
     "growth": "the cluster has grown",
@@ -40,17 +43,19 @@ CAUSES: Final = {
 
 
 class ReplicaPlan(NamedTuple):
-    """The commands to propose in order, and what moves or waits, for the operator."""
+    """The commands to propose, in order, and notes for the operator about partitions that move or wait."""
 
     commands: list[Command]
     notes: list[str]
 
 
 Copy = tuple[UUID, int, int]
-"""A topic's id, a partition, and the broker that gets it."""
+"""One new replica, as the topic's id, the partition, and the id of the broker that receives it."""
 
 
 class _Place(NamedTuple):
+    """One partition, with its topic and its index (`number`)."""
+
     topic: Topic
     number: int
     state: Partition
@@ -61,6 +66,7 @@ class _Place(NamedTuple):
 
     @property
     def target(self) -> tuple[int, ...]:
+        """The replicas that the partition has once its reassignment, if any, is complete."""
         return self.state.replicas[: self.state.target_count]
 
 
@@ -72,9 +78,10 @@ def plan_replicas(
     crowded: Collection[int],
     oversized_copies: Collection[Copy],
 ) -> ReplicaPlan:
-    """What to do now. `mode`: `auto.replica.moves`. `crowded`: brokers whose disks are too full for more replicas.
+    """Return the automatic moves to start or cancel now, and the other commands of the upkeep of replicas.
 
-    `oversized_copies`: copies that have nearly filled a disk; they are cancelled, and not tried again.
+    `mode` is the value of `auto.replica.moves`. `crowded` are the brokers whose disks are too full for more replicas.
+    `oversized_copies` have nearly filled a disk, so they are cancelled and not tried again.
     """
     image = context.image
     has_new = mode == "balance" and any(broker.mark == "new" for broker in image.brokers.values())
@@ -87,7 +94,10 @@ def plan_replicas(
 
 
 def _plan_usual_minimum(context: DecisionContext) -> ReplicaPlan:
-    """Give the offsets topic its `min.insync.replicas` back after a recovery, once that stops no group."""
+    """Plan to restore the offsets topic's `min.insync.replicas`, which a recovery has lowered to 1.
+
+    The command comes only when every partition has that many replicas in sync, so that it stops no group's commits.
+    """
     topic = context.image.topic(OFFSETS_TOPIC)
     if topic is None or isinstance(usual := topic.usual_min_in_sync, UnsetType):
         return ReplicaPlan([], [])
@@ -105,6 +115,8 @@ def _plan_usual_minimum(context: DecisionContext) -> ReplicaPlan:
 
 @dataclass(slots=True)
 class _Planner:
+    """Computes one plan. The counters include the moves that the plan has chosen so far."""
+
     context: DecisionContext
     mode: str
     lost: Collection[int]
@@ -112,7 +124,9 @@ class _Planner:
     oversized_copies: Collection[Copy]
     places: list[_Place] = field(default_factory=list)
     load: Counter[int] = field(default_factory=Counter)
+    """How many replicas each broker has once all moves are complete."""
     copies: Counter[int] = field(default_factory=Counter)
+    """How many replicas each broker is receiving."""
     notes: list[str] = field(default_factory=list)
 
     def plan(self) -> ReplicaPlan:
@@ -141,6 +155,7 @@ class _Planner:
         return any(replica in self.lost for replica in place.target)
 
     def _reason_to_wait(self) -> str | None:
+        """Return why no move may begin now, in words for the operator, or None if moves may begin."""
         if self.mode == "off":
             return "replicas do not move by themselves; to let them: `kraft partition keep repair`"
         brokers = self.context.image.brokers.values()
@@ -149,7 +164,11 @@ class _Planner:
         return None if 2 * fenced < len(counted) else f"{fenced} of {len(counted)} brokers are down; start or add some"
 
     def _is_void(self, place: _Place) -> bool:
-        """Whether the lost broker has returned, or the new replica's broker is lost, drained or too small."""
+        """Whether an automatic move must be cancelled.
+
+        That is so if a receiving broker is lost, drained or too small for the copy, or if the move is a repair and the
+        broker that it replaces has returned.
+        """
         brokers, state = self.context.image.brokers, place.state
         if any(one in self.lost or brokers[one].mark == "drained" for one in state.adding_replicas):
             return True
@@ -167,15 +186,21 @@ class _Planner:
         return [b for b in self.context.usable_brokers if brokers[b].mark != "drained" and b not in self.crowded]
 
     def _repairs(self, short: list[_Place]) -> Iterator[tuple[_Place, tuple[int, ...]]]:
+        """Yield new targets for partitions with replicas on lost brokers, those with fewest in-sync replicas first."""
         short.sort(key=lambda place: len(place.state.in_sync_replicas))
         for place in self._placeable(short, "a replica on a lost broker"):
             gone = [replica for replica in place.target if replica in self.lost]
             kept = [replica for replica in place.target if replica not in gone]
             if added := self._add(place, kept, len(gone)):
+                # A lost replica without a replacement stays, because no move may lower the replication factor (V13).
                 yield place, (*kept, *added, *gone[len(added) :])
 
     def _growths(self, small: list[_Place]) -> Iterator[tuple[_Place, tuple[int, ...]]]:
-        """The preferred leader is the replica that leads the fewest of the partitions that have grown."""
+        """Yield new targets, with more replicas, for partitions of topics that grow with the cluster.
+
+        The preferred leader of each target is the replica that leads the fewest grown partitions, first within the
+        topic and then overall, so that the leaders spread too.
+        """
         factor = self.context.growing_factor
         small.sort(key=lambda place: place.topic.name in INTERNAL_TOPICS)
         grown = [place for place in self.places if len(place.target) >= factor]
@@ -190,7 +215,10 @@ class _Planner:
                 yield place, (leader, *(one for one in replicas if one != leader))
 
     def _placeable(self, places: Sequence[_Place], trouble: str) -> list[_Place]:
-        """The first partitions that can get another replica; notes why the others wait."""
+        """Return up to `CONSIDERED_MAX` partitions that have a leader and a broker that can take another replica.
+
+        Also add notes that say why partitions wait. `trouble` says what is wrong with the partitions, for those notes.
+        """
         image, receivers = self.context.image, set(self._receivers)
         leaderless, homeless, placeable = list[_Place](), list[_Place](), list[_Place]()
         for place in places:
@@ -207,7 +235,11 @@ class _Planner:
         return placeable[:CONSIDERED_MAX]
 
     def _add(self, place: _Place, replicas: Sequence[int], count: int) -> list[int]:
-        """Up to `count` more brokers for a partition; none while one of the best is busy with other copies."""
+        """Choose up to `count` more brokers for a partition, and count the new replicas as their load.
+
+        Return no brokers if a chosen broker is receiving `COPIES_MAX` copies already. The partition then waits for that
+        broker instead of going to a worse choice.
+        """
         added: list[int] = []
         locations, receivers = self.context.locations, [one for one in self._receivers if self._fits(place, one)]
         while len(added) < count and any(one not in (*replicas, *added) for one in receivers):
@@ -219,7 +251,10 @@ class _Planner:
         return added
 
     def _balance(self, idle: Sequence[_Place], *, is_moving: bool) -> list[Command]:
-        """Fill the new brokers until they have their share, once. It waits while any replica is out of sync."""
+        """Return commands that move replicas to new brokers, or that remove the mark `new` once a broker has its share.
+
+        So each broker is filled only once. Nothing moves while a replica of an `idle` partition is out of sync.
+        """
         new = [one for one in self._receivers if self.context.image.brokers[one].mark == "new"]
         if new and any(place.state.is_under_replicated for place in idle):
             self.notes.append(f"the new brokers {new} get their share of replicas when all others are in sync")
@@ -231,11 +266,16 @@ class _Planner:
         return [MarkBroker(broker_id=one, mark=None, expected="new") for one in new if not self.copies[one]]
 
     def _fill(self, new: int, left: list[_Place]) -> Iterator[tuple[_Place, tuple[int, ...]]]:
-        """Replicas come from the fullest broker, of the topic of which it has most more than the new one."""
+        """Yield moves that each give the broker `new` one replica, and remove the moved partitions from `left`.
+
+        Each move takes a replica from the fullest broker. It chooses the topic in which that broker is furthest ahead
+        of the new broker, so that each topic is spread too.
+        """
         held = Counter((place.topic.topic_id, one) for place in self.places for one in place.target)
         leads = Counter(place.target[0] for place in self.places)
         while self.copies[new] < COPIES_MAX and (found := self._donor(new, left)) is not None:
             donor, places = found
+            # Among equal choices, take a partition that the donor leads only if the new broker has too few leaderships.
             needs_lead = leads[donor] - leads[new] > 1
             *_, place = max(
                 (
@@ -255,7 +295,11 @@ class _Planner:
             yield place, tuple(new if one == donor else one for one in place.target)
 
     def _donor(self, new: int, left: Sequence[_Place]) -> tuple[int, list[_Place]] | None:
-        """The fullest broker that can give the new one a replica, with the partitions that fit."""
+        """Return the fullest broker that can give a replica to the broker `new`, and the partitions that it can give.
+
+        The donor must have at least two replicas more than `new`, and the move must not put a partition on fewer racks
+        or machines. Return None if there is no such broker.
+        """
         locations = self.context.locations
         for donor, count in self.load.most_common():
             if count - self.load[new] < 2:
@@ -274,6 +318,10 @@ class _Planner:
                 yield EndGrowth(topic_id=topic.topic_id, minimum=minimum)
 
     def _command(self, cause: MoveCause, moves: Iterable[tuple[_Place, tuple[int, ...] | None]]) -> list[Command]:
+        """Return the command for these moves in a list, or an empty list if nothing changes.
+
+        A target of None cancels.
+        """
         assignments = tuple(
             PartitionReassignment(topic_id=place.topic.topic_id, partition=place.number, replicas=replicas)
             for place, replicas in islice(moves, MAX_CHANGES_PER_COMMAND)
@@ -295,7 +343,7 @@ class _Planner:
 
 
 def _cause_of(place: _Place) -> MoveCause | None:
-    """Why the cluster moves this partition; None if it does not."""
+    """Return why the cluster is moving this partition, or None if the partition has no automatic move."""
     moves = place.topic.automatic_moves
     return moves.get(place.number) if moves and place.state.is_reassigning else None
 

@@ -1,4 +1,4 @@
-"""Decide whether a new topic is stored, and refuse settings that the store does not allow (INVALID_CONFIG)."""
+"""Decides whether a new topic uses tiered storage, and refuses settings that do not fit it (INVALID_CONFIG)."""
 
 from collections.abc import Mapping
 
@@ -11,7 +11,7 @@ from wire.errors import ErrorCode, RefusedError
 
 
 def new_topic_configs(name: str, configs: Mapping[str, str], context: DecisionContext) -> Mapping[str, str]:
-    """The settings of a new topic, with the default for `remote.storage.enable` if that is true."""
+    """Check and return the settings of a new topic, adding `remote.storage.enable=true` if that is the default."""
     may_store = name not in INTERNAL_TOPICS and context.image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
     if may_store and context.policy.stores_new_topics and STORAGE_ENABLE not in configs:
         configs = {**configs, STORAGE_ENABLE: "true"}
@@ -20,6 +20,7 @@ def new_topic_configs(name: str, configs: Mapping[str, str], context: DecisionCo
 
 
 def check_new_configs(topic: Topic, configs: Mapping[str, str], context: DecisionContext) -> None:
+    """Raise RefusedError if the rules of tiered storage forbid an existing topic to get these settings."""
     if is_stored(configs) and is_schema_log(topic.topic_id):
         raise _refusal(f"{topic.name} is internal, and checkpoints have what a restore needs of it")
     _check(topic.name, topic.configs, configs, context)

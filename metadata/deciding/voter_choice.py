@@ -1,10 +1,11 @@
-"""Chooses the voters of a cluster that keeps them by itself, and the next change on the way there. Pure.
+"""Chooses the voters of a cluster that maintains them by itself, and the next change toward that choice (pure).
 
-The goal is the largest odd number, up to the wanted one, that the nodes allow. The choice is for the most racks, then
-the most machines, then for the present voters. A voter that is down keeps its place until it counts as lost.
+The goal is the largest odd number of voters that the nodes allow, up to the wanted number. The choice prefers more
+racks, then more machines, and then the present voters. A voter that is down keeps its place until it counts as lost.
 
-Invariants (V13): only a running node that has caught up becomes a voter; deaths take no living voter away from three
-or fewer; every change brings the voters closer to one choice, so the changes end.
+Invariants (V13): Only a running node that has caught up becomes a voter. In a quorum of three or fewer, no running
+voter loses its vote because other nodes have died. Every change brings the voters closer to one choice, so the changes
+come to an end.
 """
 
 from collections.abc import Collection, Sequence
@@ -20,11 +21,11 @@ class Fitness(Enum):
     """How fit a node is to vote."""
 
     SETTLED = "settled"
-    """In service for a while, and up to date."""
+    """The node has been in service for a while, and its copy of the quorum's log is up to date."""
     FRESH = "fresh"
-    """Up to date, but just started: it fills a free place, and takes no other node's."""
+    """The node is up to date, but has just started. It may fill a free place, but replaces no working voter."""
     ABSENT = "absent"
-    """Down for a short time, or still copying the log."""
+    """The node has been down for a short time, or is still copying the quorum's log."""
     LOST = "lost"
     DRAINED = "drained"
 
@@ -39,7 +40,7 @@ class Candidate(NamedTuple):
 
 
 class VoterStep(NamedTuple):
-    """Make this node a voter, or an observer; `reason` is for the operator."""
+    """One change of the voters: the node becomes a voter, or an observer. `reason` is for the operator."""
 
     node_id: int
     is_voter: bool
@@ -47,7 +48,7 @@ class VoterStep(NamedTuple):
 
 
 def choose_voters(nodes: Sequence[Candidate], wanted: int, *, leader_id: int) -> set[int]:
-    """The voters to have; the present ones if no node can vote."""
+    """Return the ids of the nodes that should be the voters, or the present voters if no node is fit to vote."""
     voters = [node for node in nodes if node.is_voter]
     staying = [node for node in voters if node.fitness not in (Fitness.LOST, Fitness.DRAINED)]
     lost = [node for node in voters if node.fitness is Fitness.LOST]
@@ -61,6 +62,8 @@ def choose_voters(nodes: Sequence[Candidate], wanted: int, *, leader_id: int) ->
     if not able:
         return {node.node_id for node in voters}
     goal = _odd(min(wanted, able))
+    # Dead nodes still count toward three voters, so that their death takes no vote from a running voter (V13). Dead
+    # observers do not count for a sole voter, which must not get a second voter without a third.
     dead = [node for node in nodes if not node.is_voter and node.fitness in (Fitness.ABSENT, Fitness.LOST)]
     if min(wanted, able + len(lost) + (len(dead) if len(staying) > 1 else 0)) >= KEPT_DESPITE_DEATHS:
         goal = max(goal, KEPT_DESPITE_DEATHS)
@@ -71,8 +74,10 @@ def choose_voters(nodes: Sequence[Candidate], wanted: int, *, leader_id: int) ->
 
 
 def next_voter_step(nodes: Sequence[Candidate], chosen: Collection[int], *, leader_id: int) -> VoterStep | None:
-    """The next change, or None. A lost voter leaves first, since it counts against every majority; then new voters
-    come, and the others leave last, so that the quorum is never smaller than its goal.
+    """Return the next change that brings the voters closer to `chosen`, or None if they are there.
+
+    A lost voter leaves first, because it counts against every majority. Then the new voters join. The other voters
+    leave last, so that their leaving never makes the quorum smaller than its goal.
     """
     leaving = sorted(
         (node for node in nodes if node.is_voter and node.node_id not in chosen),
@@ -89,11 +94,12 @@ def next_voter_step(nodes: Sequence[Candidate], chosen: Collection[int], *, lead
 
 
 def _odd(count: int) -> int:
+    """Return the largest odd number that is at most `count`."""
     return count - 1 + count % 2
 
 
 def _fill(chosen: list[Candidate], group: Sequence[Candidate], goal: int, leader_id: int) -> None:
-    """Add the best of `group`, one after another, until `goal` nodes are chosen."""
+    """Append the best nodes of `group` to `chosen`, one after another, until `chosen` has `goal` nodes."""
 
     def merit(node: Candidate) -> tuple[bool, bool, bool, bool, bool, int]:
         locations = {one.location for one in chosen}
