@@ -1,6 +1,6 @@
 """The cluster metadata: topics, partitions and brokers, and the rules by which they change.
 
-Pure: no clock, no random numbers, no input or output. The active controller decides (`controller`, `decisions`), the
-quorum orders the encoded proposals (`commands`, `codec`), every node applies them (`apply`) and gets a new `Image` and
-a `Delta`.
+The active controller decides each change (`deciding/`), and the quorum orders the encoded proposals (`commands`,
+`codec`). Every node then applies them (`applying/`), and gets a new `Image` and a `Delta`. The package is pure: it has
+no clock, no random numbers and no I/O.
 """

@@ -1,9 +1,9 @@
 """Answers to proposals and requests, and the window of stored answers that makes a retry idempotent.
 
-`index` is the log index at which a proposal was applied or refused. The node that sent the request applies the log up
-to `index` before it answers its client.
+An answer's `index` is the log index at which the proposal was applied or refused. The node that sent the request
+applies the log up to `index` before it answers its client.
 
-Invariant: a window drops the answer with the lowest log index, so every node drops the same one.
+Invariant: a full window drops the answer with the lowest log index, so that every node drops the same answer.
 """
 
 from collections.abc import Mapping
@@ -20,7 +20,7 @@ from wire.errors import ErrorCode, RefusedError
 
 
 class Done(Struct, frozen=True, kw_only=True, tag="done"):
-    """The request took effect, or its result existed already, at `index`."""
+    """The request has succeeded: as of the log index `index`, it has taken effect or had nothing to change."""
 
     index: bounds.LogIndexField
 
@@ -36,38 +36,52 @@ class TopicCreated(Struct, frozen=True, kw_only=True, tag="topic_created"):
 
 
 class RegistrationAnswer(Struct, frozen=True, kw_only=True, tag="registered"):
-    """The broker is registered under `broker_epoch` and fenced; it may be unfenced once it has applied `index`."""
+    """The broker is registered under `broker_epoch`.
+
+    It starts fenced, and may be unfenced once it has applied `index`.
+    """
 
     index: bounds.LogIndexField
     broker_epoch: bounds.EpochField
 
 
 class DirectoriesJudged(Struct, frozen=True, kw_only=True, tag="directories_judged"):
-    """The broker is not registered yet: it must store these verdicts, one for each of its proofs, and ask again."""
+    """The controller's verdict on each log directory of a broker that has asked to be registered.
+
+    The broker is not registered yet. It must store the verdicts, which are in the order of its proofs, and ask again.
+    """
 
     index: bounds.LogIndexField
     verdicts: Annotated[tuple[Verdict, ...], Meta(max_length=bounds.MAX_DIRECTORIES)]
 
 
 class HeartbeatAnswer(Struct, frozen=True, kw_only=True, tag="heard"):
-    """The broker's state at the controller. `should_shut_down`: the broker leads no partition and may stop."""
+    """The controller's answer to a heartbeat. With `should_shut_down`, the broker leads no partition and may stop."""
 
     index: bounds.LogIndexField
     is_caught_up: bool
     is_fenced: bool
     should_shut_down: bool
     is_certain: bool = True
-    """A majority of voters followed this controller when it answered (S15). Only a false sign of death lets another
-    controller be active at that time (S24)."""
+    """Whether a majority of the voters followed this controller when it answered (S15).
+
+    Another controller can be active at the same time only if voters have wrongly taken this controller for dead (S24).
+    """
     troubles: ClusterTroubles = NO_TROUBLES
     may_hand_over: bool = False
-    """The broker's clients wait, so it must hand its leaderships over (`overload_handover`); True only once."""
+    """Whether the broker must hand its leaderships over, because its clients wait too long (`overload_handover`).
+
+    Only one answer for each handover has True.
+    """
     relieved_ms_ago: bounds.MillisecondsField | None = None
-    """Time since any broker last got `may_hand_over`; None after `overload_handover.PAUSE_MS`."""
+    """The time since any broker last got `may_hand_over`, or None if none did within `overload_handover.PAUSE_MS`."""
     applied_by_all: bounds.LogIndexField = 0
-    """For a broker that delays its fence: the index that every broker in service has reported as applied."""
+    """The log index that every broker in service has applied. It is 0 unless the heartbeat had `delays_fence`."""
     majority_ms: bounds.WallTimeField | UnsetType = UNSET
-    """For a heartbeat with a wall time: the time on which a majority of the brokers agrees, if there is one (S20)."""
+    """The wall time on which a majority of the brokers agrees (S20).
+
+    It is left out if no majority agrees, or if the heartbeat had no wall time.
+    """
 
 
 class PartitionRefusal(Struct, frozen=True, kw_only=True):
@@ -82,7 +96,7 @@ class PartitionRefusal(Struct, frozen=True, kw_only=True):
 
 
 class PartitionsChanged(Struct, frozen=True, kw_only=True, tag="partitions_changed"):
-    """`changed` counts the changed partitions; `refusals` has one entry for each of the others."""
+    """The answer to a request for many partitions: how many were changed, and why each refused partition was not."""
 
     index: bounds.LogIndexField
     changed: bounds.CountField
@@ -90,7 +104,7 @@ class PartitionsChanged(Struct, frozen=True, kw_only=True, tag="partitions_chang
 
 
 class ProducerIdsAllocated(Struct, frozen=True, kw_only=True, tag="producer_ids_allocated"):
-    """The broker owns the `count` producer ids from `first_producer_id` on; no other broker ever gets them."""
+    """A block of `count` producer ids from `first_producer_id` on, which no other broker will ever get."""
 
     index: bounds.LogIndexField
     first_producer_id: bounds.ProducerIdField
@@ -106,7 +120,7 @@ class Refused(Struct, frozen=True, kw_only=True, tag="refused"):
 
     @classmethod
     def of(cls, error: RefusedError, *, index: int) -> "Refused":
-        """The answer for an exception; truncates long messages."""
+        """Return the answer that carries this error to the requester. A long message is truncated."""
         return cls(index=index, code=error.code, message=error.message[: bounds.MAX_MESSAGE_CHARACTERS])
 
     def error(self) -> RefusedError:
@@ -115,7 +129,7 @@ class Refused(Struct, frozen=True, kw_only=True, tag="refused"):
 
 
 class OutcomeUnknownAnswer(Struct, frozen=True, kw_only=True, tag="outcome_unknown"):
-    """The proposal may have been applied; its answer is no longer stored."""
+    """The proposal may or may not have been applied: the cluster does not have its answer any more."""
 
     index: bounds.LogIndexField
     message: bounds.MessageField
@@ -149,15 +163,22 @@ AdminAnswer: TypeAlias = (
 
 
 class AnswerWindow(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The last `ANSWERS_KEPT` answers to one broker's proposals in its current epoch, in log order."""
+    """The last `ANSWERS_KEPT` answers to one broker's proposals in its current epoch, by sequence and in log order.
+
+    A proposal that is repeated gets its answer from here, instead of being applied again.
+    """
 
     broker_epoch: bounds.EpochField
     left_up_to: Annotated[int, Meta(ge=-1, le=MAX_INT64)] = -1
-    """The highest sequence whose answer was dropped."""
+    """The highest sequence whose answer was dropped from the window, or -1."""
     answers: Annotated[Mapping[bounds.SequenceField, Answer], Meta(max_length=bounds.ANSWERS_KEPT)] = {}
 
     def first_answer(self, *, broker_epoch: int, sequence: int) -> Answer | None:
-        """The stored answer to this sequence, or None if the proposal was never applied."""
+        """Return the stored answer to the proposal with this sequence, or None if it was never applied.
+
+        Return `OutcomeUnknownAnswer` if the window can't know, because the answer may have been dropped or
+        `broker_epoch` has ended. Return `Refused` if `broker_epoch` is newer than the broker's registration.
+        """
         if broker_epoch > self.broker_epoch:
             return Refused(
                 index=0,

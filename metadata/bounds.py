@@ -16,20 +16,20 @@ MAX_DIRECTORIES: Final = 100
 MAX_CONFIGS: Final = 200
 MAX_LISTENERS: Final = 16
 MAX_GROUP_ID_CHARACTERS: Final = 1024
-"""Of a group that has settings or is named over HTTP."""
+"""The longest id of a group that has settings or is named in an HTTP request."""
 MAX_COMMAND_BYTES: Final = 512 * 1024
 ANSWERS_KEPT: Final = 1024
 PRODUCER_IDS_A_BLOCK: Final = 1000
-"""As in Kafka's `ProducerIdsBlock`."""
+"""How many producer ids a broker gets at a time, as in Kafka's `ProducerIdsBlock`."""
 MAX_CHANGES_PER_COMMAND: Final = 2_000
-"""About 100 bytes each, so they fit into `MAX_COMMAND_BYTES`."""
+"""The most partitions that one command changes. At about 100 bytes each, they fit into `MAX_COMMAND_BYTES`."""
 
 MAX_ACLS_PER_COMMAND: Final = 1_000
-"""Also for quotas."""
+"""The most ACLs that one command adds or removes, and also the most quotas that one command changes."""
 
 BrokerIdField = Annotated[int, Meta(ge=0, le=MAX_INT32)]
 OptionalBrokerIdField = Annotated[int, Meta(ge=-1, le=MAX_INT32)]
-"""-1 stands for none."""
+"""A broker id, or -1 for no broker."""
 EpochField = Annotated[int, Meta(ge=-1, le=MAX_INT64)]
 """A broker, leader or partition epoch; -1 stands for none."""
 LogIndexField = Annotated[int, Meta(ge=0, le=MAX_INT64)]
@@ -45,11 +45,11 @@ MillisecondsField = Annotated[int, Meta(ge=0, le=MAX_INT64)]
 VersionField = Annotated[int, Meta(ge=0, le=32767)]
 CountField = Annotated[int, Meta(ge=0, le=MAX_INT32)]
 SignedInt32Field = Annotated[int, Meta(ge=-MAX_INT32 - 1, le=MAX_INT32)]
-"""A number that the rules of the request check, not the decoder."""
+"""A number from a client. The decoder accepts any 32-bit value, and the rules of the request check it later."""
 
 TopicNameField = Annotated[str, Meta(min_length=1, max_length=249)]
 RequestedNameField = Annotated[str, Meta(max_length=1024)]
-"""Longer than a topic name may be, so that the refusal can give the reason."""
+"""A topic name from a request. It may be longer than a valid name, so that the refusal can give the reason."""
 GroupIdField = Annotated[str, Meta(min_length=1, max_length=MAX_GROUP_ID_CHARACTERS)]
 RequestedGroupIdField = Annotated[str, Meta(max_length=32767)]
 ClusterIdField = Annotated[str, Meta(min_length=1, max_length=128)]

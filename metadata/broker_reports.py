@@ -1,8 +1,9 @@
-"""Reports of brokers about links, waiting clients, disks and transactions, and the controller's summary of them.
+"""Reports of brokers about links, waiting clients, disks and transactions, and the controller's summary of them (pure).
 
-Pure. Reports are advice, for an operator (`broker/health/`) and for the choice among replicas that may all lead: no
-invariant depends on one, and a new controller starts without any. Add fields only, with defaults: brokers and
-controllers of other versions skip unknown ones.
+Reports are only advice, for an operator (`broker/health/`) and for the choice among replicas that may all lead. No
+invariant depends on a report, and a new controller starts without any.
+
+Change these structs only by adding fields with defaults, because nodes of other releases skip unknown fields.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -15,6 +16,7 @@ from metadata import bounds
 from metadata.integers import MAX_INT32
 
 NAMED_MAX: Final = 1_000
+"""The most items in one list of a report or a summary."""
 CLIENTS_WAIT_MS: Final = 10_000
 """A broker whose oldest client request has waited this long is overwhelmed."""
 
@@ -23,21 +25,23 @@ Links = Annotated[tuple[tuple[bounds.BrokerIdField, bounds.BrokerIdField], ...],
 
 
 class HangingCause(StrEnum):
+    """Why a transaction does not end."""
+
     ORPHANED = "orphaned"
-    """Open in a partition, and no coordinator has it."""
+    """The transaction is open in a partition, but no coordinator knows it."""
     NO_COORDINATOR = "no_coordinator"
-    """Open in a partition, and a coordinator that may have it can't be asked."""
+    """The transaction is open in a partition, and a coordinator that may know it can't be asked."""
     OVERDUE = "overdue"
-    """Ongoing after its timeout: the coordinator can't write the abort."""
+    """The transaction is still ongoing after its timeout, because its coordinator can't write the abort."""
     UNFINISHED = "unfinished"
-    """Decided, but a marker or the coordinator's last record can't be written."""
+    """The transaction is decided, but a marker or the coordinator's last record can't be written."""
 
 
 class HangingTransactions(Struct, frozen=True):
-    """How many hang for one cause, and the first of them."""
+    """How many transactions hang for one cause, with the partition and the producer of the first as an example."""
 
     cause: Annotated[str, Meta(max_length=64)]
-    """A `HangingCause`, or one of a later release."""
+    """The value of a `HangingCause`. It is plain text, because a later release may send other causes."""
     count: bounds.CountField
     topic: bounds.TopicNameField
     partition: bounds.PartitionIndexField
@@ -48,7 +52,10 @@ HangingByCause = Annotated[tuple[HangingTransactions, ...], Meta(max_length=NAME
 
 
 class UnfreedLog(Struct, frozen=True):
-    """A log on a full disk whose deletable records stay, since a copy of the others in their segment does not fit."""
+    """A log on a full disk that has deletable records, but can't free their space.
+
+    The node would have to copy the records that stay in the same segment, and that copy does not fit on the disk.
+    """
 
     topic: bounds.TopicNameField
     partition: bounds.PartitionIndexField
@@ -58,16 +65,16 @@ class UnfreedLog(Struct, frozen=True):
 
 
 class FullDisk(Struct, frozen=True, kw_only=True):
-    """A log directory that takes no records (S19)."""
+    """A log directory that refuses records because its disk is full (S19)."""
 
     broker_id: bounds.BrokerIdField
     path: bounds.MessageField
     free_bytes: bounds.BytesField
     refuses_coordinators: bool = False
-    """Groups and transactions have used their part of the reserve too."""
+    """Whether the coordinators of groups and transactions can't write either, having used their part of the reserve."""
     unfreed_count: bounds.CountField = 0
     unfreed: UnfreedLog | None = None
-    """The one that needs the least space."""
+    """Of the `unfreed_count` logs that can't free their deletable records, the log that needs the least space."""
 
 
 FullDisks = Annotated[tuple[FullDisk, ...], Meta(max_length=NAMED_MAX)]
@@ -81,16 +88,16 @@ class DiskSpeed(Struct, frozen=True, kw_only=True):
     sync_ms: bounds.MillisecondsField
     is_slow: bool = False
     well_in_ms: bounds.MillisecondsField = 0
-    """If the syncs of a slow disk have become fast: how long they must stay so until it counts as well."""
+    """How much longer the syncs of a slow disk must stay fast until it counts as well. It is 0 while they are slow."""
     may_yield: bool = True
-    """False if the broker's settings forbid that it gives anything up for a slow disk."""
+    """Whether the broker's settings let it give up leaderships and leave the in-sync replicas for a slow disk."""
 
 
 DiskSpeedList = Annotated[tuple[DiskSpeed, ...], Meta(max_length=NAMED_MAX)]
 
 
 class SetAsideRecords(Struct, frozen=True, kw_only=True):
-    """The folder of a log directory with records that are set aside for good (S21)."""
+    """The path and size of the folder in which a log directory keeps its permanently set-aside records (S21)."""
 
     broker_id: bounds.BrokerIdField
     path: bounds.MessageField
@@ -101,28 +108,28 @@ SetAside = Annotated[tuple[SetAsideRecords, ...], Meta(max_length=NAMED_MAX)]
 
 
 class StoreReport(Struct, frozen=True, kw_only=True):
-    """How one broker gets on with the cluster's store."""
+    """One broker's report on tiered storage: how much waits for its upload, and the broker's problems with the store."""
 
     broker_id: bounds.BrokerIdField
     waiting_bytes: bounds.BytesField = 0
-    """Of the partitions that it leads: records that the store does not have yet."""
+    """The size of the records that the store does not have yet, in the partitions that this broker leads."""
     troubles: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] = ()
     notices: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] = ()
 
 
 class QueueTrouble(Struct, frozen=True):
-    """What is wrong with a share group in one partition: one of the three."""
+    """One problem of a share group in one partition: dead letters that can't be written, or expired or dropped jobs."""
 
     group_id: bounds.RequestedNameField
     partition: bounds.RequestedNameField
     copy_failure: bounds.MessageField = ""
-    """Why its dead letters wait."""
+    """Why the group's dead letters can't be written."""
     expired_count: bounds.BytesField = 0
-    """At most so many of its jobs have left the log unfinished."""
+    """The upper bound of the number of jobs that have left the log before a worker finished them."""
     expired_count_min: bounds.BytesField | UnsetType = UNSET
-    """And at least so many. Left out before metadata version 5."""
+    """The lower bound of the number of expired jobs. It is left out before metadata version 5."""
     dropped_count: bounds.BytesField = 0
-    """How many of its jobs it has given up without a dead letter."""
+    """How many jobs the group has given up without a dead letter."""
 
 
 QUEUES_NAMED_MAX: Final = 20
@@ -135,18 +142,21 @@ class Unserved(Struct, frozen=True, kw_only=True):
     broker_id: bounds.BrokerIdField
     reason: bounds.MessageField
     count: bounds.CountField = 1
-    """How many partitions or coordinators fail their clients; `reason` is that of the first."""
+    """How many partitions or coordinators of the broker fail their clients. `reason` describes the first of them."""
 
 
 class MovedGroup(Struct, frozen=True):
-    """A consumer group whose commit was moved back to the cut of a log, with the first such move (G4)."""
+    """A consumer group whose committed offset was moved back because a log has lost records (G4).
+
+    The fields describe the first such move.
+    """
 
     group_id: bounds.RequestedNameField
     partition: bounds.RequestedNameField
     from_offset: bounds.LogIndexField
     to_offset: bounds.LogIndexField
     has_more: bool = False
-    """Commits of other partitions were moved too."""
+    """Whether the group's commits in other partitions were moved too."""
 
 
 MOVED_NAMED_MAX: Final = 100
@@ -158,7 +168,10 @@ class WrongClock(Struct, frozen=True):
 
     broker_id: bounds.BrokerIdField
     ahead_ms: bounds.SignedInt64Field | None
-    """Negative if the clock is behind. None if the clocks differ and no majority agrees, so that any may be wrong."""
+    """How far the broker's clock is ahead of the majority's time, or behind it if negative.
+
+    It is None if the clocks differ and no majority agrees, so that any of them may be wrong.
+    """
 
 
 class BrokerReport(Struct, frozen=True, kw_only=True):
@@ -171,19 +184,19 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     requests_wait_ms: bounds.MillisecondsField = 0
     """How long the oldest client request has waited to be handled."""
     relieved_ms_ago: bounds.MillisecondsField | None = None
-    """`HeartbeatAnswer.relieved_ms_ago` as this broker last received it."""
+    """The last `HeartbeatAnswer.relieved_ms_ago` that this broker received, sent back so a new controller learns it."""
     hanging_transactions: HangingByCause = ()
     full_disks: FullDisks | UnsetType = UNSET
-    """Left out if there are none, and before metadata version 4."""
+    """The broker's full log directories. The field is left out if there are none, and before metadata version 4."""
     queues: QueueTroubles | UnsetType = UNSET
     moved_groups: MovedGroups | UnsetType = UNSET
     set_aside: SetAside = ()
     store: StoreReport | UnsetType = UNSET
     unserved: Unserved | UnsetType = UNSET
     disk_percent: bounds.CountField | UnsetType = UNSET
-    """How much of its fullest disk is used; left out before metadata version 4."""
+    """How many percent of the broker's fullest disk are used. It is left out before metadata version 4."""
     disk_speeds: DiskSpeedList | UnsetType = UNSET
-    """Left out while no disk is slow, and before metadata version 5."""
+    """The sync times of the broker's log directories. Left out while no disk is slow, and before metadata version 5."""
 
 
 NO_REPORT: Final = BrokerReport()
@@ -195,7 +208,10 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     cut_links: Links = ()
     """Pairs of running nodes that do not reach each other, the smaller id first."""
     hanging: Brokers = ()
-    """Connected to the controller without a heartbeat for a session timeout: starting, stopped or stuck processes."""
+    """Brokers that are connected to the controller, but have sent no heartbeat for a session timeout.
+
+    Their processes are starting, stopped or stuck.
+    """
     overwhelmed: Brokers = ()
     """Brokers whose clients wait for `CLIENTS_WAIT_MS` or longer."""
     without_disk: Brokers = ()
@@ -212,14 +228,14 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     ahead: Brokers = ()
     """Brokers whose directories are newer than the metadata, so that the cluster is held (`hold.py`)."""
     keeping: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
-    """What the cluster moves by itself or waits for, and why (`keeper.py`); left out if there is nothing."""
+    """Notes on what the cluster moves by itself or waits for, and why (`keeper.py`). Left out if there are none."""
 
 
 NO_TROUBLES: Final = ClusterTroubles()
 
 
 def is_overwhelmed(report: BrokerReport | None) -> bool:
-    """Whether clients of that broker wait too long."""
+    """Whether the report shows a client request that has waited for `CLIENTS_WAIT_MS` or longer."""
     return report is not None and report.requests_wait_ms >= CLIENTS_WAIT_MS
 
 
@@ -229,7 +245,7 @@ def full_disks_of(source: BrokerReport | ClusterTroubles | None) -> FullDisks:
 
 
 def sum_hanging(parts: Iterable[HangingTransactions]) -> HangingByCause:
-    """One entry for each cause."""
+    """Merge the entries into one for each cause, adding their counts and keeping the first entry's example."""
     sums: dict[str, HangingTransactions] = {}
     for part in parts:
         known = sums.get(part.cause)
@@ -240,9 +256,11 @@ def sum_hanging(parts: Iterable[HangingTransactions]) -> HangingByCause:
 def troubles_of(
     reports: Mapping[int, BrokerReport], *, controller_id: int, silent: Collection[int], without_disk: Iterable[int]
 ) -> ClusterTroubles:
-    """Summarize `reports`, the last one of each broker with a session; `silent` are the brokers without a session.
+    """Summarize the brokers' reports for the whole cluster.
 
-    A broker counts as running if some peer link to it is up: the session of a broker that just stopped is still alive.
+    `reports` has the last report of each broker with a session, and `silent` are the brokers without a session. To find
+    cut links, a broker counts as running only if some peer link to it is up. Its session would not show that, because
+    the session of a broker that has just stopped is still alive.
     """
     linked = reports.get(controller_id, NO_REPORT).linked
     current = {by: report for by, report in reports.items() if by == controller_id or by in linked}

@@ -1,8 +1,9 @@
 """The dynamic broker settings, which can change while brokers run, for one broker or for all (KIP-226).
 
-Most are defaults of topic settings. Those hold for the whole cluster, so that all replicas of a partition agree. The
-others are limits of one broker, or settings that Kafka's tools set and brokers ignore. The defaults that elections
-depend on need metadata version 4, since an older controller would elect by its own file (S3).
+Most of them are defaults of topic settings. These can be set only for the whole cluster, so that all replicas of a
+partition agree. The others are limits of one broker, or settings that Kafka's tools set and brokers ignore. The
+defaults that elections depend on need metadata version 4, because an older controller would elect by the values in its
+own file (S3).
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from metadata.image import Configs, Image
 
 CLUSTER_WIDE: Final = -1
-"""In `Image.broker_configs`: what holds for every broker."""
+"""The broker id under which `Image.broker_configs` has the settings that hold for every broker."""
 
 OF_ELECTIONS: Final = frozenset({"min.insync.replicas", "unclean.leader.election.enable", "flush.messages"})
 OF_REPLICAS: Final = frozenset({"leader.replication.throttled.replicas", "follower.replication.throttled.replicas"})
@@ -49,13 +50,14 @@ LEADER_RATE: Final = "leader.replication.throttled.rate"
 
 @dataclass(frozen=True, slots=True)
 class DynamicSetting:
-    """One dynamic setting; `topic_key` names the topic setting for which it is the default."""
+    """One dynamic broker setting. If it is the default of a topic setting, `topic_key` is that setting's name."""
 
     config: TopicConfig
     topic_key: str | None
     is_of_one_broker: bool
+    """Whether the setting can also be set for a single broker, and not only for the whole cluster."""
     metadata_version: int = FIRST_METADATA_VERSION
-    """From which on it can be set: a node can't describe a setting that it does not know."""
+    """The lowest metadata version that allows the setting, because a node can't describe a setting it does not know."""
 
     @property
     def type(self) -> ConfigType:
@@ -97,7 +99,7 @@ def _ignored(name: str, default: int, documentation: str) -> DynamicSetting:
 
 
 def _without_feature(reason: str, kind: ConfigType, defaults: Mapping[str, str]) -> Iterator[DynamicSetting]:
-    """Settings of what brokers do not have, by name with Kafka's default."""
+    """Yield accepted but ignored settings of a feature that Kraft lacks. `defaults` has Kafka's defaults by name."""
     for name, default in defaults.items():
         config = TopicConfig(
             name=name,
@@ -113,7 +115,7 @@ def _without_feature(reason: str, kind: ConfigType, defaults: Mapping[str, str])
 
 
 def _of_keeping(name: str, kind: ConfigType, default: str, documentation: str, **allowed: Any) -> DynamicSetting:
-    """A setting of `keeping.py`; an empty default depends on how the cluster began."""
+    """Return a cluster-wide setting for `keeping.py`. If `default` is empty, it depends on how the cluster began."""
     config = TopicConfig(name=name, type=kind, default=default, broker_key=name, documentation=documentation, **allowed)
     return DynamicSetting(config, None, is_of_one_broker=False, metadata_version=OPERATIONS_METADATA_VERSION)
 
@@ -233,7 +235,11 @@ DYNAMIC_SETTINGS: Final[Mapping[str, DynamicSetting]] = {setting.config.name: se
 
 
 def find_setting(name: str, *, broker_id: int) -> DynamicSetting:
-    """The setting of that name; raises RefusedError(INVALID_REQUEST | INVALID_CONFIG) if it is not dynamic."""
+    """Return the dynamic setting with this name, for a change at `broker_id`.
+
+    Raises RefusedError(INVALID_REQUEST) if the setting is not dynamic, and RefusedError(INVALID_CONFIG) if it can be
+    set only for the whole cluster and `broker_id` names one broker.
+    """
     setting = DYNAMIC_SETTINGS.get(name)
     if setting is None:
         raise RefusedError(
@@ -251,20 +257,24 @@ def find_setting(name: str, *, broker_id: int) -> DynamicSetting:
 
 
 def validate(name: str, text: str, *, broker_id: int) -> str:
-    """The value in canonical text; raises RefusedError."""
+    """Return the value of a dynamic setting in canonical text. Raises RefusedError for a wrong name or value."""
     config = find_setting(name, broker_id=broker_id).config
     return topic_configs.validate_value(config, whole_rate(text) if name == CLEANER_RATE else text)
 
 
 def whole_rate(text: str) -> str:
-    """Kafka's rate of the cleaner, a double that is 1.8E308 by default, as a whole number; other text is unchanged."""
+    """Convert a value of the cleaner's rate limit from floating-point notation to a whole number.
+
+    Kafka's setting is a double whose default is 1.8E308, so the result is capped at `MAX_INT64`. Text that is not in
+    that notation is returned unchanged.
+    """
     if re.fullmatch(r"[0-9]{1,19}(\.[0-9]{1,19}|(\.[0-9]{1,19})?[eE]\+?[0-9]{1,3})", text.strip()) is None:
         return text
     return str(int(min(float(text), MAX_INT64)))
 
 
 def dynamic_topic_defaults(broker_configs: Mapping[int, Configs]) -> dict[str, str]:
-    """The dynamic defaults of topic settings, by topic key."""
+    """Return the defaults of topic settings that were set at run time, by the name of the topic setting."""
     found = {}
     for name, value in broker_configs.get(CLUSTER_WIDE, {}).items():
         setting = DYNAMIC_SETTINGS.get(name)
@@ -274,12 +284,16 @@ def dynamic_topic_defaults(broker_configs: Mapping[int, Configs]) -> dict[str, s
 
 
 def topic_defaults(stated: Mapping[str, str], broker_configs: Mapping[int, Configs]) -> dict[str, str]:
-    """The defaults of topic settings in force, by topic key: dynamic ones, else those `stated` in a node's file."""
+    """Return the brokers' defaults of topic settings. Dynamic values override those `stated` in a node's file."""
     return {**stated, **dynamic_topic_defaults(broker_configs)}
 
 
 def throttle_bytes_per_s(image: Image, broker_id: int) -> int | None:
-    """How fast this broker may fetch for replicas that are being added to it; None: no limit."""
+    """Return how fast this broker may fetch for replicas that are being added to it, or None if there is no limit.
+
+    The lower of the cluster's throttle and `follower.replication.throttled.rate` applies. If neither is set, the broker
+    is throttled only while it receives an automatic move.
+    """
     own = image.broker_configs.get(broker_id, {}).get(FOLLOWER_RATE)
     rate = image.broker_configs.get(CLUSTER_WIDE, {}).get(FOLLOWER_RATE) if own is None else own
     limits = [limit for limit in (image.replication_throttle_bytes_per_s, rate) if limit is not None]

@@ -45,7 +45,7 @@ class MalformedMetadataError(ValueError):
 
 
 class LaterVersionError(MalformedMetadataError):
-    """The snapshot is of a metadata version that this release does not know."""
+    """The snapshot has a later metadata version than this release knows."""
 
     def __init__(self, version: int) -> None:
         super().__init__(
@@ -55,7 +55,7 @@ class LaterVersionError(MalformedMetadataError):
 
 
 class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The image without its derived indexes."""
+    """The image as a snapshot stores it, without the indexes of topic names, which are built again on loading."""
 
     cluster_id: bounds.ClusterIdField
     cluster_metadata_version: bounds.VersionField
@@ -67,19 +67,19 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     replication_throttle_bytes_per_s: bounds.BytesPerSecondField | None
     broker_configs: dict[bounds.OptionalBrokerIdField, Configs] = {}
     group_configs: dict[bounds.GroupIdField, Configs] | UnsetType = UNSET
-    """Left out while no group has settings, which is so before metadata version 4."""
+    """The groups' settings. The field is left out while no group has any, as always before metadata version 4."""
     access: StoredAccess | UnsetType = UNSET
-    """Left out before metadata version 2, since older nodes refuse a snapshot with unknown fields."""
+    """Users, ACLs and quotas. Left out before metadata version 2, because older nodes refuse unknown fields."""
     transaction_version: bounds.VersionField | UnsetType = UNSET
-    """Left out before metadata version 3."""
+    """The level of `transaction.version`. The field is left out before metadata version 3."""
     timelines: Timelines | UnsetType = UNSET
     quorum_id: UUID | UnsetType = UNSET
     remote: RemoteState | UnsetType = UNSET
     first_voters_count: bounds.CountField | UnsetType = UNSET
-    """These are left out before metadata version 4."""
+    """The fields from `timelines` to here are left out before metadata version 4."""
     losses: tuple[Loss, ...] | UnsetType = UNSET
     session_timeout_ms: bounds.MillisecondsField | UnsetType = UNSET
-    """These are left out before metadata version 5."""
+    """This field and `losses` are left out before metadata version 5."""
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
@@ -93,16 +93,18 @@ _snapshot_items: dict[str, msgspec.msgpack.Decoder[Any]] = {
     "topics": msgspec.msgpack.Decoder(Topic),
     "brokers": msgspec.msgpack.Decoder(Broker),
 }
-"""Fields that are decoded item by item."""
+"""The decoders for the items of those snapshot fields that are decoded one item at a time."""
 
 
 def encode_proposal(proposal: Proposal) -> bytes:
-    """Encode a log entry; raises RefusedError(POLICY_VIOLATION) if it exceeds `MAX_COMMAND_BYTES`.
+    """Encode a proposal as a log entry. Raises RefusedError(POLICY_VIOLATION) if it exceeds `MAX_COMMAND_BYTES`.
 
-    Also refuses a value out of bounds (INVALID_REQUEST): no node could read the entry, and all would stop.
+    Raises RefusedError(INVALID_REQUEST) for a value out of bounds, because no node could read such an entry, and all
+    nodes would stop.
     """
     try:
         data = _encode(proposal)
+        # Only decoding checks the bounds of the fields.
         decode_proposal(data)
     except (MalformedMetadataError, UnicodeEncodeError) as error:
         raise RefusedError(ErrorCode.INVALID_REQUEST, f"a value that the cluster cannot store: {error}") from None
@@ -233,7 +235,8 @@ def _decode_snapshot_body(body: memoryview) -> _Snapshot:
                 values[name] = tuple(items(name))
             else:
                 values[name] = _decode_value(_snapshot_fields[name], following(), f"snapshot: {name}")
-            # The version stands before the topics and brokers, whose new fields would be refused without the reason.
+            # The version comes before the topics and brokers. It is checked at once, because their new fields would
+            # otherwise be refused with an error that does not name the real cause.
             if name == "cluster_metadata_version" and values[name] > LATEST_METADATA_VERSION:
                 raise LaterVersionError(values[name])
         parts = _Snapshot(**values)

@@ -45,14 +45,14 @@ class _Command(Struct, frozen=True, kw_only=True, tag=True, tag_field="command",
     """Base of the commands: the field `command` holds the class name."""
 
     METADATA_VERSION: ClassVar[int] = FIRST_METADATA_VERSION
-    """The lowest metadata version that allows the command: with a lower one some node might not know it."""
+    """The lowest metadata version that allows the command. At a lower version, some node might not know the command."""
 
 
 class RegisterBroker(_Command, frozen=True, kw_only=True):
-    """Register an incarnation of a broker, fenced; the index of this entry becomes its broker epoch.
+    """Register one process (incarnation) of a broker. It starts fenced, and this entry's index is its broker epoch.
 
-    Precondition: the broker is registered under `expected_broker_epoch` (-1: not registered). If this incarnation is
-    registered already, nothing changes.
+    Precondition: the broker is registered under `expected_broker_epoch`, or not at all if that is -1. If this
+    incarnation is registered already, nothing changes.
     """
 
     broker_id: bounds.BrokerIdField
@@ -81,18 +81,18 @@ class FenceBroker(_Command, frozen=True, kw_only=True):
     broker_id: bounds.BrokerIdField
     broker_epoch: bounds.EpochField
     is_early: bool | UnsetType = UNSET
-    """From metadata version 5 on: the broker seems dead, and its session has not ended yet."""
+    """Whether the broker is fenced because it seems dead, before its session has ended. From metadata version 5 on."""
 
 
 class UnfenceBroker(_Command, frozen=True, kw_only=True):
-    """Take a broker into service. Precondition: it has this epoch and is in no in-sync replicas (S10)."""
+    """Take a broker into service. Precondition: it has this epoch, and no partition lists it as in sync (S10)."""
 
     broker_id: bounds.BrokerIdField
     broker_epoch: bounds.EpochField
 
 
 class BeginControlledShutdown(_Command, frozen=True, kw_only=True):
-    """Move leaderships off a broker that wants to stop. Precondition: it has this epoch."""
+    """Mark a broker as stopping, so that elections move its leaderships away. Precondition: it has this epoch."""
 
     broker_id: bounds.BrokerIdField
     broker_epoch: bounds.EpochField
@@ -117,7 +117,7 @@ class CreateTopic(_Command, frozen=True, kw_only=True):
     assignments: Assignments
     configs: Configs
     grows: bool | UnsetType = UNSET
-    """Only from metadata version 4 on."""
+    """Whether the topic gets more replicas as the cluster grows. From metadata version 4 on."""
 
 
 class DeleteTopic(_Command, frozen=True, kw_only=True):
@@ -127,10 +127,11 @@ class DeleteTopic(_Command, frozen=True, kw_only=True):
 
 
 class AlterTopicConfigs(_Command, frozen=True, kw_only=True):
-    """Set and delete single configs. Precondition: the topic exists.
+    """Set and delete single configs of a topic. Precondition: the topic exists.
 
-    `min_in_sync_replicas` is the new value in force, None if it does not change. Partitions with enough in-sync
-    replicas for it advance their high watermark without the eligible leader replicas, so those are removed (S3).
+    `min_in_sync_replicas` is the new minimum in force, or None if the minimum does not change. A partition that has
+    enough in-sync replicas for the new minimum loses its eligible leader replicas, because its high watermark will
+    advance without them (S3).
     """
 
     topic_id: UUID
@@ -159,15 +160,19 @@ class Placement(Struct, frozen=True, kw_only=True, array_like=True, gc=False, fo
 class PartitionChange(Struct, frozen=True, kw_only=True, array_like=True, gc=False, forbid_unknown_fields=True):
     """The next state of one partition, valid only for the state that it was computed from (compare-and-set, S9).
 
-    Preconditions: the partition has the expected epochs; the leader, if any, is in service under `leader_broker_epoch`
-    and was in sync or eligible, unless the election is `unclean`; a broker that joins the in-sync replicas is in
-    service under its epoch in `joining_broker_epochs` (KIP-903).
+    Preconditions:
+
+    - The partition has the expected epochs.
+    - The leader, if any, is in service under `leader_broker_epoch`. It was in sync or eligible, unless the election is
+      `unclean`.
+    - A broker that joins the in-sync replicas is in service under its epoch in `joining_broker_epochs` (KIP-903).
 
     Every change raises the partition epoch. The leader epoch rises if the leader or its broker epoch changes, a replica
-    is removed, or `ends_leader_epoch` is set (S4). Without a `placement` the replicas stay.
+    is removed, or `ends_leader_epoch` is set (S4). Without a `placement` the replicas stay the same.
 
-    `ends_leader_epoch`: a running broker lost the replica's data. Its earlier fetches may arrive after this change and
-    must not advance the high watermark (S3, S8); they carry the ended leader epoch and are refused (S7).
+    `ends_leader_epoch` is set when a running broker has lost a replica's data. That broker's earlier fetches may arrive
+    after this change, and must not advance the high watermark (S3, S8). They carry the old leader epoch, so the leader
+    refuses them (S7).
     """
 
     topic_id: UUID
@@ -186,11 +191,13 @@ class PartitionChange(Struct, frozen=True, kw_only=True, array_like=True, gc=Fal
 
 
 class ChangePartitions(_Command, frozen=True, kw_only=True):
-    """Change leaders, in-sync replicas and placements. Each change is applied or refused separately.
+    """Change the leaders, in-sync replicas and placements of partitions. Each change is applied or refused separately.
 
-    `refused` holds the refusals that the controller made itself, for the answer. A given throttle becomes the cluster's
-    if any partition changes. `automatic`: the cluster itself starts or cancels these moves; from metadata version 4 on.
-    `is_cut`: the logs of these partitions have become shorter; from metadata version 5 on (G4).
+    `refused` has the refusals that the controller has made itself, so that the answer includes them. If a throttle is
+    given and any partition changes, it becomes the cluster's throttle.
+
+    `automatic` gives the cause if the cluster itself starts or cancels these moves (from metadata version 4 on).
+    `is_cut` says that the logs of these partitions have become shorter (G4, from metadata version 5 on).
     """
 
     cause: Annotated[str, Meta(max_length=128)]
@@ -202,7 +209,10 @@ class ChangePartitions(_Command, frozen=True, kw_only=True):
 
 
 class MarkBroker(_Command, frozen=True, kw_only=True):
-    """Set a broker's mark, or remove it. Nothing changes if `expected` is given and the broker has another mark."""
+    """Set a broker's `BrokerMark`, or remove it with None.
+
+    Nothing changes if `expected` is given and is not the mark.
+    """
 
     METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
     broker_id: bounds.BrokerIdField
@@ -211,9 +221,9 @@ class MarkBroker(_Command, frozen=True, kw_only=True):
 
 
 class EndGrowth(_Command, frozen=True, kw_only=True):
-    """Take the mark off a growing topic. `minimum` becomes its `min.insync.replicas`, unless it has one.
+    """End the growth of a topic that grows with the cluster. Precondition: every partition has three replicas.
 
-    Precondition: every partition has three replicas.
+    `minimum`, if given, becomes the topic's `min.insync.replicas`, unless the topic has a value of its own.
     """
 
     METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
@@ -222,7 +232,10 @@ class EndGrowth(_Command, frozen=True, kw_only=True):
 
 
 class ForgetLosses(_Command, frozen=True, kw_only=True):
-    """End the notices of the losses up to this entry of the log. A later loss of the same cause keeps its notice."""
+    """Remove every `Loss` up to the log index `last_index` from the image, so that health stops reporting it.
+
+    A loss stays if a later event of the same cause has renewed it.
+    """
 
     METADATA_VERSION: ClassVar[int] = SAFEGUARDS_METADATA_VERSION
     last_index: bounds.LogIndexField
@@ -242,11 +255,12 @@ class SetReplicationThrottle(_Command, frozen=True, kw_only=True):
 
 
 class AlterBrokerConfigs(_Command, frozen=True, kw_only=True):
-    """Set and delete dynamic settings of one broker, or of all (-1).
+    """Set and delete dynamic settings of one broker, or of all brokers if `broker_id` is -1.
 
     Precondition: the broker is registered and ends up with at most `MAX_CONFIGS` settings.
 
-    `min_in_sync_replicas` is the new default in force, as in `AlterTopicConfigs`; only from metadata version 4 on.
+    `min_in_sync_replicas` is given if the default of `min.insync.replicas` changes (from metadata version 4 on). It
+    acts as in `AlterTopicConfigs`, on all topics without a minimum of their own.
     """
 
     broker_id: bounds.OptionalBrokerIdField
@@ -256,7 +270,7 @@ class AlterBrokerConfigs(_Command, frozen=True, kw_only=True):
 
 
 class AlterGroupConfigs(_Command, frozen=True, kw_only=True):
-    """Set and delete settings of a group. Precondition: at most `group_configs.GROUPS_MAX` groups then have any."""
+    """Set and delete settings of a group. Precondition: no more than `GROUPS_MAX` groups have settings afterwards."""
 
     METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
     group_id: bounds.GroupIdField
@@ -265,11 +279,13 @@ class AlterGroupConfigs(_Command, frozen=True, kw_only=True):
 
 
 class SetMetadataVersion(_Command, frozen=True, kw_only=True):
-    """Raise the cluster's metadata version. Precondition: it is `expected_version`; all brokers support `version`.
+    """Raise the cluster's metadata version to `version`.
 
-    `secret` becomes the cluster's secret (`AccessState`), unless it has one. The first version has none, and its nodes
-    refuse a command with this field. `first_voters_count` and `session_timeout_ms` are given for a new cluster only
-    (`Image`), and the latter from version 5 on.
+    Preconditions: the cluster is at `expected_version`, and all brokers support `version`.
+
+    `secret` becomes the cluster's secret (`AccessState`), unless the cluster has one. It is left out for version 1,
+    whose nodes refuse a command with this field. `first_voters_count` and `session_timeout_ms` (see `Image`) are given
+    only for a new cluster, and `session_timeout_ms` only from version 5 on.
     """
 
     METADATA_VERSION: ClassVar[int] = 0
@@ -280,21 +296,24 @@ class SetMetadataVersion(_Command, frozen=True, kw_only=True):
     session_timeout_ms: bounds.MillisecondsField | UnsetType = UNSET
 
     def __repr__(self) -> str:
-        """Without the secret."""
+        """Describe the command without its secret."""
         return f"SetMetadataVersion(expected_version={self.expected_version}, version={self.version})"
 
 
 class ChangeRemote(_Command, frozen=True, kw_only=True):
-    """Change what the image says about the cluster's store."""
+    """Change the image's state of tiered storage (`RemoteState`)."""
 
     METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
     change: RemoteChange
 
 
 class AlterUser(_Command, frozen=True, kw_only=True):
-    """Change the credentials of a user, who is deleted with the last one. `replaces`: those not named are deleted.
+    """Set or delete a user's credentials. A user who is left without any credential is deleted.
 
-    Preconditions: the user exists if `exists`, or does not (None: either); a credential that is deleted exists.
+    With `replaces`, the credentials that the command does not name are deleted.
+
+    Preconditions: the user exists if `exists` is True, and does not exist if it is False. A credential that the command
+    deletes by name exists.
     """
 
     METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
@@ -305,7 +324,7 @@ class AlterUser(_Command, frozen=True, kw_only=True):
 
 
 class AlterAcls(_Command, frozen=True, kw_only=True):
-    """Add and remove ACLs; those that exist already, or no longer, do not matter."""
+    """Add and remove ACLs. It is no error to add an ACL that exists, or to remove an ACL that does not."""
 
     METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     added: Annotated[tuple[Acl, ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)] = ()
@@ -313,14 +332,14 @@ class AlterAcls(_Command, frozen=True, kw_only=True):
 
 
 class AlterClientQuotas(_Command, frozen=True, kw_only=True):
-    """Change single limits of some entities; one without any has no quota of its own."""
+    """Set or remove single limits of some quota entities. An entity that is left without any limit is removed."""
 
     METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     quotas: Annotated[tuple[tuple[QuotaEntity, QuotaChanges], ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)]
 
 
 class SetAccessControl(_Command, frozen=True, kw_only=True):
-    """Switch the application of ACLs on or off."""
+    """Set whether nodes enforce the ACLs, only log what they would refuse, or ignore the ACLs."""
 
     METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     control: AccessControl
@@ -334,26 +353,28 @@ class SetTransactionVersion(_Command, frozen=True, kw_only=True):
 
 
 class BeginTimeline(_Command, frozen=True, kw_only=True):
-    """The first command of each controller (see `image.Timeline`)."""
+    """Begin a new timeline (see `image.Timeline`). It is the first command of each new controller."""
 
     METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
     timeline_id: UUID
 
 
 class RecoveredTopic(Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
-    """The replicas and the eligible leader replicas of each partition of a topic."""
+    """For each partition of a topic, the replicas and the eligible leader replicas that a recovery gives it."""
 
     topic_id: UUID
     partitions: Annotated[tuple[tuple[BrokerIds, BrokerIds], ...], Meta(max_length=bounds.MAX_PARTITIONS_PER_TOPIC)]
 
 
 class Recover(_Command, frozen=True, kw_only=True):
-    """One part of `kraft quorum recover` (see `recovery_plan.py`).
+    """One of the commands that together carry out `kraft quorum recover` (see `recovery_plan.py`).
 
-    It ends the registration of every broker, and only after the one that `is_last` may they register again. `brokers`
-    are added or updated. The partitions of `topics` lose their leaders, and their epochs rise by `epoch_step`.
+    Each of them ends the registrations of all brokers, which may register again only after the command with `is_last`.
+    `brokers` are added or updated. The partitions of `topics` lose their leaders, and their epochs rise by
+    `epoch_step`.
 
-    Every metadata version allows it: it is proposed only if all running nodes know it, and a snapshot replaces it.
+    Every metadata version allows this command, because it is proposed only if all running nodes know it, and a snapshot
+    then replaces it in the log.
     """
 
     brokers: Annotated[tuple[RegisterBroker, ...], Meta(max_length=bounds.MAX_CHANGES_PER_COMMAND)] = ()
@@ -394,7 +415,10 @@ Command: TypeAlias = (
 
 
 class Proposal(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One log entry. The controller's own proposals have no command id: their preconditions make a retry harmless."""
+    """One entry of the metadata log: a command, and the id by which a repetition of it is recognised.
+
+    The controller's own proposals have no id, because their preconditions make a repetition harmless.
+    """
 
     command: Command
     command_id: CommandId | None = None

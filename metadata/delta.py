@@ -16,7 +16,10 @@ Indexes = frozenset[int]
 
 
 class Delta(Struct, frozen=True, kw_only=True):
-    """Changes by kind. `changed_partitions` includes those of created topics, not those of deleted topics."""
+    """What has changed between two images, by kind.
+
+    `changed_partitions` includes the partitions of created topics, but not those of deleted topics.
+    """
 
     created_topics: frozenset[UUID] = frozenset()
     deleted_topics: Mapping[UUID, Topic] = {}
@@ -26,8 +29,10 @@ class Delta(Struct, frozen=True, kw_only=True):
     changed_configs: frozenset[UUID] = frozenset()
     """Existing topics whose configs changed."""
     changed_brokers: frozenset[int] = frozenset()
-    """Brokers that were registered, fenced, unfenced, stopped or unregistered. A partition's leader may have lost its
-    leadership by that: see `Image.leader_of`."""
+    """Brokers that were registered, fenced, unfenced or unregistered, or have begun to stop.
+
+    Such a change can end a leadership without any change of the partition itself (see `Image.leader_of`).
+    """
     changed_group_configs: frozenset[str] = frozenset()
     """Groups whose settings changed."""
     metadata_version_changed: bool = False
@@ -49,7 +54,10 @@ class Delta(Struct, frozen=True, kw_only=True):
                 yield topic_id, partition
 
     def merge(self, later: "Delta") -> "Delta":
-        """Merge with a later delta. A topic that was created and deleted between them is left out."""
+        """Return one delta for this delta and the `later` one.
+
+        A topic that was created and deleted again is left out.
+        """
         gone = later.deleted_topics.keys()
         partitions = {t: indexes for t, indexes in self.changed_partitions.items() if t not in gone}
         for topic_id, indexes in later.changed_partitions.items():
@@ -73,7 +81,7 @@ class Delta(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def between(cls, before: Image, after: Image) -> "Delta":
-        """The exact difference of two images, for a reader that restored a snapshot; compares all topics."""
+        """Compute the exact difference of two images by comparing all topics, as is needed after loading a snapshot."""
         created = frozenset(after.topics.keys() - before.topics.keys())
         both = [(before.topics[t], topic) for t, topic in after.topics.items() if t not in created]
         partitions = {t: _all_indexes(after.topics[t]) for t in created}

@@ -1,11 +1,11 @@
-"""What a log directory can prove about its place in the cluster's history, and the controller's verdict on it (S22).
+"""What a log directory can prove about its place in the cluster's history, and the verdict on that proof (pure, S22).
 
-A directory keeps its id when it is put back from a backup, and so does the metadata. So each directory stores the
-registrations that it took part in, and the last metadata that its broker has seen. An index alone does not identify
-that metadata, since a restored quorum uses the same indexes again: the position names its timeline too. Before metadata
-version 4 there are no timelines, and only registrations and indexes are compared.
+A log directory keeps its id when it is put back from a backup, and so does the metadata. So each directory stores a
+*proof*: the registrations that it took part in, and the position of the last metadata that its broker has seen.
 
-Pure.
+An index alone does not identify that metadata, because a restored quorum uses the same indexes again. The position
+therefore names its timeline too. Before metadata version 4 there are no timelines, and only registrations and indexes
+are compared.
 """
 
 from collections.abc import Sequence
@@ -19,38 +19,50 @@ from metadata.image import OPERATIONS_METADATA_VERSION, TIMELINES_MAX, Broker, I
 from metadata.verdicts import Verdict
 
 RECOVERING_INCARNATION: Final = UUID(int=1 << 127)
-"""The incarnation of every broker during `kraft quorum recover`: an interrupted one leaves the cluster held."""
+"""The incarnation id of every broker during `kraft quorum recover`. If that is interrupted, the cluster stays held."""
 RECOVERED_INCARNATION: Final = UUID(int=0)
 """The incarnation of every broker after `kraft quorum recover`, until it registers again."""
 INCARNATIONS_MAX: Final = 16
 
 
 class Position(Struct, frozen=True, kw_only=True, array_like=True):
-    """An image, by its last command."""
+    """Identifies an image in the cluster's history, by the index and the timeline of its last command."""
 
     index: bounds.LogIndexField = 0
     timeline_id: UUID | None = None
     next_producer_id: bounds.ProducerIdField = 0
     first_timeline_id: UUID | None = None
-    """The timeline with which the cluster began; None if it had metadata before that, or has forgotten it."""
+    """The timeline with which the cluster began, which distinguishes quorums that were formed separately.
+
+    It is None if the cluster had metadata before its first timeline, or has forgotten that timeline.
+    """
 
 
 class DirectoryProof(Struct, frozen=True, kw_only=True, array_like=True):
-    """The content of a log directory's file `registration`. Add fields at the end only."""
+    """What a log directory stores, in its file `registration`, about how recent it is.
+
+    The proof is stored as an array, so add fields only at the end.
+    """
 
     incarnation_ids: Annotated[tuple[UUID, ...], Meta(max_length=INCARNATIONS_MAX)] = ()
-    """The last registration known to be committed, if any, and all later starts: one of them may have registered."""
+    """The id of the last start whose registration is known to be committed, if any, and the ids of all later starts.
+
+    A later start is listed because it may have been registered without learning of it.
+    """
     broker_epoch: bounds.EpochField = -1
-    """Of that registration."""
+    """The broker epoch of the last registration that is known to be committed, or -1."""
     position: Position = Position()
     verdict: Verdict = Verdict.FITS
-    """A verdict whose consequences the broker has not finished; it outlasts the registration."""
+    """The controller's verdict, kept until the broker has finished acting on it, even beyond the registration."""
     is_given_up: bool = False
-    """The node has given up the quorum of these logs (V14), and sets them aside when it opens the directory again."""
+    """Whether the node has given up the quorum that these logs belong to (V14).
+
+    If so, the node sets the logs aside when it next opens the directory.
+    """
 
 
 def position_of(image: Image) -> Position:
-    """The position that a directory stores while its broker acts on this image."""
+    """Return the position that a log directory stores while its broker acts on this image."""
     timeline_id = image.timelines[-1].timeline_id if image.timelines else None
     return Position(
         index=image.applied_index,
@@ -61,21 +73,25 @@ def position_of(image: Image) -> Position:
 
 
 def _first_timeline_id(image: Image) -> UUID | None:
+    """Return the id of the image's first timeline, or None if the list is empty, or full and may have dropped it."""
     return image.timelines[0].timeline_id if 0 < len(image.timelines) < TIMELINES_MAX else None
 
 
 def is_of_another_quorum(image: Image, broker: Broker, directory_id: UUID, proof: DirectoryProof) -> bool:
     """Whether the directory proves that it comes from a quorum that was formed separately (V14).
 
-    Such a directory says nothing about the age of this metadata, so it must not hold the cluster. An unknown timeline
-    alone is no such proof: it is also what metadata from a backup sees in every directory that is newer.
+    Such a directory says nothing about the age of this metadata, so it must not put the cluster on hold. An unknown
+    timeline alone is no such proof, because metadata from a backup finds one in every newer directory too.
     """
     first_ids = {proof.position.first_timeline_id, _first_timeline_id(image)}
     return None not in first_ids and len(first_ids) == 2 and directory_id not in broker.directory_ids
 
 
 def has_passed(image: Image, position: Position) -> bool:
-    """Whether the position is in the image's history. One that is older than all remembered timelines counts as so."""
+    """Whether `image` is at or after `position`, in the same history.
+
+    If the image has dropped old timelines, a position from before all remembered timelines counts as passed.
+    """
     timeline_ids = [None, *(timeline.timeline_id for timeline in image.timelines)]
     last_indexes = [*(timeline.after_index for timeline in image.timelines), image.applied_index]
     if position.timeline_id in timeline_ids:
@@ -84,12 +100,15 @@ def has_passed(image: Image, position: Position) -> bool:
 
 
 def is_ended_by_recovery(broker: Broker) -> bool:
-    """Whether a recovery has ended this registration."""
+    """Whether `kraft quorum recover` has ended the broker's registration, and the broker has not registered again."""
     return broker.incarnation_id in (RECOVERING_INCARNATION, RECOVERED_INCARNATION)
 
 
 def judge(image: Image, broker: Broker, directory_id: UUID, proof: DirectoryProof) -> Verdict:
-    """The verdict on one directory of a starting broker. AHEAD is right only for the latest committed image."""
+    """Return the verdict on one log directory of a starting broker.
+
+    Trust the verdict AHEAD only if `image` is the latest committed image, because any older image may seem behind.
+    """
     if is_ended_by_recovery(broker):
         return Verdict.RECOVERED if broker.incarnation_id == RECOVERED_INCARNATION else Verdict.AHEAD
     if not has_passed(image, proof.position) or broker.epoch < proof.broker_epoch:
@@ -98,6 +117,8 @@ def judge(image: Image, broker: Broker, directory_id: UUID, proof: DirectoryProo
         return Verdict.FITS
     if broker.epoch == proof.broker_epoch:
         return Verdict.AHEAD  # another history has given this epoch to another start
+    # The last registration had this directory and ran a release that writes proofs. The proof lacks that registration,
+    # so the directory is an older copy.
     if directory_id in broker.directory_ids and broker.metadata_version_max >= OPERATIONS_METADATA_VERSION:
         return Verdict.STALE
     # A timeline that the image has forgotten looks like one of another quorum.
@@ -106,10 +127,10 @@ def judge(image: Image, broker: Broker, directory_id: UUID, proof: DirectoryProo
 
 
 def is_of_removed_broker(image: Image, proofs: Sequence[DirectoryProof]) -> bool:
-    """Whether the directories of a broker that the image lacks prove that this cluster has removed it.
+    """Whether the proofs of a broker that the image lacks show that this cluster has removed the broker.
 
-    They do if the image descends from the metadata that they last saw. Metadata that is new, or older than they are,
-    lacks the broker too, but then the records in them may be the only ones.
+    They do if the image descends from the metadata that the directories last saw. A new cluster, or metadata that is
+    older than the directories, lacks the broker too, but then the directories may have the only copy of their records.
     """
     timeline_ids = {timeline.timeline_id for timeline in image.timelines}
     is_known = any(proof.position.timeline_id in timeline_ids for proof in proofs)

@@ -1,8 +1,10 @@
 """The settings of groups: Kafka's names, our bounds, and their validation.
 
-A group id has its settings whether the group exists or not, so they can be set before its first member comes, and they
-outlast its deletion. The value in force is the group's own, else a share group's preset, else that of the node's
-setting `broker_key`, else the default. Invariant: `validate` returns canonical text that readers parse without checks.
+Settings belong to a group id whether the group exists or not. So they can be set before the first member joins, and
+they outlast the group's deletion. The value in force is the group's own value, else a share group's preset, else the
+node's setting that `broker_key` names, else the default.
+
+Invariant: `validate` returns canonical text that readers parse without checks.
 """
 
 import re
@@ -15,9 +17,9 @@ from metadata.topic_configs import ConfigType, TopicConfig, unknown_config, vali
 from wire.errors import ErrorCode, RefusedError
 
 GROUPS_MAX: Final = 100_000
-"""How many groups may have settings, since every node keeps them in memory."""
+"""How many groups may have settings. There is a limit because every node keeps the settings in memory."""
 TIME_MS_MIN: Final = 100
-"""Kafka's lower bounds are many seconds, which tests of applications would have to wait for."""
+"""The lowest value of a timeout or interval. It is far below Kafka's, so that tests of applications need not wait."""
 
 CONSUMER_SESSION_TIMEOUT: Final = "consumer.session.timeout.ms"
 CONSUMER_HEARTBEAT_INTERVAL: Final = "consumer.heartbeat.interval.ms"
@@ -38,13 +40,13 @@ DEAD_LETTER_PREFIX: Final = "dlq."
 SHARE_DELIVERIES_MAX: Final = 32_767
 SHARE_UNFINISHED_MAX: Final = 10_000
 WAIT_MS_MAX: Final = 12 * 3_600_000
-"""The longest lock, and the longest delay."""
+"""The longest time for which a share group locks a record, or delays its next delivery."""
 DELAYS_MAX: Final = 100
 _TOPIC_NAME: Final = r"[a-zA-Z0-9._-]{1,249}"
 _DURATION: Final = (
     r"(?i)P(?=.)(?:([0-9]{1,5})D)?(?:T(?=.)(?:([0-9]{1,7})H)?(?:([0-9]{1,9})M)?(?:([0-9]{1,11}(?:\.[0-9]{0,9})?)S)?)?"
 )
-"""ISO 8601, as Java reads it."""
+"""The pattern of an ISO 8601 duration, such as `PT1H`, as Java reads it."""
 
 
 def _number(name: str, default: int, bounds: tuple[int, int], documentation: str) -> TopicConfig:
@@ -119,11 +121,11 @@ _CONFIGS: Final = (
 # fmt: on
 
 GROUP_CONFIGS: Final[Mapping[str, TopicConfig]] = {config.name: config for config in _CONFIGS}
-"""By name, in alphabetical order."""
+"""All settings of groups by name, in alphabetical order."""
 
 
 def find_config(name: str) -> TopicConfig:
-    """The setting by name; raises RefusedError(INVALID_CONFIG) that suggests a similar name."""
+    """Return the group setting with this name. Raises RefusedError(INVALID_CONFIG), which suggests a similar name."""
     config = GROUP_CONFIGS.get(name)
     if config is None:
         raise unknown_config(name, GROUP_CONFIGS)
@@ -154,11 +156,11 @@ def validate(name: str, text: str) -> str:
 
 
 def topic_to_write(group_id: str, own: Mapping[str, str], name: str, text: str | None) -> str | None:
-    """Return the topic on which a client needs WRITE to give a setting this value; None if it needs no such right.
+    """Return the topic on which a client needs WRITE in order to give a group's setting this value, or None.
 
-    Brokers write dead letters without a client, so the right is checked when their topic is named. `dlq.GROUP`
-    needs none, because it belongs to the group. Nor does the topic that the group has already (`own` are its settings),
-    because tools send all settings again to change one.
+    Brokers write dead letters without a client, so the right is checked when a client names the topic of dead letters.
+    `dlq.GROUP` needs no right, because it belongs to the group. Nor does the topic that the group has already in its
+    settings (`own`), because tools send all settings again to change one.
     """
     if name != DEAD_LETTER_TOPIC or text is None:
         return None
@@ -167,7 +169,10 @@ def topic_to_write(group_id: str, own: Mapping[str, str], name: str, text: str |
 
 
 def parse_start(value: str) -> int | None:
-    """The age of the records with which a share group starts: 0 for `latest`, None for `earliest`."""
+    """Convert a value of `share.auto.offset.reset` to how many milliseconds back a share group starts.
+
+    Return 0 for `latest`, and None for `earliest`.
+    """
     return 0 if value == "latest" else _duration_ms(value)
 
 

@@ -29,9 +29,12 @@ SAFEGUARDS_METADATA_VERSION = 5
 LATEST_METADATA_VERSION = 5
 LATEST_TRANSACTION_VERSION = 2
 SESSION_TIMEOUT_MS = 3_000
-"""For a cluster that this release forms. It spans six heartbeats, and the election of a controller."""
+"""The default session timeout of a cluster that this release forms. It spans six heartbeats and a quorum election."""
 EARLIER_SESSION_TIMEOUT_MS = 6_000
-"""For a cluster that an earlier release has formed: an upgrade must not make it fence nodes that it did not fence."""
+"""The default session timeout of a cluster that an earlier release has formed.
+
+Such a cluster keeps its longer timeout, so that an upgrade does not make it fence nodes that it did not fence before.
+"""
 TIMELINES_MAX = 1_000
 EPOCH_STEP = 10**6
 """A recovery from older metadata raises the epochs of every partition by at least this."""
@@ -42,9 +45,14 @@ Configs = Annotated[Mapping[bounds.ConfigNameField, bounds.ConfigValueField], Me
 
 
 BrokerMark = Literal["new", "drained", "lost"]
-"""`new`: it joined a cluster that had topics, and has not got its share of their replicas. `drained`: an operator
-empties it. `lost`: a recovery of the quorum went on without it."""
+"""A note on a broker that guides the cluster's automatic moves of replicas and voters.
+
+- `new`: the broker has joined a cluster that had topics, and has not got its share of their replicas yet.
+- `drained`: an operator is emptying the broker.
+- `lost`: a recovery of the quorum has gone on without the broker.
+"""
 MoveCause = Literal["repair", "growth", "balance", "cancel"]
+"""Why the cluster starts or cancels a reassignment by itself (`metadata/deciding/replica_repair.py`)."""
 
 
 class Endpoint(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -74,17 +82,22 @@ class Broker(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     fenced: bool = True
     in_controlled_shutdown: bool = False
     clean_shutdown: bool = True
-    """False while fenced after an unclean stop: topics with relaxed flush settings may lack records (S10)."""
+    """False from the broker's registration after a crash until it is unfenced.
+
+    After a crash, the broker's replicas of topics with relaxed flush settings may lack committed records (S10).
+    """
     lost_directory_ids: DirectoryIds = ()
-    """Directories that an earlier registration had and the current one lacks. The broker must report the replicas in
-    them (`LostReplicasRequest`) before it is unfenced."""
+    """The log directories that an earlier registration had and the current registration lacks.
+
+    The broker must report the replicas that were in them (`LostReplicasRequest`) before it is unfenced.
+    """
     lost_everything: bool = False
     """The broker lost all directories of an earlier registration, so none of its replicas is in sync or eligible."""
     metadata_version_max: bounds.VersionField = LATEST_METADATA_VERSION
     mark: BrokerMark | UnsetType = UNSET
-    """From metadata version 4 on, and after a recovery."""
+    """Whether the broker is new, drained or lost. It is set only from metadata version 4 on, or by a recovery."""
     is_fenced_early: bool | UnsetType = UNSET
-    """From metadata version 5 on: it was fenced because it seemed dead, before its session had ended (S24)."""
+    """Whether the broker was fenced because it seemed dead, before its session ended (S24, from metadata version 5)."""
 
     @property
     def in_service(self) -> bool:
@@ -95,8 +108,8 @@ class Broker(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 class Partition(Struct, frozen=True, kw_only=True, array_like=True, gc=False, forbid_unknown_fields=True):
     """One partition's replicas and leader. `leader_broker_epoch` is the leader's broker epoch at its election.
 
-    During a reassignment (KIP-455) `replicas` holds the target's replicas, then those to remove; `original_replicas`
-    holds the replicas from before, in their order, so that the reassignment can be cancelled.
+    During a reassignment (KIP-455), `replicas` has the target's replicas first, and then the replicas to remove.
+    `original_replicas` has the earlier replicas in their order, so that the reassignment can be cancelled.
     """
 
     replicas: BrokerIds
@@ -118,7 +131,7 @@ class Partition(Struct, frozen=True, kw_only=True, array_like=True, gc=False, fo
 
     @property
     def is_under_replicated(self) -> bool:
-        """Whether a replica is out of sync; those being added do not count."""
+        """Whether a replica is out of sync. Replicas that a reassignment is adding do not count."""
         in_sync = self.in_sync_replicas
         return len(in_sync) < len(self.replicas) and any(
             broker_id not in in_sync and broker_id not in self.adding_replicas for broker_id in self.replicas
@@ -131,36 +144,43 @@ class Partition(Struct, frozen=True, kw_only=True, array_like=True, gc=False, fo
 
     @property
     def assigned_count(self) -> int:
-        """The number of replicas without those being added, so that a partition stays writable while it grows."""
+        """The number of replicas, without those that a reassignment is adding.
+
+        The minimum of in-sync replicas is capped at this number, so that a partition stays writable while it grows.
+        """
         return len(self.replicas) - len(self.adding_replicas)
 
     def in_sync_replicas_needed(self, min_in_sync_replicas: int) -> int:
-        """The in-sync replicas needed to move the high watermark and to accept acks=all (S2).
+        """Return how many replicas must be in sync to move the high watermark and to accept acks=all (S2).
 
-        That is `min.insync.replicas`, capped at the number of assigned replicas. While a replica is an eligible leader
-        it is more than there are: that replica must hold all committed records (S3), also if the leader has another
-        default of `min.insync.replicas` than the controller.
+        That is `min.insync.replicas`, capped at `assigned_count`. While the partition has an eligible leader replica,
+        the result is always more than are in sync, because that replica must keep having all committed records (S3).
+        This holds even if the leader has another default of `min.insync.replicas` than the controller.
         """
         needed = min(min_in_sync_replicas, self.assigned_count)
         return max(needed, len(self.in_sync_replicas) + 1) if self.eligible_leader_replicas else needed
 
 
 class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One topic. Its log folders are named by `topic_id`, so a topic of the same name is another one (S17)."""
+    """One topic. Its log folders are named by `topic_id`, so a later topic of the same name shares nothing (S17)."""
 
     topic_id: UUID
     name: bounds.TopicNameField
     partitions: Annotated[tuple[Partition, ...], Meta(min_length=1, max_length=bounds.MAX_PARTITIONS_PER_TOPIC)]
     configs: Configs = {}
     unclean_epochs: Mapping[bounds.CountField, bounds.EpochField] | UnsetType = UNSET
-    """By partition, the leader epoch of its last unclean election after a recovery; from metadata version 4 on.
+    """By partition, the leader epoch of its last unclean election after a recovery (from metadata version 4 on).
 
-    That leader's log may be of another history than the other replicas' logs, with the same leader epochs (S6, S22).
+    The log of that leader may have other records than the other replicas' logs under the same leader epochs, so those
+    replicas must compare their logs with it by content (S6, S22).
     """
     grows: bool | UnsetType = UNSET
-    """It was created with `default.replication.factor=-1`, and gets more replicas as the cluster grows."""
+    """Whether the topic gets more replicas as the cluster grows (from metadata version 4 on).
+
+    A topic does so if it was created with `default.replication.factor=-1`.
+    """
     automatic_moves: Mapping[bounds.CountField, MoveCause] | UnsetType = UNSET
-    """By partition, why the cluster has begun its reassignment. Both fields are from metadata version 4 on."""
+    """By partition, why the cluster itself has begun the partition's reassignment (from metadata version 4 on)."""
     cut_epochs: Mapping[bounds.CountField, tuple[bounds.EpochField, ...]] | UnsetType = UNSET
     """By partition, the leader epochs before which its log may have lost committed records, oldest first.
 
@@ -168,29 +188,33 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """
 
     forks: Mapping[bounds.CountField, tuple[tuple[bounds.EpochField, bounds.LogIndexField], ...]] | UnsetType = UNSET
-    """By partition, the cuts at which a take-over has put the store's records in the place of others, oldest first.
+    """By partition, the cuts at which a take-over has replaced records by the store's records, oldest first.
 
-    Each has the first leader epoch after the cut, and the first offset whose record has changed. The log does not show
-    that offset, because it starts again at the store's end. From metadata version 5 on.
+    Each entry is the first leader epoch after the cut, and the first offset whose record was replaced. The log does not
+    show that offset, because it starts again at the store's end. From metadata version 5 on.
     """
 
     usual_min_in_sync: bounds.ConfigValueField | UnsetType = UNSET
-    """Set while a recovery has lowered `min.insync.replicas`: the topic's own value before, or "" if it had none.
+    """The topic's own `min.insync.replicas` from before a recovery lowered it, or "" if the topic had no own value.
 
-    From metadata version 5 on. The cluster puts that value back when enough replicas are in sync again.
+    The field is set only while the minimum is lowered. The cluster puts the value back when enough replicas are in sync
+    again. From metadata version 5 on.
     """
 
     def cuts_of(self, partition: int) -> tuple[int, ...]:
-        """The partition's entry in `cut_epochs`; empty if its log was never cut."""
+        """Return the leader epochs before which the partition's log may have lost committed records, oldest first."""
         return () if isinstance(self.cut_epochs, UnsetType) else self.cut_epochs.get(partition, ())
 
     def before_forks(self, partition: int, leader_epoch: int, offset: int) -> int:
-        """Lower a reader's position from that leader epoch to the first record that a take-over has replaced since."""
+        """Return `offset`, moved back to the first record that a take-over has replaced after `leader_epoch`.
+
+        `offset` is a reader's position from that leader epoch. It stays the same if no record below it was replaced.
+        """
         forks = () if isinstance(self.forks, UnsetType) else self.forks.get(partition, ())
         return min([offset, *(fork_offset for cut_epoch, fork_offset in forks if cut_epoch > leader_epoch)])
 
     def unclean_epoch(self, partition: int) -> int:
-        """The partition's entry in `unclean_epochs`, or -1."""
+        """Return the leader epoch of the partition's last unclean election after a recovery, or -1 if it had none."""
         return -1 if isinstance(self.unclean_epochs, UnsetType) else self.unclean_epochs.get(partition, -1)
 
 
@@ -203,9 +227,10 @@ class CommandId(Struct, frozen=True, kw_only=True, array_like=True, forbid_unkno
 
 
 class Timeline(Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
-    """The commands of one controller, which follow the command at `after_index`.
+    """The stretch of the metadata log that one controller has written, which begins after `after_index`.
 
-    Its id is random, so metadata that goes on from a backup never gets the timelines that it has lost (S22).
+    Its id is random. So metadata that goes on from a backup gets other timelines than the original had, although it
+    uses the same indexes again (S22).
     """
 
     timeline_id: UUID
@@ -223,14 +248,14 @@ class Loss(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     cause: LossCause
     index: bounds.LogIndexField
-    """The entry of the quorum's log with the last of these events."""
+    """The index in the metadata log of the last of these events."""
     partitions_count: bounds.CountField
     example: bounds.RequestedNameField
-    """The name of one of the partitions; empty if their topics did not exist yet."""
+    """The name of one affected partition. It is empty if the affected topics did not exist yet."""
 
 
 class Image(Struct, frozen=True, kw_only=True):
-    """The cluster after the log entry `applied_index`."""
+    """All metadata of the cluster after the log entry `applied_index`, as an immutable value."""
 
     cluster_id: str
     cluster_metadata_version: int
@@ -238,37 +263,46 @@ class Image(Struct, frozen=True, kw_only=True):
     topics: Mapping[UUID, Topic]
     topic_ids: Mapping[str, UUID]
     dotted_names: Mapping[str, str]
-    """Topic names with dots, by the name with underscores instead: finds colliding metric names."""
+    """The topic names that have dots, keyed by the name with underscores instead, to find colliding metric names."""
     brokers: Mapping[int, Broker]
     answers: Mapping[int, AnswerWindow]
     """The last answers to each registered broker's proposals, by broker id."""
     next_producer_id: int = 0
-    """All lower ids were given to brokers and are never given again."""
+    """The first producer id of the next block. No lower id is ever given to a broker again."""
     replication_throttle_bytes_per_s: int | None = None
-    """How fast one broker may fetch for replicas that are being added to it; None: no limit. Other replicas are never
-    throttled."""
+    """How fast one broker may fetch for replicas that are being added to it, or None for no limit.
+
+    Fetches for other replicas are never throttled.
+    """
     broker_configs: Mapping[int, Configs] = {}
-    """Dynamic settings by broker id or `CLUSTER_WIDE` (`metadata.broker_settings`); no value is empty."""
+    """The dynamic settings (`metadata.broker_settings`) by broker id or `CLUSTER_WIDE`, for the ids that have any."""
     group_configs: Mapping[str, Configs] = {}
-    """Settings by group id (`metadata.group_configs`), from metadata version 4 on; no value is empty."""
+    """The settings (`metadata.group_configs`) of each group that has any, by group id. From metadata version 4 on."""
     access: AccessState = NO_ACCESS_STATE
-    """Who may do what."""
+    """The cluster's users, ACLs and quotas."""
     transaction_version: int = 0
-    """The level of Kafka's feature `transaction.version`; 0 before metadata version 3. At level 2 clients get a new
-    epoch with every transaction and do not announce its partitions (KIP-890)."""
+    """The level of Kafka's feature `transaction.version`, which is 0 before metadata version 3.
+
+    At level 2, producers get a new epoch with every transaction, and do not announce its partitions (KIP-890).
+    """
     timelines: Timelines = ()
     """The last timelines, oldest first; none before metadata version 4."""
     quorum_id: UUID | None = None
-    """Random, and another one after each recovery, which may give epochs and numbers of the former quorum a second
-    time. None before metadata version 4."""
+    """A random id of the quorum, which every recovery replaces. It is None before metadata version 4.
+
+    The id changes because a recovered quorum may give out epochs and numbers that the former quorum has used.
+    """
     remote: RemoteState = NO_REMOTE_STATE
-    """What the cluster's store has."""
+    """The state of tiered storage: which records and checkpoints the cluster's store has."""
     first_voters_count: int = 0
-    """How many voters a cluster began with; 0 if it began with an older release (`keeping.py`)."""
+    """How many voters the cluster began with, or 0 if an older release has formed it (see `keeping.py`)."""
     session_timeout_ms: int = EARLIER_SESSION_TIMEOUT_MS
-    """The default of `broker.session.timeout.ms`. It is here so that all nodes of a cluster have the same one."""
+    """The default of `broker.session.timeout.ms`. It is in the image so that all nodes have the same default."""
     losses: tuple[Loss, ...] = ()
-    """At most one for each cause, from metadata version 5 on. The controller removes each after a day."""
+    """The recent events that may have lost records, with at most one entry for each cause.
+
+    The controller removes each entry after a day. From metadata version 5 on.
+    """
 
     @classmethod
     def empty(cls, cluster_id: str, *, cluster_metadata_version: int = FIRST_METADATA_VERSION) -> "Image":
@@ -325,7 +359,7 @@ class Image(Struct, frozen=True, kw_only=True):
 
     @property
     def has_transactions(self) -> bool:
-        """Whether transactions are allowed: no node that would misread a marker is in the cluster, or can join it."""
+        """Whether the metadata version allows transactions, so that no node can misread their markers."""
         return self.cluster_metadata_version >= TRANSACTIONS_METADATA_VERSION
 
     def topic(self, name: str) -> Topic | None:
@@ -341,9 +375,10 @@ class Image(Struct, frozen=True, kw_only=True):
         return topic.partitions[partition]
 
     def leader_of(self, topic: Topic, partition: int) -> Broker | None:
-        """The broker that leads now, or None.
+        """Return the broker that leads the partition now, or None. Use this rather than `Partition.leader`.
 
-        A broker that is fenced or has restarted since its election leads no more, even before the next election (S10).
+        A broker that is fenced, or has restarted since its election, does not lead, even before the next election
+        (S10).
         """
         state = topic.partitions[partition]
         broker = self.brokers.get(state.leader)
@@ -352,9 +387,9 @@ class Image(Struct, frozen=True, kw_only=True):
         return broker
 
     def first_answer(self, command_id: CommandId) -> Answer | None:
-        """The first answer to a proposal, or None if it was never applied and may be proposed.
+        """Return the answer that the proposal with this id has got, or None if the proposal was never applied.
 
-        `OutcomeUnknownAnswer` if the answer was dropped or the proposer's broker epoch has ended.
+        Return `OutcomeUnknownAnswer` if the answer was dropped, or the proposer's broker epoch has ended.
         """
         window = self.answers.get(command_id.broker_id)
         if window is None:

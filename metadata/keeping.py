@@ -1,7 +1,8 @@
-"""What the cluster keeps by itself, as its settings say: a number of voters, and the replicas of its partitions.
+"""The settings by which the cluster maintains its number of voters and the replicas of its partitions by itself.
 
-A value set at run time comes first, then that of the controller's file. Without either, a new cluster keeps the voters
-that it began with and repairs replicas, while a cluster from an older release keeps nothing until its operator asks.
+A value that was set at run time overrides the value in the controller's file. Without either, a new cluster keeps as
+many voters as it began with, and repairs replicas. A cluster from an older release changes nothing by itself until its
+operator asks for that.
 """
 
 from collections.abc import Mapping
@@ -18,23 +19,23 @@ from metadata.broker_settings import (
 from metadata.image import Image
 
 GROWING: Final = -1
-"""As `default.replication.factor`: topics get their replicas as the cluster grows."""
+"""The value of `default.replication.factor` with which topics get more replicas as the cluster grows."""
 GROWN_REPLICAS: Final = 3
 GROWN_MIN_IN_SYNC_REPLICAS: Final = 2
 
 
 class KeepingSettings(NamedTuple):
-    """The values in force."""
+    """The values in force of the settings for the automatic upkeep of voters and replicas."""
 
     wanted_voters: int
-    """0: the voters change only on request."""
+    """How many voters the cluster maintains. With 0, the voters change only on an operator's request."""
     replica_moves: str
     lost_after_ms: int
     disk_percent_max: int
 
 
 def keeping_settings(image: Image, stated: Mapping[str, str]) -> KeepingSettings:
-    """The settings in force; `stated` are the settings of a node's file."""
+    """Return the settings in force. Dynamic values in the image override those `stated` in a node's file."""
     values = {
         WANTED_VOTERS: str(image.first_voters_count),
         REPLICA_MOVES: "repair" if image.first_voters_count else "off",
@@ -51,9 +52,10 @@ def keeping_settings(image: Image, stated: Mapping[str, str]) -> KeepingSettings
 
 
 def growing_factor(image: Image, *, wanted_voters: int, voters_count: int) -> int:
-    """The replicas that a growing topic should have now.
+    """Return the replication factor, from 1 to 3, that a topic which grows with the cluster should have now.
 
-    They follow the voters, since more replicas would not outlast a cluster with a single voter.
+    The factor is limited by the brokers that are neither drained nor lost. It is also limited by the number of voters,
+    because more replicas would not help a cluster to survive the loss of its only voter.
     """
     staying = sum(broker.mark not in ("drained", "lost") for broker in image.brokers.values())
     return max(1, min(GROWN_REPLICAS, max(wanted_voters, voters_count), staying))

@@ -1,8 +1,8 @@
 """Where brokers run: the rack that their configuration names, and the machine behind their address.
 
-Brokers share a machine if the other nodes reach them at the same host. So a public address that several machines share
-behind NAT does not count, containers with addresses of their own are machines of their own, and all brokers on loopback
-addresses are on one machine. `broker.rack` comes first: brokers in different racks never share a machine.
+Two brokers share a machine if the other nodes reach them at the same host. So a public address that several machines
+share behind NAT does not count, and a container with its own address counts as a machine. All brokers on loopback
+addresses are on one machine. Brokers with different values of `broker.rack` never share a machine.
 """
 
 import ipaddress
@@ -13,18 +13,18 @@ LOOPBACK: Final = "localhost"
 
 
 class Location(NamedTuple):
-    """A broker's rack (those without one share one) and machine; equal for brokers on one machine."""
+    """A broker's rack and machine. Brokers without a rack count as one rack, and equal locations mean one machine."""
 
     rack: str | None
     host: str
 
 
 Locations = Mapping[int, Location]
-"""By broker id."""
+"""The location of each broker, by broker id."""
 
 
 class Spread(NamedTuple):
-    """On how many racks and machines brokers run; in comparisons racks come first."""
+    """On how many racks and machines some brokers run. When two spreads are compared, the racks decide first."""
 
     racks: int
     machines: int
@@ -41,7 +41,7 @@ def spread_of(broker_ids: Iterable[int], locations: Locations) -> Spread:
 
 
 def _canonical(host: str) -> str:
-    """One spelling for each address; names are not looked up."""
+    """Return the host in a canonical spelling, so that equal addresses compare equal. Names are not resolved."""
     name = host.lower().removesuffix(".")
     try:
         address = ipaddress.ip_address(name)

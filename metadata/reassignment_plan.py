@@ -1,11 +1,11 @@
-"""Computes which brokers get which partitions. Pure.
+"""Computes which brokers get which partitions in a reassignment (pure).
 
-`spread_over` distributes partitions evenly over given brokers, `move_away` empties brokers. Both keep replicas in place
-if they can, since every other one must be copied.
+`spread_over` distributes partitions evenly over given brokers, and `move_away` empties brokers. Both leave replicas in
+place if they can, because every replica that moves must be copied.
 
-Invariants: a partition's replicas are on different brokers; the first one is the preferred leader; `spread_over` puts
-them on as many racks, and then on as many machines, as the brokers have; as far as that allows, no broker leads or
-holds two partitions of a topic more than another.
+Invariants: The replicas of a partition are on different brokers, and the first is the preferred leader. `spread_over`
+puts them on as many racks as possible, and then on as many machines. As far as that allows, the numbers of a topic's
+partitions that two brokers lead or hold differ by at most one.
 """
 
 from collections import Counter
@@ -17,7 +17,7 @@ from metadata.locations import Locations, Spread, spread_of
 
 
 class Placement(NamedTuple):
-    """A partition's replicas, after its reassignment if there is one; the preferred leader first."""
+    """Where a partition is before the plan: its replicas after any running reassignment, preferred leader first."""
 
     topic: str
     partition: int
@@ -63,7 +63,7 @@ def spread_over(
     replication_factor: int | None = None,
     locations: Locations,
 ) -> list[Move]:
-    """Distribute `partitions` evenly over `brokers`, and return those that change.
+    """Distribute `partitions` evenly over `brokers`, and return a move for each partition that changes.
 
     Raises PlanError if a partition needs more brokers than there are.
     """
@@ -98,9 +98,10 @@ def move_away(
     locations: Locations,
     everything: Sequence[Placement],
 ) -> list[Move]:
-    """Replace each replica on a `leaving` broker by one on the least loaded of `brokers`.
+    """Return the moves that replace each replica on a `leaving` broker by a replica on the least loaded of `brokers`.
 
-    `everything`: all partitions of the cluster, which are the brokers' load. Raises PlanError as `spread_over`.
+    `everything` has all partitions of the cluster, from which the brokers' load is counted. Raises PlanError if a
+    partition needs more brokers than remain.
     """
     stay = [broker for broker in brokers if broker not in leaving]
     load = Counter(replica for placed in everything for replica in placed.replicas)
@@ -134,7 +135,7 @@ def _by_topic(partitions: Sequence[Placement]) -> Iterator[tuple[str, list[Place
 
 
 def _start_draft(placed: Placement, brokers: Sequence[int], wanted: int, topic: str) -> _Draft:
-    """The replicas that can stay; if there are too many, those in sync first."""
+    """Return a draft with up to `wanted` of the partition's replicas that are on `brokers`, in-sync replicas first."""
     if wanted > len(brokers):
         raise _too_few(topic, wanted, len(brokers))
     kept = [replica for replica in placed.replicas if replica in brokers]
@@ -148,7 +149,11 @@ def _too_few(topic: str, wanted: int, brokers: int) -> PlanError:
 def least_loaded(
     brokers: Sequence[int], replicas: Sequence[int], held: Counter[int], load: Counter[int], locations: Locations
 ) -> int:
-    """The least loaded broker on a rack without a replica; else on a machine without one; else of all."""
+    """Choose the broker for one more replica of a partition that has `replicas`.
+
+    Prefer a rack without a replica, and then a machine without a replica. Among equal brokers, choose the lowest count
+    in `held`, and then the lowest count in `load`.
+    """
     used = {locations[replica] for replica in replicas}
     racks = {location.rack for location in used}
 
@@ -162,11 +167,11 @@ def least_loaded(
 def _widen(
     replicas: list[int], brokers: Sequence[int], held: Counter[int], load: Counter[int], locations: Locations
 ) -> None:
-    """Replace replicas that share a rack or machine, until they are on as many as `brokers` have."""
+    """Replace replicas that share a rack or a machine, until they are on as many racks and machines as possible."""
     there = spread_of(brokers, locations)
     widest = Spread(min(len(replicas), there.racks), min(len(replicas), there.machines))
     while spread_of(replicas, locations) < widest:
-        # The last of those that add least: the others may stay in place.
+        # Drop the replica that adds least to the spread, and the last of them if several add equally little.
         others = [[one for one in replicas if one != replica] for replica in reversed(replicas)]
         rest = max(others, key=lambda kept: spread_of(kept, locations))
         chosen = least_loaded(brokers, rest, held, load, locations)
@@ -184,9 +189,9 @@ def _even_out(
     *,
     within_topics: bool = False,
 ) -> None:
-    """Move replicas from the most to the least loaded broker, until they differ by one at most.
+    """Move replicas from the most loaded to the least loaded brokers, until the counts in `held` differ by at most one.
 
-    `within_topics`: only if no topic becomes less even.
+    With `within_topics`, a replica moves only if that makes its topic no less even.
     """
     topics: dict[str, Counter[int]] = {}
     if within_topics:
@@ -207,7 +212,10 @@ def _next_transfer(
     locations: Locations,
     topics: Mapping[str, Counter[int]],
 ) -> tuple[_Draft, int, int] | None:
-    """The next replica to move, with its old and new broker; one that must be copied anyway comes first."""
+    """Return the next transfer as (draft, old broker, new broker), or None if no transfer evens out the load.
+
+    A replica that the plan has to copy anyway is preferred, because moving it costs nothing more.
+    """
     by_load = sorted(brokers, key=lambda broker: held[broker])
     for least in by_load:
         for most in reversed(by_load):
@@ -227,6 +235,7 @@ def _next_transfer(
 
 
 def spreads_less(replicas: Sequence[int], lost: int, won: int, locations: Locations) -> bool:
+    """Whether moving a replica from broker `lost` to broker `won` leaves the partition on fewer racks or machines."""
     after = [won if replica == lost else replica for replica in replicas]
     return spread_of(after, locations) < spread_of(replicas, locations)
 
@@ -246,7 +255,7 @@ def _choose_leaders(drafts: Sequence[_Draft], brokers: Sequence[int]) -> None:
 
 
 def _improve(draft: _Draft, leads: Counter[int], brokers: Sequence[int]) -> None:
-    """Prefer a replica that leads two partitions less, if there is one; then order the followers."""
+    """Make another replica the preferred leader if it leads at least two partitions fewer, and order the followers."""
     leader = draft.replicas[0]
     other = min(draft.replicas, key=lambda replica: leads[replica])
     if leads[leader] - leads[other] > 1:

@@ -1,8 +1,8 @@
-"""Placements of a partition during a reassignment (KIP-455): target and original replicas, until the target is in sync.
+"""Computes the placements of a partition at the start, the end and the cancellation of a reassignment (pure, KIP-455).
 
-Pure. Invariants: the original replicas stay until the reassignment completes or is cancelled. It completes only if the
-target keeps as many in-sync replicas as before, and enough for `min.insync.replicas`, as far as its size allows. Kafka
-completes once the added replicas are in sync, which may leave a single good copy.
+Invariants: The original replicas stay until the reassignment completes or is cancelled. It completes only if the target
+has as many in-sync replicas as the partition had without the move, and enough for `min.insync.replicas`, as far as the
+target's size allows. Kafka completes as soon as the added replicas are in sync, which may leave a single good copy.
 """
 
 from collections.abc import Collection
@@ -24,9 +24,9 @@ def placement_of(partition: Partition) -> Placement:
 
 
 def placement_towards(partition: Partition, target: tuple[int, ...]) -> Placement:
-    """The placement that starts a reassignment to `target`, in place of one in progress.
+    """Return the placement that starts a reassignment to `target`. It replaces any reassignment in progress.
 
-    The target's replicas come first, so its preferred leader is the first candidate.
+    The target's replicas come first, so that the target's preferred leader is the first candidate in an election.
     """
     original = partition.original_replicas or partition.replicas
     adding = tuple(r for r in target if r not in original)
@@ -41,13 +41,16 @@ def placement_towards(partition: Partition, target: tuple[int, ...]) -> Placemen
 
 
 def original_placement(partition: Partition) -> Placement:
-    """The placement before the reassignment, in its original order."""
+    """Return the placement that cancels the reassignment: the earlier replicas, in their original order."""
     assert partition.is_reassigning, partition
     return Placement(replicas=partition.original_replicas)
 
 
 def final_placement(partition: Partition, in_sync: Collection[int], min_in_sync_replicas: int) -> Placement | None:
-    """The target's placement, or None if the move can't complete yet. `in_sync`: in-sync replicas in service."""
+    """Return the placement that completes the reassignment, or None if there is none or it can't complete yet.
+
+    `in_sync` are the in-sync replicas whose brokers are in service.
+    """
     if not partition.is_reassigning or not {*partition.adding_replicas}.issubset(in_sync):
         return None
     target = tuple(r for r in partition.replicas if r not in partition.removing_replicas)
@@ -59,7 +62,7 @@ def final_placement(partition: Partition, in_sync: Collection[int], min_in_sync_
 
 
 def with_placement(partition: Partition, placement: Placement) -> Partition:
-    """The partition with this placement: removed replicas are neither in sync nor eligible. The leader stays."""
+    """Return the partition with this placement. Removed replicas stop being in sync or eligible, but `leader` stays."""
     replicas = placement.replicas
     return structs.replace(
         partition,

@@ -47,14 +47,15 @@ class ConfigChange(Struct, frozen=True, kw_only=True, array_like=True):
     name: bounds.ConfigNameField
     value: bounds.ConfigValueField | None = None
     operation: Literal["SET", "DELETE", "APPEND", "SUBTRACT"] = "SET"
-    """APPEND and SUBTRACT add items to a list and remove them."""
+    """What to do with the config. APPEND adds items to a list, and SUBTRACT removes items from it."""
 
 
 class CreateTopicRequest(_Request, frozen=True, kw_only=True):
     """Create a topic. A count of None means the cluster's default.
 
-    `replicas_assignments`: the broker ids of each partition, the preferred leader first; they replace both counts.
-    `internal`: for topics of the cluster itself, never set by a client. `topic_id`: only for a take-over.
+    `replicas_assignments` has the broker ids of each partition, with the preferred leader first, and replaces both
+    counts. `internal` is for the cluster's own topics, and is never set by a client. Only the take-over of a store
+    gives a `topic_id`.
     """
 
     name: bounds.RequestedNameField
@@ -77,7 +78,7 @@ class DeleteTopicRequest(_Request, frozen=True, kw_only=True):
 
 
 class AlterConfigsRequest(_Request, frozen=True, kw_only=True):
-    """Change configs of a topic, all or none. `replaces`: configs that are not named are deleted."""
+    """Change configs of a topic, all or none. With `replaces`, the configs that are not named are deleted."""
 
     name: bounds.RequestedNameField
     changes: RequestedConfigs
@@ -86,7 +87,7 @@ class AlterConfigsRequest(_Request, frozen=True, kw_only=True):
 
 
 class AlterBrokerConfigsRequest(_Request, frozen=True, kw_only=True):
-    """Change dynamic settings of one broker, or of all (`broker_id` -1), as `AlterConfigsRequest`."""
+    """Change dynamic settings of one broker, or of all brokers (-1). The fields work as in `AlterConfigsRequest`."""
 
     broker_id: bounds.SignedInt32Field
     changes: RequestedConfigs
@@ -95,7 +96,7 @@ class AlterBrokerConfigsRequest(_Request, frozen=True, kw_only=True):
 
 
 class AlterGroupConfigsRequest(_Request, frozen=True, kw_only=True):
-    """Change settings of a group, which need not exist, as `AlterConfigsRequest`."""
+    """Change settings of a group, which need not exist. The fields work as in `AlterConfigsRequest`."""
 
     METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
     group_id: bounds.RequestedGroupIdField
@@ -105,7 +106,7 @@ class AlterGroupConfigsRequest(_Request, frozen=True, kw_only=True):
 
 
 class CreatePartitionsRequest(_Request, frozen=True, kw_only=True):
-    """Raise a topic's partition count to `partitions_count`; any assignments are those of the new partitions."""
+    """Raise a topic's partition count to `partitions_count`. `replicas_assignments` covers only the new partitions."""
 
     name: bounds.RequestedNameField
     partitions_count: bounds.SignedInt32Field
@@ -122,7 +123,7 @@ class UnregisterBrokerRequest(_Request, frozen=True, kw_only=True):
 
 
 class DrainBrokerRequest(_Request, frozen=True, kw_only=True):
-    """Mark a broker as drained: the cluster copies no replica to it by itself, and replaces it as a voter."""
+    """Mark a broker as drained, so that no automatic move gives it replicas and the cluster replaces it as a voter."""
 
     METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
     broker_id: bounds.BrokerIdField
@@ -139,7 +140,7 @@ class ChangeVoterRequest(_Request, frozen=True, kw_only=True):
 
 
 class SetMetadataVersionRequest(_Request, frozen=True, kw_only=True):
-    """Allow the commands of a newer version, to complete a rolling upgrade."""
+    """Raise the cluster's metadata version, which allows the newer commands and completes a rolling upgrade."""
 
     version: bounds.SignedInt32Field
 
@@ -154,9 +155,9 @@ class SetTransactionVersionRequest(_Request, frozen=True, kw_only=True):
 class RegistrationRequest(_Request, frozen=True, kw_only=True):
     """Register a broker that has started and recovered its log directories.
 
-    `clean_shutdown`: every log directory has the marker of a clean shutdown. `has_partitions`: there are logs in them.
-    `proofs`: one for each directory; older releases send none and skip them. `has_foreign_journal`: this voter's own
-    metadata is of another history than the controller's.
+    `clean_shutdown` says that every log directory has the marker of a clean shutdown, and `has_partitions` that there
+    are logs in the directories. `proofs` has one proof for each directory. Older releases send no proofs, and skip this
+    field. `has_foreign_journal` says that this voter's own metadata has another history than the controller's.
     """
 
     broker_id: bounds.BrokerIdField
@@ -176,11 +177,11 @@ class RegistrationRequest(_Request, frozen=True, kw_only=True):
 
 
 class Heartbeat(_Request, frozen=True, kw_only=True):
-    """Renew a broker's session; it has applied the metadata log up to `applied_index`.
+    """Renew the session of a broker, which has applied the metadata log up to `applied_index`.
 
-    `wants_fence`: it can't serve now, for example while it recovers. `wants_shutdown`: it stops after the controller
-    has moved its leaderships. `reported_lost_replicas`: it has reported every replica of its `lost_directory_ids` as
-    MISSING; before that it is not unfenced.
+    With `wants_fence`, the broker can't serve at present. With `wants_shutdown`, it wants to stop once the controller
+    has moved its leaderships. `reported_lost_replicas` says that the broker has reported every replica in its
+    `lost_directory_ids` as MISSING, which it must do before it is unfenced.
     """
 
     broker_id: bounds.BrokerIdField
@@ -190,21 +191,27 @@ class Heartbeat(_Request, frozen=True, kw_only=True):
     wants_shutdown: bool = False
     reported_lost_replicas: bool = False
     report: BrokerReport | None = None
-    """None from a broker of version 1."""
+    """The broker's report on its links, disks and clients.
+
+    A broker that supports only metadata version 1 sends None.
+    """
     delays_fence: bool = False
-    """With `wants_shutdown`: it still sends its clients to the new leaders. Older controllers skip this."""
+    """Whether a broker with `wants_shutdown` asks not to be fenced yet. Older controllers skip this field.
+
+    The broker asks for that while it still sends its clients to the new leaders.
+    """
     wall_ms: bounds.WallTimeField | UnsetType = UNSET
-    """Its wall clock (S20); left out before metadata version 5, and with fewer than three brokers."""
+    """The broker's wall time (S20). It is left out before metadata version 5, and with fewer than three brokers."""
 
 
 class LostReplicasRequest(_Request, frozen=True, kw_only=True):
-    """Remove this broker's lost replicas from the in-sync and eligible ones (S18, S19).
+    """Report that a broker has lost data of `replicas`, which are (topic id, partition) pairs (S18, S19).
 
-    `DAMAGED`: records below the recovery point can't be read; a partition without another replica keeps it. `MISSING`:
-    the replica's directory is gone or offline. `replicas`: (topic id, partition) pairs.
-
-    `SHORTENED`, from metadata version 5 on: the log may end earlier than before the broker's start. The replica stays
-    what it is, and the partition gets a cut if it may lead next (G4).
+    - `DAMAGED`: records below the recovery point can't be read. The replica stops being in sync or eligible, unless it
+      is the partition's only replica.
+    - `MISSING`: the replica's directory is gone or offline. The replica stops being in sync or eligible.
+    - `SHORTENED`, from metadata version 5 on: the log may end earlier than before the broker's start. The replica stays
+      in sync or eligible, and the partition gets a cut if this replica may lead next (G4).
     """
 
     broker_id: bounds.BrokerIdField
@@ -233,11 +240,15 @@ class InSyncReplicasChange(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class AlterPartitionRequest(_Request, frozen=True, kw_only=True):
-    """Change the in-sync replicas of partitions that the sender leads (KIP-497); answered `PartitionsChanged`.
+    """Change the in-sync replicas of partitions that the sender leads (KIP-497). The request is safe to retry.
 
-    Each change is applied or refused separately: UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION; FENCED_LEADER_EPOCH if
-    the sender no longer leads; INVALID_UPDATE_VERSION if the partition has changed; INELIGIBLE_REPLICA if a joining
-    replica is fenced, stopping or restarted. STALE_BROKER_EPOCH refuses the whole request. Safe to retry.
+    The answer is `PartitionsChanged`, unless STALE_BROKER_EPOCH refuses the whole request. Each change is applied or
+    refused separately, with these codes:
+
+    - UNKNOWN_TOPIC_ID or UNKNOWN_TOPIC_OR_PARTITION if the partition does not exist.
+    - FENCED_LEADER_EPOCH if the sender's leadership has ended.
+    - INVALID_UPDATE_VERSION if the partition has changed.
+    - INELIGIBLE_REPLICA if a joining replica is fenced, stopping or restarted.
     """
 
     broker_id: bounds.BrokerIdField
@@ -270,7 +281,7 @@ class ReassignPartitionsRequest(_Request, frozen=True, kw_only=True):
     throttle_bytes_per_s: bounds.BytesPerSecondField | None = None
     validate_only: bool = False
     allow_replication_factor_change: bool = True
-    """False: refuse a target that changes the replication factor (KIP-860)."""
+    """Whether a target may change the partition's replication factor (KIP-860)."""
 
 
 class PartitionName(Struct, frozen=True, kw_only=True):
@@ -282,13 +293,15 @@ class PartitionName(Struct, frozen=True, kw_only=True):
 
 
 class ElectLeadersRequest(_Request, frozen=True, kw_only=True):
-    """Elect leaders for an operator (KIP-460); answered `PartitionsChanged`.
+    """Elect leaders for an operator (KIP-460). The answer is `PartitionsChanged`.
 
-    `PREFERRED`: the first replica, if in sync. `DESIGNATED`: `leader`, or any other in-sync replica if None. `UNCLEAN`:
-    for partitions without a leader, one that may lack acknowledged records (L2): `leader`, else the last known leader,
-    else the first replica in service.
-    `partitions` None: all partitions that need the election, without refusals for the others. At most
-    `MAX_CHANGES_PER_COMMAND` change: repeat the request while `changed` is that many.
+    - `PREFERRED` elects the first replica, if it is in sync.
+    - `DESIGNATED` elects `leader`, or any other in-sync replica if `leader` is None.
+    - `UNCLEAN` gives a partition without a leader a leader that may lack acknowledged records (L2). That is `leader`,
+      else the last known leader, else the first replica in service.
+
+    If `partitions` is None, the election is held wherever it is needed, and the other partitions get no refusals. At
+    most `MAX_CHANGES_PER_COMMAND` partitions change, so repeat the request while `changed` is that number.
     """
 
     partitions: (
@@ -299,7 +312,7 @@ class ElectLeadersRequest(_Request, frozen=True, kw_only=True):
 
 
 class AllocateProducerIdsRequest(_Request, frozen=True, kw_only=True):
-    """Allocate a block of producer ids for a broker; answered `ProducerIdsAllocated`. A retry allocates another one."""
+    """Allocate a block of producer ids for a broker (`ProducerIdsAllocated`). A retry allocates another block."""
 
     broker_id: bounds.BrokerIdField
     broker_epoch: bounds.EpochField
@@ -312,16 +325,17 @@ class SetReplicationThrottleRequest(_Request, frozen=True, kw_only=True):
 
 
 class ChangeRemoteRequest(_Request, frozen=True, kw_only=True):
-    """Change what the image says about the cluster's store; only nodes send it."""
+    """Change the image's state of tiered storage (`RemoteState`). Only nodes send this request, never clients."""
 
     METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
     change: RemoteChange
 
 
 class AlterUserRequest(_Request, frozen=True, kw_only=True):
-    """Change the credentials of a user, who is deleted with the last one. `replaces`: those not named are deleted.
+    """Set or delete a user's credentials. A user who is left without any credential is deleted.
 
-    `exists`: refuse if the user does not exist, or does (False).
+    With `replaces`, the credentials that the request does not name are deleted. If `exists` is True, the user must
+    exist already. If it is False, the user must not exist.
     """
 
     METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
@@ -340,14 +354,14 @@ class AlterAclsRequest(_Request, frozen=True, kw_only=True):
 
 
 class AlterClientQuotasRequest(_Request, frozen=True, kw_only=True):
-    """Change single limits of some entities, all or none."""
+    """Set or remove single limits of some quota entities, all or none."""
 
     METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     quotas: Annotated[tuple[tuple[QuotaEntity, QuotaChanges], ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)]
 
 
 class SetAccessControlRequest(_Request, frozen=True, kw_only=True):
-    """Switch the application of ACLs on or off."""
+    """Set whether nodes enforce the ACLs, only log what they would refuse, or ignore the ACLs."""
 
     METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     control: AccessControl
@@ -381,7 +395,7 @@ AdminRequest: TypeAlias = DecidedRequest | RegistrationRequest | Heartbeat | Cha
 
 
 class Envelope(Struct, frozen=True, kw_only=True):
-    """A request and the id of its command; without an id the request is not safe to retry."""
+    """A request, with the id under which its command takes effect only once. Without an id, a retry may act again."""
 
     request: AdminRequest
     command_id: CommandId | None = None

@@ -17,7 +17,7 @@ from wire.errors import ErrorCode, RefusedError
 MIN_IN_SYNC: Final = "min.insync.replicas"
 """The name of the topic setting, and of its default for all brokers."""
 MIRROR_SOURCE: Final = "mirror.source"
-"""Kraft's own setting. A topic has it with a text that is not empty, or not at all."""
+"""Kraft's own topic setting that marks a read-only copy. It is never stored empty: an empty value deletes it."""
 TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
 KEY_VALIDATION: Final = "confluent.key.schema.validation"
 VALUE_VALIDATION: Final = "confluent.value.schema.validation"
@@ -25,7 +25,7 @@ PAYLOAD_VALIDATION: Final = "schema.validation.payload"
 WITHOUT_BROKER_KEY: Final = frozenset(
     {MIRROR_SOURCE, TAKES_DEAD_LETTERS, KEY_VALIDATION, VALUE_VALIDATION, PAYLOAD_VALIDATION}
 )
-"""Each topic needs these for itself: brokers have no default for them. They need metadata version 4."""
+"""The settings that only a topic itself can have, without a broker-wide default. They need metadata version 4."""
 
 
 class ConfigType(StrEnum):
@@ -38,7 +38,7 @@ class ConfigType(StrEnum):
     STRING = "STRING"
     LIST = "LIST"
     PASSWORD = "PASSWORD"  # noqa: S105 - the name of a type
-    """Its values are never shown."""
+    """The type of a secret, whose value is never shown."""
 
 
 class ConfigSource(StrEnum):
@@ -49,7 +49,7 @@ class ConfigSource(StrEnum):
     DYNAMIC_DEFAULT_BROKER = "DYNAMIC_DEFAULT_BROKER_CONFIG"
     GROUP = "DYNAMIC_GROUP_CONFIG"
     PRESET = "PRESET_CONFIG"
-    """Kraft's own: a value that a share group got when it began."""
+    """A value that a share group got as a preset when it began. Kafka does not have this source."""
     LOGGER = "DYNAMIC_BROKER_LOGGER_CONFIG"
     BROKER = "STATIC_BROKER_CONFIG"
     DEFAULT = "DEFAULT_CONFIG"
@@ -67,11 +67,11 @@ class TopicConfig:
     minimum: int = -MAX_INT64 - 1
     maximum: int = MAX_INT64
     choices: tuple[str, ...] = ()
-    """Without any, and without `items`, a text or a list may hold anything."""
+    """The allowed values of a text, or items of a list. If this and `items` are empty, anything is allowed."""
     items: str = ""
-    """The pattern of the items of a list without `choices`; `*` and an empty list are valid too."""
+    """The regular expression for each item of a list without `choices`. `*` and an empty list are valid too."""
     lists_numbers: bool = False
-    """Whether a text consists of whole numbers with commas. Unlike the items of a list, they may repeat."""
+    """Whether the value is a text of whole numbers with commas. Unlike the items of a list, the numbers may repeat."""
     has_effect: bool = True
     """False for settings that brokers accept and ignore."""
 
@@ -93,7 +93,7 @@ class TopicConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigSynonym:
-    """One of the values that a setting could have in force."""
+    """The value that one source, such as the topic, the brokers or the built-in default, gives to a setting."""
 
     name: str
     value: str
@@ -102,7 +102,7 @@ class ConfigSynonym:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigEntry:
-    """A topic's or group's value in force for one setting, and its synonyms, the most specific first."""
+    """The value in force of one setting of a topic or group, and the values of all sources, the most specific first."""
 
     config: TopicConfig
     value: str
@@ -116,7 +116,7 @@ class ConfigEntry:
 
 
 MAX_CONFIG_VALUE: Final = 32_768
-"""Long enough for the replicas of a thousand partitions, which Kafka's tools name in a throttle."""
+"""The most characters of a value. Kafka's tools can list the replicas of a thousand partitions in a throttle."""
 _FOREVER: Final = str(MAX_INT64)
 _HOUR_MS: Final = str(3_600_000)
 _DAY_MS: Final = str(24 * 3_600_000)
@@ -264,7 +264,7 @@ _CONFIGS: Final = (
 # fmt: on
 
 TOPIC_CONFIGS: Final[Mapping[str, TopicConfig]] = {config.name: config for config in _CONFIGS}
-"""By name, in alphabetical order."""
+"""All settings of topics by name, in alphabetical order."""
 
 _REMOVED: Final = frozenset({
     "message.downconversion.enable", "message.format.version", "message.timestamp.difference.max.ms",
@@ -272,11 +272,11 @@ _REMOVED: Final = frozenset({
 """Settings that Kafka 4 removed."""
 _WHOLE_NUMBER: Final = re.compile(r"[+-]?[0-9]{1,19}")
 _NUMBER: Final = re.compile(r"([0-9]{1,19}(\.[0-9]{1,24})?|\.[0-9]{1,24})([eE][+-]?[0-9]{1,3})?")
-"""Java prints small numbers with an exponent (`1.0E-4`), and so does Python in the canonical text (`1e-05`)."""
+"""The pattern of a DOUBLE. It allows an exponent, because Java (`1.0E-4`) and Python (`1e-05`) both print one."""
 
 
 def find_config(name: str) -> TopicConfig:
-    """The setting by name; raises RefusedError(INVALID_CONFIG) that suggests a similar name."""
+    """Return the topic setting with this name. Raises RefusedError(INVALID_CONFIG), which suggests a similar name."""
     config = TOPIC_CONFIGS.get(name)
     if config is not None:
         return config
@@ -286,7 +286,7 @@ def find_config(name: str) -> TopicConfig:
 
 
 def unknown_config(name: str, known: Mapping[str, TopicConfig]) -> RefusedError:
-    """The refusal of a name that is not among the known ones; it suggests a similar one."""
+    """Return the error for a setting's name that is not in `known`. Its message suggests a similar name."""
     from difflib import get_close_matches  # noqa: PLC0415 - only a typo pays for it
 
     close = get_close_matches(name[:80], known, n=1)
@@ -340,7 +340,10 @@ def _canonical_list(config: TopicConfig, parts: list[str]) -> str | None:
 
 
 def in_force(name: str, configs: Mapping[str, str], broker_defaults: Mapping[str, str]) -> str:
-    """The value in force for a topic with these configs. `broker_defaults`: by topic key."""
+    """Return a setting's value for a topic: its own in `configs`, else the brokers' default, else the built-in default.
+
+    `broker_defaults` is keyed by the names of topic settings.
+    """
     value = configs.get(name)
     if value is None:
         value = broker_defaults.get(name)
@@ -348,7 +351,7 @@ def in_force(name: str, configs: Mapping[str, str], broker_defaults: Mapping[str
 
 
 def min_in_sync_replicas(configs: Mapping[str, str], broker_defaults: Mapping[str, str]) -> int:
-    """`min.insync.replicas` in force, not yet capped at the number of replicas (S2)."""
+    """Return the topic's `min.insync.replicas` in force, not yet capped at the number of replicas (S2)."""
     return int(in_force(MIN_IN_SYNC, configs, broker_defaults))
 
 
@@ -365,8 +368,10 @@ def counts_unsynced_offsets(configs: Mapping[str, str], broker_defaults: Mapping
 def describe(
     configs: Mapping[str, str], broker_defaults: Mapping[str, str], dynamic_defaults: Mapping[str, str] | None = None
 ) -> list[ConfigEntry]:
-    """All settings in force for a topic. `broker_defaults` (of the node's configuration) and `dynamic_defaults` are by
-    topic key.
+    """Return every topic setting with its value in force and the source of that value.
+
+    `broker_defaults` come from the node's configuration, and `dynamic_defaults` were set at run time. Both are keyed by
+    the names of topic settings.
     """
     return [_entry(config, configs, broker_defaults, dynamic_defaults or {}) for config in TOPIC_CONFIGS.values()]
 

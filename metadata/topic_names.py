@@ -15,12 +15,15 @@ from wire.errors import ErrorCode, RefusedError
 MAX_NAME_LENGTH: Final = 249
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 INTERNAL_TOPICS: Final = frozenset({OFFSETS_TOPIC, "__transaction_state"})
-"""Brokers write these topics; clients may read and configure them, not create, extend or delete them."""
+"""The topics that brokers write. Clients may read and configure them, but not create, extend or delete them."""
 RESERVED_TOPICS: Final = frozenset({"__cluster_metadata"})
 SCHEMAS_TOPIC: Final = "__schemas"
-"""The log of the schema registry is an internal topic too. Users may have this name, so its id marks it instead."""
+"""The usual name of the schema registry's internal topic.
+
+A user's topic may have this name too, so the registry's topic is recognised by its id (`is_schema_log`).
+"""
 _SCHEMA_LOG_MARK: Final = 0x736368656D618000
-"""The first half of that id. Its version, 8, is that of no random id (RFC 9562)."""
+"""The upper 64 bits of the id of the registry's topic. They have UUID version 8, unlike any random id (RFC 9562)."""
 _LEGAL: Final = re.compile(r"[a-zA-Z0-9._-]+")
 
 
@@ -55,7 +58,10 @@ def schema_log_in(image: Image) -> Topic | None:
 
 
 def new_schema_log(image: Image, random_id: UUID) -> tuple[UUID, str]:
-    """The id and the first free name of the registry's log; raises RefusedError(TOPIC_ALREADY_EXISTS)."""
+    """Return the id and the first free name for the schema registry's topic.
+
+    Raises RefusedError(TOPIC_ALREADY_EXISTS) if the registry has a topic already.
+    """
     if (existing := schema_log_in(image)) is not None:
         raise RefusedError(ErrorCode.TOPIC_ALREADY_EXISTS, f"the schema registry has its log, {existing.name!r}")
     names = (SCHEMAS_TOPIC if number == 1 else f"{SCHEMAS_TOPIC}_{number}" for number in count(1))

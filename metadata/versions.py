@@ -30,7 +30,10 @@ FIRST_ERROR_CODES: Final = frozenset(
     {*range(-1, 29), 31, 32, *range(35, 48), 56, 57, 59, *range(68, 73), *range(74, 88), 89, 95, *range(100, 105), 106}
     | {107, 114, 115}
 )
-"""A node of the first version stops when it reads any other error code. Later ones take it for an unknown error."""
+"""The error codes that a node of metadata version 1 can read.
+
+Such a node stops when it reads any other code. Later nodes treat a code that they do not know as an unknown error.
+"""
 
 _Answer = TypeVar("_Answer", bound=AdminAnswer)
 
@@ -76,7 +79,7 @@ def check_version(image: Image, needed: int, subject: str) -> None:
 
 
 def check_controller(image: Image, request: AdminRequest, controller_id: int) -> None:
-    """Refuse a request that the controller cannot read, since its node runs an older release."""
+    """Raise RefusedError(UNSUPPORTED_VERSION) if the controller's node runs a release too old for this request."""
     controller = image.brokers.get(controller_id)
     readable = LATEST_METADATA_VERSION if controller is None else controller.metadata_version_max
     if isinstance(request, SetMetadataVersionRequest):
@@ -87,14 +90,20 @@ def check_controller(image: Image, request: AdminRequest, controller_id: int) ->
 
 
 def readable_answer(answer: _Answer, version: int) -> _Answer:
-    """The answer for nodes that support `version`: a refusal keeps its message, but may need another code."""
+    """Return the answer in a form that a node which supports metadata `version` can read.
+
+    For version 1, a refusal with a code outside `FIRST_ERROR_CODES` gets INVALID_REQUEST, and keeps its message.
+    """
     if version >= ACCESS_METADATA_VERSION or not isinstance(answer, Refused) or answer.code in FIRST_ERROR_CODES:
         return answer
     return structs.replace(answer, code=ErrorCode.INVALID_REQUEST)
 
 
 def decide_version(request: SetMetadataVersionRequest, image: Image, *, secret: bytes) -> Command | AdminAnswer:
-    """The command that raises the version, or the answer if there is nothing to do; `secret` is random."""
+    """Return the command that raises the metadata version, or `Done` if the cluster has that version.
+
+    `secret` must be random bytes. Raises RefusedError(UNSUPPORTED_VERSION) for a lower or unsupported version.
+    """
     if request.version == image.cluster_metadata_version:
         return Done(index=image.applied_index)
     if not FIRST_METADATA_VERSION <= request.version <= LATEST_METADATA_VERSION:
@@ -114,7 +123,10 @@ def decide_version(request: SetMetadataVersionRequest, image: Image, *, secret: 
 
 
 def raise_version(image: Image, version: int, *, secret: bytes) -> SetMetadataVersion:
-    """The command; `secret` is random. An older node could not read a secret that its version does not need."""
+    """Return the command that raises the metadata version to `version`. `secret` must be random bytes.
+
+    The secret is left out for version 1, because a node of that version could not read it.
+    """
     expected = image.cluster_metadata_version
     if version < ACCESS_METADATA_VERSION:
         return SetMetadataVersion(expected_version=expected, version=version)
@@ -122,7 +134,10 @@ def raise_version(image: Image, version: int, *, secret: bytes) -> SetMetadataVe
 
 
 def decide_transaction_version(request: SetTransactionVersionRequest, image: Image) -> Command | AdminAnswer:
-    """The command that sets `transaction.version`, or the answer if it has that level. Nodes serve every level."""
+    """Return the command that sets `transaction.version`, or `Done` if the cluster has that level.
+
+    The level may also be lowered, because nodes serve every level.
+    """
     if request.version == image.transaction_version:
         return Done(index=image.applied_index)
     if not 0 <= request.version <= LATEST_TRANSACTION_VERSION:
