@@ -108,7 +108,7 @@ SetAside = Annotated[tuple[SetAsideRecords, ...], Meta(max_length=NAMED_MAX)]
 
 
 class StoreReport(Struct, frozen=True, kw_only=True):
-    """One broker's report on tiered storage: how much waits for its upload, and the broker's problems with the store."""
+    """One broker's report on tiered storage: how much waits to be uploaded, and its problems with the store."""
 
     broker_id: bounds.BrokerIdField
     waiting_bytes: bounds.BytesField = 0

@@ -99,7 +99,7 @@ class BeginControlledShutdown(_Command, frozen=True, kw_only=True):
 
 
 class PartitionAssignment(Struct, frozen=True, kw_only=True, array_like=True, gc=False, forbid_unknown_fields=True):
-    """The replicas and first leader of a new partition. All replicas in service are in sync, since the log is empty."""
+    """The replicas and first leader of a new partition. Its log is empty, so all replicas in service start in sync."""
 
     replicas: Annotated[BrokerIds, Meta(min_length=1)]
     leader: bounds.OptionalBrokerIdField

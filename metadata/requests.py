@@ -179,9 +179,10 @@ class RegistrationRequest(_Request, frozen=True, kw_only=True):
 class Heartbeat(_Request, frozen=True, kw_only=True):
     """Renew the session of a broker, which has applied the metadata log up to `applied_index`.
 
-    With `wants_fence`, the broker can't serve at present. With `wants_shutdown`, it wants to stop once the controller
-    has moved its leaderships. `reported_lost_replicas` says that the broker has reported every replica in its
-    `lost_directory_ids` as MISSING, which it must do before it is unfenced.
+    With `wants_fence`, the broker can't serve at present, as when all its log directories have failed. With
+    `wants_shutdown`, it wants to stop once the controller has moved its leaderships. `reported_lost_replicas` says that
+    the broker has reported every replica in its `lost_directory_ids` as MISSING, which it must do before it is
+    unfenced.
     """
 
     broker_id: bounds.BrokerIdField

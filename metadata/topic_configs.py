@@ -316,7 +316,7 @@ def validate_value(config: TopicConfig, text: str) -> str:
 
 
 def canonical(config: TopicConfig, text: str) -> str | None:
-    """The value in canonical text, None if it is not allowed."""
+    """Return the value in the normalized spelling in which it is stored, or None if the setting does not allow it."""
     if config.type is ConfigType.BOOLEAN:
         return text.lower() if text.lower() in ("true", "false") else None
     if config.type is ConfigType.STRING:

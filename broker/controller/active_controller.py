@@ -1,8 +1,11 @@
-"""Runs the controller: the pure `metadata.deciding.controller` decides, this driver proposes to the quorum.
+"""Runs the controller: the pure `metadata.deciding.controller` decides, and this driver proposes to the quorum.
 
-The controller is active from a `barrier()` after this node becomes the quorum's leader until it loses the leadership.
-Outside of that it refuses all requests (`NotControllerAnswer`: nothing was proposed). Decisions are made on the
-committed image and carry preconditions, so one made after an unnoticed loss of leadership changes nothing (S16).
+When this node becomes the quorum's leader, it first passes a `barrier()`, so that it has applied all earlier entries.
+The controller is active from then until the node loses the leadership. At other times it answers every request with
+`NotControllerAnswer`, which means that nothing was proposed.
+
+Decisions are made on the committed image and carry preconditions. So a decision that is made after an unnoticed loss of
+the leadership changes nothing (S16).
 """
 
 import asyncio
@@ -43,9 +46,9 @@ TICK_S: Final = 0.1
 ALONE_TICK_S: Final = 1.0
 """The slower tick of a cluster with one broker, which needs no quick failover. Each heartbeat causes a tick too."""
 STALL_MS: Final = 2_000
-"""After so long a wait for a tick, the node's loop has stood still, for example in a sync of a slow disk."""
+"""If the wait for a tick takes this long, the node's loop has stood still, for example in a sync of a slow disk."""
 AFTER_STALL_S: Final = 0.6
-"""A little more than the longest interval of heartbeats."""
+"""The pause before the first tick after a stall. It is a little more than the longest interval of heartbeats."""
 PROPOSAL_TIMEOUT_S: Final = 5.0
 BARRIER_TIMEOUT_S: Final = 5.0
 REMOTE_REQUEST_TIMEOUT_S: Final = 10.0
@@ -56,7 +59,7 @@ BROKER_REQUESTS: Final = (
 
 
 class ActiveController:
-    """Runs on every node; active only on the quorum's leader."""
+    """The driver of the controller. It exists on every node, but is active only on the quorum's leader."""
 
     def __init__(self, node: NodeContext, controller: Controller) -> None:
         self._node = node
@@ -92,7 +95,7 @@ class ActiveController:
         return self._quorum.is_leader and self._active_term == self._quorum.term
 
     async def run(self) -> None:
-        """Until cancelled: become active when this node leads, then decide what is due."""
+        """Activate the controller whenever this node leads the quorum, and propose what is due, until cancelled."""
         try:
             while True:
                 if self._quorum.is_leader and not self.is_active:
@@ -108,13 +111,16 @@ class ActiveController:
             self._keeping_task.cancel()
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
-        """Decide soon when brokers changed or partitions may have lost their leader."""
+        """Tick soon if brokers have changed, or if partitions may have lost their leader."""
         self._keeping.on_image_change(image, delta)
         if delta.changed_brokers or (delta.changed_partitions and not delta.created_topics):
             self._soon.set()
 
     async def handle(self, envelope: Envelope, timeout_s: float) -> AdminAnswer:
-        """Answer a request; raises OutcomeUnknown if its command may or may not be committed."""
+        """Decide a request, propose its command if it has one, and return the answer. A refusal is an answer too.
+
+        Raises OutcomeUnknown if the command may or may not be committed.
+        """
         try:
             if self.is_active and isinstance(envelope.request, RegistrationRequest):
                 await self._catch_up_for(envelope.request, timeout_s)
@@ -132,15 +138,16 @@ class ActiveController:
         return decision
 
     async def _catch_up_for(self, request: RegistrationRequest, timeout_s: float) -> None:
-        """Confirm this leader's image with the quorum if the broker's directories look newer than it (S22).
+        """Pass a barrier of the quorum if the registering broker's directories look newer than the image (S22).
 
-        This node may have been deposed without knowing, and must not stop the cluster because of its own old image.
+        This node may have been deposed without knowing it, and must not put the cluster on hold because its own image
+        is old.
         """
         if self._controller.would_hold(self._node.image, request, now_ms=int(self._clock.monotonic_ms())):
             await self._quorum.barrier(timeout_s=timeout_s)
 
     def check_held(self) -> None:
-        """Raise RefusedError unless this is the controller of a cluster that waits for a recovery."""
+        """Raise RefusedError unless this node is the active controller and the cluster is on hold for a recovery."""
         if not self.is_active or self._is_recovering:
             raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, "nothing was changed: the controller is busy; try again")
         if not self._controller.hold.broker_ids(int(self._clock.monotonic_ms())):
@@ -151,7 +158,10 @@ class ActiveController:
             )
 
     async def recover(self, plan: RecoveryPlan) -> None:
-        """Commit the plan and end the hold; no broker registers meanwhile. Raises as `MetadataQuorum.propose`."""
+        """Commit the plan of a recovery, and end the hold. No broker can register meanwhile.
+
+        Raises the errors of `check_held` and of `MetadataQuorum.propose`.
+        """
         self.check_held()
         self._is_recovering = True
         try:
@@ -163,7 +173,7 @@ class ActiveController:
             self._is_recovering = False
 
     async def answer_peer(self, node_id: int, payload: bytes) -> bytes:
-        """Answer a request of another node, which may run an older release."""
+        """Answer an encoded request of another node, in a form that the node can read even with an older release."""
         try:
             envelope = codec.decode_request(payload)
             check_sender(node_id, envelope.request)
@@ -189,7 +199,7 @@ class ActiveController:
         return self._controller.decide(image, request, command_id=command_id, new_id=self._new_id(), now_ms=now_ms)
 
     def _with_clocks(self, answer: HeartbeatAnswer, heartbeat: Heartbeat, now_ms: int) -> HeartbeatAnswer:
-        """Add the time of the majority and the wrong clocks, if the broker has sent its time (S20)."""
+        """Note the heartbeat's wall time, if any, and add the majority's time and wrong clocks to the answer (S20)."""
         if heartbeat.wall_ms is UNSET:
             return answer
         self._clocks.note(heartbeat.broker_id, wall_ms=heartbeat.wall_ms, now_ms=now_ms)
@@ -216,6 +226,7 @@ class ActiveController:
                 await self._propose(begin, timeout_s=PROPOSAL_TIMEOUT_S)
         except (NotLeader, OutcomeUnknown, RefusedError):
             return
+        # The leadership may have changed during the awaits. If this node leads again, `run` passes a new barrier.
         if self._quorum.term != term:
             return
         ended = dict([self._ended_leader] if self._ended_leader is not None else ())
@@ -233,7 +244,10 @@ class ActiveController:
             self._node.tasks.start(self._propose_and_log(proposal), "proposal")
 
     async def _propose_and_log(self, proposal: Proposal) -> None:
-        """Propose a decision of `tick`, which repeats it later if this fails."""
+        """Propose a command from `Controller.tick`.
+
+        A failure is only logged, because a later tick proposes it again.
+        """
         kind = type(proposal.command).__name__
         try:
             answer = await self._propose(proposal, timeout_s=PROPOSAL_TIMEOUT_S)
@@ -257,13 +271,13 @@ class ActiveController:
         was_active, began_ms = self.is_active, self._clock.monotonic_ms()
         await wait_for_event(self._soon, pause_s if self._quorum.is_leader else None)
         if was_active and self._clock.monotonic_ms() - began_ms > STALL_MS:
-            # The brokers' heartbeats may still wait to be read. A tick now would fence all that are healthy.
+            # The brokers' heartbeats may still be waiting to be read, so a tick now would fence healthy brokers.
             await asyncio.sleep(AFTER_STALL_S)
 
     def _note_ended_leader(self, change: RoleChange) -> None:
         """Remember the previous leader of the quorum, and when this node last had contact with it.
 
-        Its broker probably died with it, so that broker's session timeout counts from that contact.
+        That node has probably died, so the session timeout of its broker counts from that contact.
         """
         if self._leader_id == self._node_id:
             self._ended_leader = None
@@ -286,12 +300,16 @@ class ActiveController:
 
 
 def _unclean_elections(command: ChangePartitions, answer: PartitionsChanged) -> int:
+    """Count the unclean elections in the command that were applied and not refused."""
     refused = {(refusal.topic_id, refusal.partition) for refusal in answer.refusals}
     return sum(change.unclean and (change.topic_id, change.partition) not in refused for change in command.changes)
 
 
 def check_sender(node_id: int, request: AdminRequest) -> None:
-    """Refuse a broker's request about another broker. The peer link has checked the node id of the sender."""
+    """Raise RefusedError if a request that a broker may send only about itself names another broker.
+
+    `node_id` is the sender, whose id the peer link has checked.
+    """
     if isinstance(request, BROKER_REQUESTS) and request.broker_id != node_id:
         raise RefusedError(
             ErrorCode.INVALID_REQUEST,

@@ -1,7 +1,7 @@
-"""Changes voters and moves replicas on the active controller: for an operator, and as `RedundancyKeeper` decides.
+"""Changes voters and moves replicas on the active controller, for an operator or as `RedundancyKeeper` decides.
 
-It takes one step at a time, and logs each with its reason. Nothing happens before metadata version 4, or while the
-cluster is held.
+The driver takes one step at a time, and logs each step with its reason. Nothing happens before metadata version 4, or
+while the cluster is on hold.
 """
 
 import asyncio
@@ -29,19 +29,26 @@ from wire.errors import ErrorCode, RefusedError
 
 IDLE_S: Final = 1.0
 BUSY_S: Final = 0.05
-"""The pause for a while after a change of brokers or settings: no event says that a node has caught up."""
+"""The pause between rounds for `BUSY_FOR_MS` after a change of brokers or settings.
+
+It is short because no event announces that a node has caught up.
+"""
 BUSY_FOR_MS: Final = 3_000
 PAUSE_FACTOR: Final = 10
-"""The least pause after a decision, as a multiple of its time: a plan for many partitions takes long."""
+"""After a decision, the driver pauses this many times as long as the decision took, because large plans are slow."""
 FIRST_ANSWERS_MS: Final = 1_000
-"""A new controller changes no voter before all nodes had this long to answer it."""
+"""How long a new controller waits before it changes a voter, so that all nodes have had time to answer it."""
 ANSWERED_MS: Final = 2_500
 LAG_MAX: Final = 100
+"""A node is up to date if it lacks at most this many log entries, and has answered within `ANSWERED_MS`."""
 CHANGE_TIMEOUT_S: Final = 5.0
 
 
 class ClusterKeeping:
-    """Used on the node's loop. `active_term` is the term in which this node is the active controller, or None."""
+    """Carries out the automatic upkeep of voters and replicas, and an operator's changes of the voters.
+
+    `active_term` returns the term in which this node is the active controller, or None. Use it on the node's loop.
+    """
 
     def __init__(
         self,
@@ -55,7 +62,7 @@ class ClusterKeeping:
         new_id: Callable[[], UUID],
     ) -> None:
         self.notes: tuple[str, ...] = ()
-        """What moves or waits, and why."""
+        """Messages for the operator about the voters and replicas that are moving or waiting, and why."""
         self._quorum = quorum
         self._controller = controller
         self._image = image
@@ -77,7 +84,7 @@ class ClusterKeeping:
         self._soon.set()
 
     async def keep(self) -> None:
-        """Keep the cluster for as long as this node stays the active controller of its present term."""
+        """Decide and take steps in rounds, for as long as this node stays the active controller of its present term."""
         term, keeper, began_ms = self._active_term(), RedundancyKeeper(), self._clock.monotonic_ms()
         self.notes, self._busy_until_ms = (), began_ms + BUSY_FOR_MS
         while term is not None and self._active_term() == term:
@@ -96,7 +103,9 @@ class ClusterKeeping:
         return image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION and not must_wait
 
     async def _take_steps(self, keeper: RedundancyKeeper, *, may_change_voters: bool) -> None:
+        """Run one round: ask the keeper, propose its commands, and change one voter if that is due."""
         status = self._quorum.status()
+        # The voters can change only once they are in the quorum's log.
         if not status.are_voters_logged:
             origin = self._new_id()
             if self._image().first_voters_count:  # else an earlier release has formed the cluster, at an unknown time
@@ -160,9 +169,10 @@ class ClusterKeeping:
                 self._log.info("new broker has its share of replicas", broker_id=command.broker_id)
 
     async def change_voter(self, request: ChangeVoterRequest) -> AdminAnswer:
-        """Carry out an operator's change, and stop keeping the voters, which would undo it.
+        """Add or remove a voter for an operator, and switch off the automatic choice of voters, which would undo that.
 
-        Raises as `MetadataQuorum.change_voter`, or RefusedError(BROKER_ID_NOT_REGISTERED | UNSUPPORTED_VERSION).
+        Raises the errors of `MetadataQuorum.change_voter`, or RefusedError(BROKER_ID_NOT_REGISTERED |
+        UNSUPPORTED_VERSION).
         """
         image, node_id = self._image(), request.node_id
         check_version(image, OPERATIONS_METADATA_VERSION, "a change of the voters")
@@ -184,6 +194,7 @@ class ClusterKeeping:
             return await self._propose(turn_off)
 
     def _check_directory(self, request: ChangeVoterRequest) -> None:
+        """Raise RefusedError if the request names a directory id that the observer does not have."""
         observer = next((one for one in self._quorum.status().observers if one.node_id == request.node_id), None)
         broker = self._image().brokers.get(request.node_id)
         if (

@@ -1,9 +1,11 @@
 """Sends this node's requests to the active controller, on whichever node that is.
 
-A request is repeated until its deadline, each time to the current leader. An admin request carries a command id, so
-that it takes effect once; the others may take effect twice. If the leader does not answer, another may have been
-elected, so a new attempt starts (L1). If the outcome of an attempt is unknown, the whole request ends with the
-controller's answer or with `OutcomeUnknownError`, never with a refusal (S2, S15).
+A request is repeated until its deadline, each time to the quorum's current leader. If the leader does not answer, a new
+attempt starts, because another leader may have been elected (L1). An admin request carries a command id, so that it
+takes effect only once. Other requests may take effect twice.
+
+Once the outcome of an attempt is unknown, the request ends with a success or with `OutcomeUnknownError`, but never with
+a refusal (S2, S15).
 """
 
 import asyncio
@@ -24,9 +26,12 @@ from wire.errors import ErrorCode, RefusedError
 RETRY_S: Final = 0.05
 ATTEMPT_S_MIN: Final = 0.01
 HEARTBEATS_DUE_S: Final = 3.0
-"""A new controller knows no broker until its first heartbeat; all brokers send one within this time."""
+"""How long a request is repeated while the controller refuses it with BROKER_NOT_AVAILABLE.
+
+A new controller knows no broker as alive until that broker's first heartbeat. All brokers send one within this time.
+"""
 ATTEMPT_S_MAX: Final = 3.0
-"""After this time without an answer, look for the leader again: it may be paused, disconnected or replaced."""
+"""How long one attempt waits for an answer. The leader may be paused, disconnected or replaced by then."""
 
 HandleHere = Callable[[Envelope, float], Awaitable[AdminAnswer]]
 
@@ -43,11 +48,14 @@ class ControllerLink:
         quorum.on_role_change(self._on_role_change)
 
     async def ask(self, request: AdminRequest, *, timeout_s: float, command_id: CommandId | None = None) -> AdminAnswer:
-        """The controller's answer; raises RefusedError, or OutcomeUnknownError if the request may have taken effect.
+        """Send a request to the active controller, retrying for up to `timeout_s`, and return the answer.
 
-        Without a command id the request must be safe to repeat. After an attempt with an unknown outcome a refusal is
-        not final: it is for a later copy, and the first one may still arrive and take effect (S2).
-        The answer may be ahead of this node: wait for its `index` before answering a client.
+        Raises RefusedError if nothing has changed, and OutcomeUnknownError if the request may have taken effect. After
+        an attempt with an unknown outcome, a refusal counts as unknown too. It refuses only a later copy of the
+        request, and the first copy may still arrive and take effect (S2).
+
+        Without a `command_id`, the request must be safe to repeat. The answer may be ahead of this node's image, so
+        wait for its `index` before answering a client.
         """
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
@@ -77,9 +85,11 @@ class ControllerLink:
         raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"nothing was changed: {reason}; try again")
 
     async def _attempt(self, envelope: Envelope, timeout_s: float) -> AdminAnswer | None:
-        """Send the request once; None if no leader is known."""
+        """Send the request once and return the answer, or None if no leader of the quorum is known."""
         leader_id = self._quorum.leader_id
         if isinstance(envelope.request, RegistrationRequest):
+            # A voter does not follow a leader whose log has another history, but must still ask that leader to judge
+            # its directories (S22). The request says which case it was built for, and that must still hold.
             foreign_leader_id = self._quorum.foreign_leader_id
             if envelope.request.has_foreign_journal != (foreign_leader_id is not None):
                 raise RefusedError(ErrorCode.NOT_CONTROLLER, "the leader of the metadata quorum has changed")
@@ -115,7 +125,11 @@ class ControllerLink:
 
 
 def _result_or_raise(answer: AdminAnswer | None, *, in_doubt: bool) -> AdminAnswer | None:
-    """The controller's answer; None if another node must be asked. Raises its refusal, or an unknown outcome."""
+    """Return the controller's answer, or None if the request has reached no active controller and must be repeated.
+
+    Raises RefusedError for a refusal, and OutcomeUnknownError for an unknown outcome. If an earlier attempt is
+    `in_doubt`, a refusal of single partitions counts as an unknown outcome.
+    """
     if isinstance(answer, OutcomeUnknownAnswer):
         raise OutcomeUnknownError(ErrorCode.REQUEST_TIMED_OUT, answer.message)
     if in_doubt and isinstance(answer, PartitionsChanged) and answer.refusals:

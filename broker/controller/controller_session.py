@@ -1,8 +1,8 @@
-"""Whether the controller may have fenced this broker, as far as this broker can know (pure).
+"""A broker's own estimate of whether the controller may have fenced it for missing heartbeats (pure).
 
-The session counts from the sending of the last heartbeat that the active controller answered, since the answer may be
-slow or the process paused. Answers of a controller that may have been replaced don't count. Times are of this machine's
-monotonic clock, which continues while the process is stopped (S20).
+The session counts from the moment at which the last answered heartbeat was sent, because the answer may have been slow
+or the process paused. Answers of a controller that may have been replaced do not count. Times come from this machine's
+monotonic clock, which keeps running while the process is stopped (S20).
 """
 
 
@@ -17,10 +17,10 @@ class ControllerSession:
         self._up_to_date_ms: float | None = None
 
     def on_answer(self, *, sent_ms: float, is_certain: bool, is_applied: bool) -> None:
-        """The heartbeat of `sent_ms` was answered.
+        """Note that the controller has answered the heartbeat that was sent at `sent_ms`.
 
-        `is_certain`: a majority confirmed that this controller is the active one. `is_applied`: this broker has applied
-        all that the controller had.
+        `is_certain` says that a majority of the voters followed this controller. `is_applied` says that this broker has
+        applied all metadata that the controller had.
         """
         if is_certain:
             self._answered_ms = sent_ms
@@ -28,11 +28,14 @@ class ControllerSession:
                 self._up_to_date_ms = sent_ms
 
     def is_live(self, now_ms: float) -> bool:
-        """Whether the controller can't have fenced this broker for missing heartbeats."""
+        """Whether the session has not timed out, so that the controller can't have fenced this broker for silence."""
         return self._is_within(self._answered_ms, now_ms)
 
     def is_up_to_date(self, now_ms: float) -> bool:
-        """Whether the session is live and the image current, so that its leaderships are true (S12, S15)."""
+        """Whether a heartbeat within the session timeout has also found this broker's image to be current.
+
+        If so, the broker may rely on the leaderships that its image shows (S12, S15).
+        """
         return self._is_within(self._up_to_date_ms, now_ms)
 
     def _is_within(self, sent_ms: float | None, now_ms: float) -> bool:

@@ -1,8 +1,8 @@
 """Reports damaged replicas of this broker to the controller (S18).
 
-Invariants: a damaged replica stops fetching before it is reported, and starts again with an empty log only after the
+Invariants: A damaged replica stops fetching before it is reported. It starts again with an empty log only after the
 controller has processed the report, so that no earlier fetch or decision can count the damaged log (S3). The only
-replica of a partition is not reported: it serves its intact records.
+replica of a partition is not reported, and goes on serving its intact records.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class DamageReports:
-    """Used on the node's loop."""
+    """Stops the fetches of each damaged replica, and reports the replica once. Use it on the node's loop."""
 
     def __init__(self, node: NodeContext, fetchers: Fetchers, heartbeats: Callable[[], Heartbeats | None]) -> None:
         self._node = node
@@ -32,7 +32,10 @@ class DamageReports:
         self._log = logger()
 
     def report(self, replica: LeadingReplica) -> bool:
-        """Report a damaged replica; returns whether the controller has processed it, and no longer counts on it."""
+        """Report a damaged replica unless it was reported, and return whether the controller has processed the report.
+
+        True means that the controller has stopped counting on the replica. A partition's only replica gets False.
+        """
         heartbeats, state = self._heartbeats(), self._node.image.partition(*replica.key)
         if heartbeats is None or state is None or len(state.replicas) == 1:
             return False

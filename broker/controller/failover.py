@@ -1,11 +1,12 @@
-"""What every node does when another one dies, apart from the controller's fence and the election of the quorum.
+"""What every node does when another node dies, apart from the controller's fence and the quorum's election.
 
-It switches the quorum's watch for the sign of death on (`kraft/peers/deaths.py`), wakes the requests that wait for a
-new leader, and says which answers to Kafka clients must wait for one.
+This part switches on the quorum's watch for the sign of death (`kraft/peers/deaths.py`), and wakes the requests that
+wait for a new leader. It also says how long answers to Kafka clients should wait for a dead leader's successor.
 
-Invariants: the watch begins at metadata version 5, because a node of an older release takes its session for a lease
-(S24). A broker that returns from an early fence without a restart was alive. Every node sees that in the image and
-then ignores that broker's signs, so the next controller does not repeat the mistake (L3).
+Invariants: The watch begins only at metadata version 5, because a node of an older release assumes that no other node
+leads while its session lasts (S24). A broker that returns from an early fence without a restart was alive all along.
+Every node sees that in the image and then ignores that broker's signs of death for a while, so that the next controller
+does not repeat the mistake (L3).
 """
 
 import math
@@ -18,8 +19,10 @@ from metadata.image import SAFEGUARDS_METADATA_VERSION, Broker, Image
 HOLD_S: Final = 0.7
 """How long after the loss of a link an answer may wait for the successor of that node."""
 LISTED_S: Final = 3.0
-"""How long clients still see a broker that was fenced early. If one answer both drops a broker and moves its
-partitions, librdkafka can pause for a second."""
+"""How long a broker that was fenced early stays in the list of brokers that clients get.
+
+If one answer both drops a broker and moves its partitions, librdkafka can pause for a second.
+"""
 
 
 class _EarlyFence(NamedTuple):
@@ -34,7 +37,7 @@ class Failover:
         self._node = node
         self._early_fences: dict[int, _EarlyFence] = {}
         self._leader_ids: tuple[int, set[int]] = (-1, set())
-        """The index of an image, and the brokers that its partitions name as their leaders."""
+        """A cache for `_leads`: the index of an image, and the brokers that its partitions name as their leaders."""
         node.quorum.on_deaths_change(lambda _: node.leader_changes.ring())
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
@@ -48,7 +51,10 @@ class Failover:
             node.leader_changes.ring()
 
     def _note_broker(self, broker_id: int, broker: Broker | None) -> None:
-        """Remember an early fence, and doubt the signs of a broker that returns from one in the same epoch."""
+        """Remember that a broker was fenced early, or notice that it has returned from that fence without a restart.
+
+        Such a broker was alive, so the quorum then ignores its signs of death for a while (L3).
+        """
         node, fence = self._node, self._early_fences.pop(broker_id, None)
         if broker is None:
             return
@@ -67,18 +73,19 @@ class Failover:
         return [broker_id for broker_id, fence in self._early_fences.items() if fence.seen_s > since_s]
 
     def successor_wait_s(self) -> float:
-        """Return how much longer an answer that names leaders should wait, because one of them may just have died."""
+        """Return how much longer an answer that names leaders should wait, because a leader may just have died."""
         since_s = self._node.loop.time() - HOLD_S
         unlinked = self._node.quorum.unlinked_since_s.items()
         waits_s = (at_s - since_s for broker_id, at_s in unlinked if at_s > since_s and self._leads(broker_id))
         return max(waits_s, default=0.0)
 
     async def wait_for_successors(self) -> None:
-        """Return when `successor_wait_s` is over: after the election, when the link is back, or after `HOLD_S`."""
+        """Wait until a leader whose link has closed is replaced or linked again, but for `HOLD_S` at most."""
         while (wait_s := self.successor_wait_s()) > 0:
             await self._node.leader_changes.sleep(max(wait_s, 0.001))
 
     def _leads(self, broker_id: int) -> bool:
+        """Whether some partition still names the broker as its leader, even if the broker is fenced already."""
         image = self._node.image
         if self._leader_ids[0] != image.applied_index:
             leader_ids = {partition.leader for topic in image.topics.values() for partition in topic.partitions}

@@ -1,8 +1,8 @@
 """Registers this broker with the controller and sends heartbeats, at least one every half second.
 
-The broker epoch is None until this node has applied the registration of *this* process, so that it never acts under the
-epoch of an earlier one (S10). Lost replicas are reported before the broker serves (S3, S18, S19). Failed requests are
-repeated until the task is cancelled. A broker whose epoch the cluster does not know registers again.
+The broker epoch is None until this node has applied the registration of *this* process, so that the node never acts
+under the epoch of an earlier process (S10). Lost replicas are reported before the broker serves (S3, S18, S19). Failed
+requests are repeated until the task is cancelled. If the cluster does not know its epoch, the broker registers again.
 """
 
 import asyncio
@@ -54,12 +54,16 @@ class Heartbeats:
         on_silence: Callable[[], None],
         shortened_replicas: Callable[[], Replicas] = tuple,
     ) -> None:
-        """`missing_replicas`: those assigned to this broker without a folder on disk. `has_no_disk`: whether all log
-        directories have failed, so that the controller must fence this broker (S19). `shortened_replicas`: those
-        whose logs may have lost committed records while this broker was down (G4).
+        """Prepare the heartbeats, which begin with `run`. The callbacks are:
 
-        `on_registered(broker_epoch)` is called after the registration is applied and losses are reported, `on_reported`
-        with replicas on which the controller no longer counts, `on_silence` repeatedly while `session` is expired.
+        - `missing_replicas` returns the replicas that are assigned to this broker but have no folder on its disks.
+        - `shortened_replicas` returns the replicas whose logs may have lost committed records while this broker was
+          down (G4).
+        - `has_no_disk` returns whether all log directories have failed, so that the controller must fence this broker
+          (S19).
+        - `on_registered` gets the broker epoch, once the registration is applied and the losses are reported.
+        - `on_reported` gets the reported replicas, once the controller has processed their loss.
+        - `on_silence` is called repeatedly while `session` is expired.
         """
         self._link = link
         self._quorum = quorum = node.quorum
@@ -84,7 +88,7 @@ class Heartbeats:
         self.broker_epoch: int | None = None
         self.may_shut_down = asyncio.Event()
         self.applied_by_all = 0
-        """While this broker delays its fence: the index of the log that every broker in service has applied."""
+        """The log index that every broker in service has applied. It is 0 unless this broker is delaying its fence."""
         quorum.on_role_change(self._on_role_change)
 
     async def run(self) -> None:
@@ -116,32 +120,42 @@ class Heartbeats:
             self._on_silence()
 
     def register_again(self) -> None:
-        """Give up the broker epoch until a controller confirms or replaces it."""
+        """Forget the broker epoch, so that `run` registers again and the controller confirms or replaces the epoch."""
         self.broker_epoch = None
 
     def report_lost(self, loss: Loss, replicas: Replicas) -> None:
-        """Report soon that this broker has lost these replicas."""
+        """Queue a report that this broker has lost these replicas.
+
+        It is sent before the next heartbeat, which is soon.
+        """
         self._unreported += [(loss, replica) for replica in replicas]
         self._soon.set()
 
     def has_reported(self, loss: Loss, replica: tuple[UUID, int]) -> bool:
-        """Whether the controller has processed all reports of this replica."""
+        """Whether no report of this loss of the replica is still waiting for the controller to process it."""
         return (loss, replica) not in self._unreported
 
     def request_shutdown(self, *, delays_fence: bool) -> None:
         """Ask the controller to move this broker's leaderships and then to fence it, which sets `may_shut_down`.
 
-        `delays_fence`: the broker stays listed for clients until it asks again without the delay.
+        With `delays_fence`, the broker stays unfenced, and so listed for clients, until a later call without the delay.
         """
         self._wants_shutdown, self._delays_fence = True, delays_fence
         self._soon.set()
 
     def on_image_change(self, image: Image, _: Delta) -> None:
-        """Report at once what this broker has applied while a stopping one waits for that."""
+        """Send the next heartbeat early while a broker is stopping.
+
+        That broker waits until all brokers have reported that they have applied the elections of its successors.
+        """
         if any(one.in_controlled_shutdown and not one.fenced for one in image.brokers.values()):
             self._soon.set()
 
     async def _register(self) -> None:
+        """Register this process and report its lost replicas.
+
+        Only then set `broker_epoch`, which lets it serve (S3).
+        """
         mine, proofs = await self._registration.register(), self._registration.proofs
         if proofs.has_stale:
             self._unreported += [("MISSING", replica) for replica in (*proofs.stale_logs(), *self._missing_replicas())]
@@ -173,8 +187,8 @@ class Heartbeats:
                 replicas=tuple(replica for _, replica in some),
             )
             answer = await self._link.ask(request, timeout_s=REGISTRATION_TIMEOUT_S)
-            # A replica that is refused, since another change came first, such as the election after this registration,
-            # may still be counted on: report it again (S3).
+            # A replica is refused if another change came first, such as the election after this registration. The
+            # controller may then still count on the replica, so it is reported again (S3).
             refusals = answer.refusals if isinstance(answer, PartitionsChanged) else ()
             refused = {(one.topic_id, one.partition) for one in refusals}
             reported = {entry for entry in some if entry[1] not in refused}
@@ -193,6 +207,7 @@ class Heartbeats:
             wants_fence=self._has_no_disk(),
             wants_shutdown=self._wants_shutdown,
             delays_fence=self._delays_fence,
+            # `_report_losses` above has returned only after all losses were processed.
             reported_lost_replicas=True,
             report=self._report(),
             wall_ms=self._node.clock_check.reading(),

@@ -1,10 +1,12 @@
 """Requests changes of in-sync replicas from the controller, for the leaders on this broker (KIP-497).
 
-A leader is asked for its change when a follower has caught up, after a follower has disconnected, and every half of
-`replica.lag.time.max.ms`, to notice silent followers. One request with all due changes is in flight. If its outcome is
-unknown, leaders count with the *maximal* in-sync replicas (S2) until an image or a refusal decides.
-Invariant S9: changes are compare-and-set on the epochs that the leader knows; the controller and the metadata log check
-them.
+This driver asks a leader which change it wants when a follower has caught up or has disconnected. It also asks every
+half of `replica.lag.time.max.ms`, in order to notice silent followers. One request at a time is in flight, with all
+changes that are due. If its outcome is unknown, each leader waits for every replica that may be in sync (the *maximal*
+set, S2), until a new image or a refusal settles the doubt.
+
+Invariant S9: a change is a compare-and-set on the epochs that the leader knows. The controller checks these epochs, and
+every node checks them again when it applies the change.
 """
 
 import asyncio
@@ -24,7 +26,7 @@ from wire.errors import ErrorCode, RefusedError
 CHANGES_PER_REQUEST: Final = 1_000
 REQUEST_TIMEOUT_S: Final = 5.0
 PAUSE_S: Final = 0.05
-"""Pause after a refusal or an unknown outcome, whose cause needs a moment to pass."""
+"""The pause before the next request after a refusal or an unknown outcome, whose cause needs a moment to pass."""
 
 Key = tuple[UUID, int]
 
@@ -38,7 +40,10 @@ class InSyncReplicasChanges:
         led: Callable[[], Iterable[LeadingReplica]],
         before_request: Callable[[Sequence[InSyncReplicasChange]], Awaitable[None]] | None = None,
     ) -> None:
-        """`before_request` may delay a request briefly, so that leaders can prepare for what it will cause."""
+        """`led` returns the replicas that this broker leads.
+
+        `before_request` is awaited before each request, so that leaders can briefly prepare for what it will cause.
+        """
         self._before_request = before_request
         self._node = node
         self._led = led
@@ -48,12 +53,12 @@ class InSyncReplicasChanges:
         self._log = logger()
 
     def consider(self, replica: LeadingReplica) -> None:
-        """Ask this leader for its change soon."""
+        """Ask this leader soon whether it wants to change its in-sync replicas, and request that change."""
         self._due[replica.key] = replica
         self._soon.set()
 
     def consider_later(self, replica: LeadingReplica) -> None:
-        """Ask this leader after a disconnected follower has been away for `FOLLOWER_GONE_MS`."""
+        """Call `consider` after `FOLLOWER_GONE_MS`, when a follower that has just disconnected counts as gone."""
         asyncio.get_running_loop().call_later(FOLLOWER_GONE_MS / 1000, self.consider, replica)
 
     async def run(self) -> None:
@@ -71,7 +76,10 @@ class InSyncReplicasChanges:
                 await asyncio.sleep(PAUSE_S)
 
     async def _request_due(self) -> bool:
-        """Request the due changes; returns whether to pause and repeat some."""
+        """Request the changes that are due. Return True if some were refused or have an unknown outcome.
+
+        The leaders of those changes are due again, and the caller should pause before the next request.
+        """
         due, self._due = self._due, {}
         self._soon.clear()
         broker_epoch = self._node.broker_epoch

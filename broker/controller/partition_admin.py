@@ -1,4 +1,4 @@
-"""Elections, reassignments and assignments of many partitions, as both protocols ask for them.
+"""Elections, reassignments and assignments of many partitions, shared by the HTTP API and the Kafka API.
 
 One command of the metadata log changes at most `MAX_CHANGES_PER_COMMAND` partitions. So a larger request takes several
 commands, and each partition has an outcome of its own.
@@ -17,7 +17,7 @@ from wire.errors import ErrorCode, RefusedError
 
 Change = TypeVar("Change")
 Refusals = dict[tuple[str, int], PartitionRefusal]
-"""By the topic's name as the request has it, and the partition."""
+"""The refusals of partitions, by the topic's name as the request gave it and the partition's index."""
 
 
 async def change_partitions(

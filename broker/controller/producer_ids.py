@@ -1,9 +1,10 @@
 """Producer ids for idempotent producers, each unique in the lifetime of the cluster (KIP-98, KIP-360, KIP-730).
 
-A broker takes blocks of a thousand ids from the quorum, which never gives an id twice; the rest of a block is lost when
-the process ends. So ids stay unique across restarts and controller changes (S13 depends on it). Callers share one
-request, and the next block is requested before the last one is empty. Without a block, callers get
-COORDINATOR_LOAD_IN_PROGRESS, which every client retries.
+A broker takes blocks of a thousand ids from the quorum, which never gives out an id twice. The rest of a block is lost
+when the process ends. So ids stay unique across restarts and changes of the controller, which S13 depends on.
+
+All waiting callers share one request for a block, and the next block is requested before the last block is empty. If no
+block is available, callers get COORDINATOR_LOAD_IN_PROGRESS, which every client retries.
 """
 
 import asyncio
@@ -22,7 +23,7 @@ TIMEOUT_S: Final = 10.0
 
 
 class ProducerIds:
-    """Used on the node's loop."""
+    """Gives out producer ids from the blocks that this broker takes from the quorum. Use it on the node's loop."""
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node
@@ -30,21 +31,28 @@ class ProducerIds:
         self._asking: asyncio.Task[None] | None = None
 
     async def allocate(self, *, timeout_s: float = TIMEOUT_S) -> Producer:
-        """A new producer id with epoch 0; raises RefusedError(COORDINATOR_LOAD_IN_PROGRESS) if none is available."""
+        """Return a new producer id with epoch 0, and wait for a block of ids if necessary.
+
+        Raises RefusedError(COORDINATOR_LOAD_IN_PROGRESS) if the broker gets no block within `timeout_s`.
+        """
         await self.wait_until_available(timeout_s=timeout_s)
         return self.allocate_now()
 
     async def wait_until_available(self, *, timeout_s: float = TIMEOUT_S) -> None:
-        """Return when this broker has an unused id; raises as `allocate`."""
+        """Wait until this broker has an unused id. Raises RefusedError(COORDINATOR_LOAD_IN_PROGRESS) if none comes."""
         try:
             async with asyncio.timeout(timeout_s):
                 while not self._blocks:
+                    # Other callers share the request, so this caller's timeout must not cancel it.
                     await asyncio.shield(self._fetch_soon())
         except TimeoutError:
             raise _try_again_error(f"none came within {timeout_s:g} s") from None
 
     def allocate_now(self) -> Producer:
-        """As `allocate`, but without waiting for the quorum."""
+        """Return a new producer id with epoch 0, without waiting.
+
+        If the broker has no unused id, request a block and raise RefusedError(COORDINATOR_LOAD_IN_PROGRESS).
+        """
         if not self._blocks:
             self._fetch_soon()
             raise _try_again_error("the quorum is being asked")
@@ -54,10 +62,12 @@ class ProducerIds:
         return Producer(producer_id, 0)
 
     async def renew(self, producer_id: int, epoch: int, *, timeout_s: float = TIMEOUT_S) -> Producer:
-        """The same producer in its next epoch, whose sequences start at 0: requests with the old epoch are refused.
+        """Return the same producer id with its next epoch, in which its sequences start at 0 again.
 
-        A new producer id if the epochs are used up, the id is unknown to this node, or both arguments are -1. Raises
-        RefusedError: INVALID_REQUEST if only one is -1, and as `allocate`.
+        Return a new producer id instead if the epochs are used up, this node does not know the id, or both arguments
+        are -1. A partition that has seen the new epoch refuses batches with the old epoch.
+
+        Raises RefusedError(INVALID_REQUEST) if only one argument is -1, and the error of `allocate`.
         """
         if (producer_id < 0) != (epoch < 0) or min(producer_id, epoch) < -1:
             raise RefusedError(
@@ -77,9 +87,10 @@ class ProducerIds:
         return block[0]
 
     def _fetch_soon(self) -> asyncio.Task[None]:
-        """The request in flight, started if there is none."""
+        """Return the task that requests a block of ids, and start that task if it is not running."""
         if self._asking is None:
-            # Waiting callers get a refusal. A prefetch has no caller, and the next allocation repeats it.
+            # A refusal must not stop the node. Waiting callers get it, and a failed prefetch is repeated by the next
+            # allocation.
             self._asking = self._node.tasks.start(self._fetch_block(), "producer ids", may_raise=(RefusedError,))
             self._asking.add_done_callback(self._on_fetched)
         return self._asking

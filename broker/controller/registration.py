@@ -1,10 +1,11 @@
 """Registers this process with the controller, which first judges its log directories by their proofs (S22).
 
-If a process gets a new verdict after it has served clients, the metadata was restored meanwhile and all that the
+If a process gets a new verdict after it has served clients, the metadata was restored meanwhile, and all that the
 process has in memory may be wrong. So the node starts again (`OtherHistoryError`).
 
-It also starts again when it gives up a second quorum (V14). It then takes part in the older quorum, but registers only
-after an operator has restarted it: clients have taken it for the cluster, and that must not pass unnoticed.
+The node also starts again when it has formed a second quorum and gives that quorum up (V14). It then takes part in the
+older quorum, but registers only after an operator has restarted it. Clients have taken this node for the cluster, and
+that must not pass unnoticed.
 """
 
 from typing import Final
@@ -26,16 +27,16 @@ TIMEOUT_S: Final = 5.0
 
 
 class Registration:
-    """The registration of one process."""
+    """Registers this process as a broker, and acts on the controller's verdicts on its log directories."""
 
     def __init__(
         self, node: NodeContext, request: RegistrationRequest, link: ControllerLink, directories: LogDirectories
     ) -> None:
-        """`request` has the facts that do not change while the process runs."""
+        """`request` has the facts about this broker that do not change while the process runs."""
         self.broker_id = request.broker_id
         self.proofs = directories.proofs
         self.refusal: str | None = None
-        """Why the controller does not register this broker, if an operator must act."""
+        """The reason why this broker is not registered, if an operator must act on it. Otherwise None."""
         self._request = request
         self._link = link
         self._quorum = node.quorum
@@ -43,7 +44,7 @@ class Registration:
         self._node = node
 
     def request(self) -> RegistrationRequest:
-        """The request as of now."""
+        """Return the registration request, with the present state of the log directories and of the journal."""
         return structs.replace(
             self._request,
             has_partitions=bool(self._directories.logs()),
@@ -52,9 +53,10 @@ class Registration:
         )
 
     async def register(self) -> Broker:
-        """Register, and return this broker once this node's image has it.
+        """Register this process, and return its `Broker` once this node's image has the registration.
 
-        Raises RefusedError, OutcomeUnknownError, OutcomeUnknown or TimeoutError: try again. Raises OtherHistoryError.
+        After RefusedError, OutcomeUnknownError, OutcomeUnknown or TimeoutError, the caller may try again.
+        OtherHistoryError means that the node must start again.
         """
         if self._directories.were_given_up:
             self.refusal = second_quorum.given_up_reason(self.broker_id)
@@ -81,6 +83,7 @@ class Registration:
             raise OtherHistoryError(reason, gives_up_journal=True)
 
     async def _ask(self) -> RegistrationAnswer:
+        """Ask to be registered. Each time the controller answers with verdicts, store them and ask again."""
         while True:
             request = self.request()
             answer = await self._link.ask(request, timeout_s=TIMEOUT_S)

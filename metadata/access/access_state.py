@@ -18,7 +18,7 @@ class AccessControl(StrEnum):
 
     OFF = "off"
     REPORT = "report"
-    """Every client may do everything; nodes log what they would refuse."""
+    """Every client may do everything, and nodes log what the ACLs would refuse."""
     ON = "on"
 
 
@@ -26,7 +26,7 @@ class AccessState(Struct, frozen=True, kw_only=True):
     """Users, ACLs and quotas of the cluster, as immutable values that a change replaces."""
 
     control: AccessControl | None = None
-    """None: no operator has set it yet, and the configuration of each node decides (`authorizer.class.name`)."""
+    """Whether nodes apply the ACLs. Until this is set, each node's `authorizer.class.name` decides."""
     secret: bytes = b""
     """Random bytes that only nodes of the cluster know; empty before metadata version 2."""
     users: Users = {}
@@ -34,7 +34,7 @@ class AccessState(Struct, frozen=True, kw_only=True):
     quotas: ClientQuotas = {}
 
     def __repr__(self) -> str:
-        """Without secrets."""
+        """Describe the state without its secrets."""
         return f"AccessState({self.control}, {len(self.users)} users, {len(self.acls)} ACLs)"
 
 
@@ -42,7 +42,7 @@ NO_ACCESS_STATE = AccessState()
 
 
 class StoredAccess(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """`AccessState` in a snapshot."""
+    """The form in which a snapshot stores an `AccessState`."""
 
     control: AccessControl | None
     secret: SecretField
@@ -51,7 +51,7 @@ class StoredAccess(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     quotas: tuple[tuple[QuotaEntity, QuotaValues], ...]
 
     def __repr__(self) -> str:
-        """Without secrets."""
+        """Describe the state without its secrets."""
         return f"StoredAccess({self.control}, {len(self.users)} users, {len(self.acls)} ACLs)"
 
     @classmethod

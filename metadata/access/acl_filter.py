@@ -19,15 +19,19 @@ from metadata.access.acls import (
 from wire.errors import ErrorCode, RefusedError
 
 ANY: Final = 1
-"""In place of any code of a filter: all of them."""
+"""Kafka's code for "any", which a filter may have as its resource type, pattern type, operation or permission."""
 MATCH: Final = 2
-"""In place of a pattern type: all patterns that match the name."""
+"""Kafka's pattern type with which a filter finds all patterns that apply to a name, including prefixes and `*`."""
 
 _Code = TypeVar("_Code", bound=IntEnum)
 
 
 class AclFilter(NamedTuple):
-    """What is None matches all. `matches_name`: find the patterns that match `name`, not those that are called so."""
+    """Selects ACLs by their fields. A field that is None matches every ACL.
+
+    With `matches_name`, the filter finds every pattern that applies to a resource called `name`, including prefixes and
+    `*`. Without it, a pattern must have exactly that name.
+    """
 
     resource_type: ResourceType | None = None
     pattern_type: PatternType | None = None
@@ -50,7 +54,7 @@ class AclFilter(NamedTuple):
         principal: str | None,
         host: str | None,
     ) -> "AclFilter":
-        """A filter with Kafka's codes; raises RefusedError(INVALID_REQUEST) for unknown ones."""
+        """Build a filter from Kafka's numeric codes. Raises RefusedError(INVALID_REQUEST) for an unknown code."""
         return cls(
             _code_or_any(ResourceType, "resource type", resource_type),
             None if pattern_type == MATCH else _code_or_any(PatternType, "pattern type", pattern_type),
@@ -63,7 +67,7 @@ class AclFilter(NamedTuple):
         )
 
     def candidates(self, acls: Collection[Acl]) -> Collection[Acl]:
-        """The ACLs that may match: all, unless the filter names one in full."""
+        """Return the ACLs that are worth testing with `matches`: all, unless the filter describes exactly one ACL."""
         if (only := self._only_match()) is not None:
             return [only] if only in acls else []
         return acls
@@ -81,7 +85,7 @@ class AclFilter(NamedTuple):
         )
 
     def _only_match(self) -> Acl | None:
-        """The ACL that the filter names whole; None if others can match too."""
+        """Return the one ACL that the filter describes in all fields, or None if the filter can match several ACLs."""
         resource_type, pattern_type, name, principal, host, operation, permission, matches_name = self
         if resource_type is None or pattern_type is None or name is None or matches_name:
             return None
@@ -106,7 +110,7 @@ def acl_of_codes(
     principal: str,
     host: str,
 ) -> Acl:
-    """A new ACL with Kafka's codes; raises RefusedError(INVALID_REQUEST) for one that can't be."""
+    """Build an ACL from Kafka's numeric codes. Raises RefusedError(INVALID_REQUEST) if the ACL is invalid."""
     pattern = ResourcePattern(
         _code(ResourceType, "resource type", resource_type), _code(PatternType, "pattern type", pattern_type), name
     )

@@ -1,8 +1,8 @@
-"""Whether a principal may do something, by the rules of Kafka's StandardAuthorizer. A pure function of the ACLs.
+"""Decides from the ACLs whether a principal may do something, by the rules of Kafka's StandardAuthorizer (pure).
 
-An ACL that denies beats all that allow. READ, WRITE, DELETE and ALTER allow DESCRIBE too, and ALTER_CONFIGS allows
-DESCRIBE_CONFIGS. A resource without any ACL is closed, unless `allow_if_no_acl`; one with an ACL is closed to all
-whom none allows.
+An ACL that denies overrides all ACLs that allow. READ, WRITE, DELETE and ALTER also allow DESCRIBE, and ALTER_CONFIGS
+also allows DESCRIBE_CONFIGS. A principal needs an ACL that allows the operation. The exception is a resource that has
+no ACL at all, which is open to all if `allow_if_no_acl` is set.
 """
 
 import functools
@@ -15,25 +15,25 @@ from metadata.access.acls import ANY_NAME, Acl, Operation, PatternType, Permissi
 ANY_PRINCIPAL: Final = "User:*"
 DECISIONS_KEPT: Final = 10_000
 KEPT_NAME_CHARACTERS: Final = 249
-"""Decisions about longer names are not kept, since a client may ask for any name."""
+"""The longest resource name whose decision is cached. It bounds the cache, because a client may ask for any name."""
 _UNNAMED: Final = "hardcode"
-"""The name that Kafka's `authorizeByResourceType` asks for first."""
+"""The arbitrary resource name that `allows_on_any` tries first, as Kafka's `authorizeByResourceType` does."""
 _ALSO_ALLOWED_BY: Final = {
     Operation.DESCRIBE: {Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER},
     Operation.DESCRIBE_CONFIGS: {Operation.ALTER_CONFIGS},
 }
 ALLOWED_BY: Final = {one: {one, Operation.ALL} | _ALSO_ALLOWED_BY.get(one, set()) for one in Operation}
-"""The operations that include each operation."""
+"""For each operation, the operations in an allowing ACL that permit it."""
 
 
 class Decision(NamedTuple):
     is_allowed: bool
     acl: Acl | None = None
-    """The ACL that allows or denies it; None if there is none."""
+    """The ACL that allows or denies the operation, or None if no ACL applies."""
 
 
 class AclRules:
-    """The rules of one value of `AclSet`, with its decisions; make new ones when it changes."""
+    """Checks rights against one `AclSet`, and caches the decisions. Create a new instance when the ACLs change."""
 
     def __init__(self, acls: AclSet, *, allow_if_no_acl: bool = False) -> None:
         self.acls = acls
@@ -62,7 +62,7 @@ class AclRules:
     def decide(
         self, principal: str, host: str, operation: Operation, resource_type: ResourceType, name: str
     ) -> Decision:
-        """As `allows`, with the reason."""
+        """Decide as `allows` does, without the cache, and also return the ACL that is the reason."""
         allowing, denying = self._applying(principal, host, operation, resource_type, name)
         if denying:
             return Decision(is_allowed=False, acl=min(denying))
@@ -76,7 +76,7 @@ class AclRules:
     def _applying(
         self, principal: str, host: str, operation: Operation, resource_type: ResourceType, name: str
     ) -> tuple[list[Acl], list[Acl]]:
-        """The ACLs that allow it, and those that deny it."""
+        """Return the ACLs that allow this operation to the principal, and the ACLs that deny it."""
         host = canonical_host(host)
         allowed_by = ALLOWED_BY[operation]
         allowing: list[Acl] = []
@@ -94,6 +94,7 @@ class AclRules:
         return allowing, denying
 
     def _decide_on_any(self, principal: str, host: str, operation: Operation, resource_type: ResourceType) -> bool:
+        """Decide `allows_on_any` without the cache, by looking for an allowed pattern that no denying ACL covers."""
         if self.allows(principal, host, operation, resource_type, _UNNAMED):
             return True
         host = canonical_host(host)
@@ -129,7 +130,10 @@ def _is_from(acl_host: str, host: str) -> bool:
 
 @functools.lru_cache(maxsize=10_000)
 def canonical_host(host: str) -> str:
-    """One spelling for an address: Java writes `0:0:0:0:0:0:0:1` for `::1`, and IPv4 over an IPv6 socket as IPv4."""
+    """Return an IP address in a canonical spelling, so that equal addresses compare equal.
+
+    Java writes `::1` as `0:0:0:0:0:0:0:1`, and writes the address of an IPv4 client on an IPv6 socket as IPv4.
+    """
     if ":" not in host:
         return host
     try:

@@ -1,7 +1,7 @@
-"""All ACLs of a cluster, as an immutable value with the indexes that a check needs.
+"""All ACLs of a cluster, as an immutable value with the indexes that a check of rights needs.
 
-A change makes a new value that shares what it left alone, so what is computed from one holds as long as it exists. The
-quorum's thread makes the values: checks on the loop find their indexes ready.
+A change makes a new set that shares the unchanged parts, so whatever is computed from a set stays valid for that set.
+The quorum's thread builds the sets and their indexes, so that checks on the node's loop need not build them.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from metadata.access.acls import ANY_NAME, Acl, PatternType, Permission, ResourceType
 
 _EVERYBODY: Final = ""
-"""In place of a principal: the ACLs of all."""
+"""The key, in place of a principal, under which the index has the ACLs of all principals together."""
 
 _AclsByName = Mapping[str, tuple[Acl, ...]]
 
@@ -35,7 +35,7 @@ class AclSet:
         self._index = _changed_index({}, added=self._acls, removed=frozenset())
 
     def changed(self, *, added: Iterable[Acl] = (), removed: Iterable[Acl] = ()) -> "AclSet":
-        """The ACLs after a change; this very value if all of `added` are in it and none of `removed` is."""
+        """Return the set with these ACLs added and removed, or this same object if that changes nothing."""
         added = frozenset(added)
         gone = self._acls.intersection(removed) - added
         new = added - self._acls
@@ -47,14 +47,17 @@ class AclSet:
         return after
 
     def losers_since(self, before: "AclSet") -> frozenset[str]:
-        """The principals of allowing ACLs that are gone, and of new ones that deny."""
+        """Return the principals that may have lost a right since `before`.
+
+        These are the principals of the allowing ACLs that were removed, and of the denying ACLs that were added.
+        """
         former = frozenset(before)
         gone = (acl.entry for acl in former - self._acls if acl.entry.permission is Permission.ALLOW)
         new = (acl.entry for acl in self._acls - former if acl.entry.permission is Permission.DENY)
         return frozenset(entry.principal for entry in (*gone, *new))
 
     def matching(self, resource_type: ResourceType, name: str, principal: str = _EVERYBODY) -> list[tuple[Acl, ...]]:
-        """The ACLs whose pattern matches a resource, in groups; only those of one principal, if given."""
+        """Return the ACLs whose pattern matches a resource, grouped by pattern. `principal` limits them to its own."""
         patterns = self._index.get((principal, resource_type))
         if patterns is None:
             return []
@@ -110,7 +113,7 @@ def _changed_index(index: _Index, *, added: frozenset[Acl], removed: frozenset[A
 
 
 def _changed_names(names: _AclsByName, pattern_type: PatternType, added: list[Acl], removed: list[Acl]) -> _AclsByName:
-    """`names` with the changes that are about patterns of this type; the same object if there is none."""
+    """Return `names` with the added and removed ACLs of this pattern type, or the same object if there are none."""
     new: dict[str, list[Acl]] = {}
     for acl in added:
         if acl.pattern.pattern_type is pattern_type:

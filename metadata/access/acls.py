@@ -10,14 +10,14 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 ANY_NAME: Final = "*"
-"""As a resource name, a host, or the name of a principal: all of them."""
+"""The wildcard, which stands for all resource names, all hosts, or all names of principals."""
 CLUSTER_NAME: Final = "kafka-cluster"
 """The name of the one resource of type CLUSTER."""
 MAX_NAME_CHARACTERS: Final = 1024
 
 
 class _Code(IntEnum):
-    """A number of Kafka's; hashed as one, since a check looks up several."""
+    """Base of the enums with Kafka's numeric codes. They hash as plain integers, because a check looks up several."""
 
     __hash__ = int.__hash__
 
@@ -81,7 +81,7 @@ OPERATIONS: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
         Operation.IDEMPOTENT_WRITE,
     ),
 }
-"""What ACLs can allow on each type of resource."""
+"""The operations that ACLs can allow on each type of resource."""
 
 
 class Permission(_Code):

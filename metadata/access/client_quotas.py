@@ -21,7 +21,11 @@ EntityNameField = Annotated[str, Meta(max_length=MAX_NAME_CHARACTERS)]
 
 
 class QuotaEntity(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, order=True):
-    """Whom a quota limits. None: the quota is not about this; an empty name: the default for all without their own."""
+    """The clients that a quota limits, by user, client id or IP address.
+
+    A field that is None plays no part in the quota. An empty name stands for the default, which applies to all users,
+    client ids or addresses that have no quota of their own.
+    """
 
     user: EntityNameField | None = None
     client_id: EntityNameField | None = None
@@ -33,4 +37,4 @@ QuotaValues = Annotated[Mapping[QuotaKey, QuotaValue], Meta(max_length=len(Quota
 QuotaChanges = Annotated[Mapping[QuotaKey, QuotaValue | None], Meta(max_length=len(QuotaKey))]
 """New values of single limits; None removes a limit."""
 ClientQuotas: TypeAlias = Mapping[QuotaEntity, QuotaValues]
-"""The limits of each entity; no entity is without one."""
+"""The limits of each entity. Every entity in the mapping has at least one limit."""

@@ -17,7 +17,7 @@ class ScramMechanism(StrEnum):
 
     @property
     def hash_name(self) -> str:
-        """The name in `hashlib`."""
+        """The name of the mechanism's hash function in `hashlib`."""
         return "sha256" if self is ScramMechanism.SHA_256 else "sha512"
 
 
@@ -32,12 +32,12 @@ class ScramCredential(Struct, frozen=True, array_like=True, forbid_unknown_field
     server_key: KeyField
 
     def __repr__(self) -> str:
-        """Without the keys, so that no log or error message has them."""
+        """Describe the credential without its keys, so that they get into no log or error message."""
         return f"ScramCredential(iterations={self.iterations})"
 
 
 Credentials = Annotated[Mapping[ScramMechanism, ScramCredential], Meta(max_length=len(ScramMechanism))]
 CredentialChanges = Annotated[Mapping[ScramMechanism, ScramCredential | None], Meta(max_length=len(ScramMechanism))]
-"""New credentials by mechanism; None deletes one."""
+"""New credentials by mechanism. None deletes the credential of that mechanism."""
 Users: TypeAlias = Mapping[str, Credentials]
-"""The credentials of each user; no user is without one."""
+"""The credentials of each user, by name. Every user has at least one credential."""

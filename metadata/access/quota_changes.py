@@ -15,18 +15,18 @@ from metadata.integers import MAX_INT32, MAX_INT64
 from wire.errors import ErrorCode, RefusedError
 
 FIELDS: Final = {"user": "user", "client-id": "client_id", "ip": "ip"}
-"""The field of `QuotaEntity` for each type of Kafka's."""
+"""The field of `QuotaEntity` for each of Kafka's entity types."""
 _ADDRESS_KEYS: Final = frozenset((QuotaKey.CONNECTION_CREATION_RATE,))
 _INTEGERS: Final = {
     QuotaKey.PRODUCER_BYTE_RATE: MAX_INT64,
     QuotaKey.CONSUMER_BYTE_RATE: MAX_INT64,
     QuotaKey.CONNECTION_CREATION_RATE: MAX_INT32,
 }
-"""Limits without a fraction, with their maximum."""
+"""The limits that must be whole numbers, each with its maximum."""
 
 
 def checked_entity(names: Iterable[tuple[str, str | None]]) -> QuotaEntity:
-    """The entity for types and names; a name of None is the default."""
+    """Validate a client's (entity type, name) pairs, and return the entity. A name of None means the default."""
     given: dict[str, str] = {}
     for kind, name in names:
         field = FIELDS.get(kind)
@@ -45,7 +45,7 @@ def checked_entity(names: Iterable[tuple[str, str | None]]) -> QuotaEntity:
 
 
 def checked_changes(entity: QuotaEntity, changes: Mapping[str, float | None]) -> dict[QuotaKey, float | None]:
-    """The new limits of an entity by key; None removes one."""
+    """Validate a client's new limits for an entity, and return them by key. A value of None removes the limit."""
     allowed = [key for key in QuotaKey if (key in _ADDRESS_KEYS) == (entity.ip is not None)]
     checked: dict[QuotaKey, float | None] = {}
     for name, value in changes.items():
@@ -64,7 +64,7 @@ def _limit(key: QuotaKey, value: float) -> float:
 
 
 def _address(name: str) -> str:
-    """The address as listeners write it."""
+    """Return the IP address in the spelling that listeners use. Raises RefusedError if `name` is no address."""
     try:
         return str(ipaddress.ip_address(name))
     except ValueError:

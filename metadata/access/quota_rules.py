@@ -1,8 +1,8 @@
-"""Which quota limits a client: the most specific one, in Kafka's order. A pure function of the quotas.
+"""Finds the quota that limits a client, which is the most specific quota in Kafka's order (pure).
 
-1. this user with this client id, 2. this user with any client id, 3. this user, 4. any user with this client id, 5. any
-user with any client id, 6. any user, 7. this client id, 8. any client id. "Any" is the default of those without a quota
-of their own. Each kind of limit is looked up on its own.
+The order is: 1. this user with this client id, 2. this user with any client id, 3. this user, 4. any user with this
+client id, 5. any user with any client id, 6. any user, 7. this client id, 8. any client id. "Any" is the default for
+the users or client ids without a quota of their own. Each kind of limit is looked up separately.
 """
 
 from typing import Final, NamedTuple
@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from metadata.access.client_quotas import ClientQuotas, QuotaEntity, QuotaKey
 
 ANY: Final = ""
-"""As a name in a `QuotaEntity`: the default."""
+"""The name in a `QuotaEntity` that stands for the default user, client id or address."""
 
 
 class QuotaClient(NamedTuple):
@@ -21,7 +21,10 @@ class QuotaClient(NamedTuple):
 
 
 class Limit(NamedTuple):
-    """A limit a second, and who shares it: None stands for all users, or all client ids of the user."""
+    """A limit per second, and the user and client id whose requests are counted together against it.
+
+    If `user` is None, all users share the limit. If `client_id` is None, all client ids of the user share it.
+    """
 
     per_second: float
     user: str | None
@@ -29,21 +32,21 @@ class Limit(NamedTuple):
 
 
 def list_position(entity: QuotaEntity) -> tuple[bool, bool, tuple[tuple[bool, str], ...]]:
-    """The key to sort by: users with their client ids, client ids, addresses; defaults first."""
+    """Return the sort key for lists of quotas: users, then client ids, then addresses, each with defaults first."""
     names = (entity.user, entity.client_id, entity.ip)
     return entity.ip is not None, entity.user is None, tuple((name is not None, name or "") for name in names)
 
 
 class QuotaRules:
-    """The rules of one value of `ClientQuotas`; make new ones when it changes."""
+    """Looks up the limits of clients in one value of `ClientQuotas`. Create a new instance when the quotas change."""
 
     def __init__(self, quotas: ClientQuotas) -> None:
         self.quotas = quotas
         self.keys = frozenset(key for values in quotas.values() for key in values)
-        """The kinds of limits that anyone has."""
+        """The kinds of limits that at least one entity has."""
 
     def limit(self, key: QuotaKey, client: QuotaClient) -> Limit | None:
-        """The limit that holds for a client; None: there is none."""
+        """Return the most specific limit of the kind `key` that applies to the client, or None if it has no limit."""
         user, client_id = client
         for entity, limited_user, limited_client_id in (
             (QuotaEntity(user, client_id), user, client_id),
@@ -60,7 +63,7 @@ class QuotaRules:
         return None
 
     def connection_limit(self, address: str) -> float | None:
-        """New connections a second from an address; None: any number."""
+        """Return how many connections a second this address may open, or None if it has no limit."""
         key = QuotaKey.CONNECTION_CREATION_RATE
         own = self._value(QuotaEntity(ip=address), key)
         return self._value(QuotaEntity(ip=ANY), key) if own is None else own

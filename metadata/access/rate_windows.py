@@ -1,7 +1,7 @@
-"""Measures what a client uses, as Kafka does, and says how long it must wait to be within its limit again.
+"""Measures what a client uses, as Kafka does, and says how long the client must wait to be within its limit again.
 
-Pure: times are arguments, in milliseconds of a clock that does not go back. Once a measure `equals_new`, its owner can
-drop it.
+The module is pure: times are arguments, in milliseconds of a clock that does not go back. The owner of a measure can
+drop it once `equals_new` is true.
 """
 
 from typing import Final, Protocol
@@ -12,28 +12,28 @@ MS: Final = 1000
 
 
 def _whole_ms(wait_ms: float) -> int:
-    """Rounded; with a limit close to 0 a wait may be infinite."""
+    """Round a wait to whole milliseconds, and cap it, because a limit close to 0 can make the wait infinite."""
     return int(min(wait_ms, MAX_INT64) + 0.5)
 
 
 class Measure(Protocol):
-    """What both measures have in common."""
+    """The interface of `WindowedRate` and `TokenBucket`, which measure a client's use against a limit."""
 
     def record(self, amount: float, limit: float, now_ms: int) -> None:
-        """Add an amount, or with a negative one take it back."""
+        """Count an amount as used. A negative amount takes back what was counted before."""
 
     def wait_ms(self, limit: float, now_ms: int) -> int:
-        """How long the client must use nothing until it is within `limit` a second; 0 if it is."""
+        """Return how long the client must use nothing to be within `limit` per second again, or 0 if it is within."""
 
     def equals_new(self, now_ms: int) -> bool:
-        """Whether nothing that was recorded counts any more."""
+        """Whether all recorded use has expired, so that a new measure would behave the same."""
 
 
 class WindowedRate:
-    """The amount a second over the last windows (Kafka's `Rate` and `QuotaUtils`); for bytes, time and connections.
+    """Measures bytes, time or connections per second over the last windows, as Kafka's `Rate` and `QuotaUtils` do.
 
-    Kept are `windows` samples and one that overlaps with the oldest of them. The time that is not covered by samples
-    counts as windows without any use, so that the first requests of a client are no excess.
+    It keeps one sample for each of the `windows`, and one more that overlaps with the oldest window. Time that no
+    sample covers counts as windows without any use, so that a client's first requests do not look like a high rate.
     """
 
     __slots__ = ("_current", "_samples", "_window_ms", "_windows")
@@ -52,7 +52,7 @@ class WindowedRate:
         sample.last_ms = now_ms
 
     def wait_ms(self, limit: float, now_ms: int) -> int:
-        """Kafka's (rate - limit) / limit * time."""
+        """Return the wait by Kafka's formula, (rate - limit) / limit * measured time, or 0 within the limit."""
         measured_ms = self._measured_ms(now_ms)
         rate = sum(sample.amount for sample in self._samples) / (measured_ms / MS)
         return 0 if rate <= limit else _whole_ms((rate - limit) / limit * measured_ms)
@@ -72,7 +72,7 @@ class WindowedRate:
         return self._samples[self._current]
 
     def _measured_ms(self, now_ms: int) -> int:
-        """The time over which the samples count; drops those that ended before the windows."""
+        """Reset the samples that have expired, and return the time by which the samples' sum is to be divided."""
         for sample in self._samples:
             if now_ms - sample.last_ms >= self._windows * self._window_ms:
                 sample.reset(now_ms)
@@ -93,9 +93,10 @@ class _Sample:
 
 
 class TokenBucket:
-    """Tokens that refill with the limit, at most as many as all windows allow (KIP-599); for changes of partitions.
+    """Limits the rate of changes of partitions with a token bucket (KIP-599).
 
-    Unlike after a burst in `WindowedRate`, a client waits just as long as its excess takes.
+    Tokens refill at the rate of the limit, up to the amount that all windows together allow. After a burst, a client
+    waits only until the tokens that it has overdrawn are refilled, which is not so with `WindowedRate`.
     """
 
     __slots__ = ("_burst_s", "_limit", "_tokens", "_updated_ms")

@@ -1,7 +1,8 @@
 """SCRAM (RFC 5802, RFC 7677): credentials from a password, their check, and both sides of the exchange.
 
-Names and passwords are UTF-8, taken unchanged, as Kafka and its clients do: SASLprep would merge different users. There
-is no channel binding. The exchange is a state machine over messages; randomness comes from the caller.
+Names and passwords are used as unchanged UTF-8, as in Kafka and its clients, because SASLprep would merge different
+users. There is no channel binding. The exchange is a state machine over messages, and the caller supplies all
+randomness.
 """
 
 import base64
@@ -30,7 +31,10 @@ class ScramError(Exception):
 
 
 def credentials_of(password: str, *, salt: bytes, iterations: int = MIN_ITERATIONS) -> Credentials:
-    """The credentials for all mechanisms; `salt` are 16 or more random bytes. Takes milliseconds."""
+    """Derive a password's credentials for all mechanisms, which takes milliseconds.
+
+    `salt` is 16 or more random bytes.
+    """
     return {
         mechanism: credential_of(password, mechanism, salt=derived_salt(salt, mechanism), iterations=iterations)
         for mechanism in ScramMechanism
@@ -45,7 +49,7 @@ def credential_of(password: str, mechanism: ScramMechanism, *, salt: bytes, iter
 def credential_of_salted(
     salted_password: bytes, mechanism: ScramMechanism, *, salt: bytes, iterations: int
 ) -> ScramCredential:
-    """The credential for the password that a client has salted itself."""
+    """Derive the credential from a password that the client has already salted and hashed itself."""
     return ScramCredential(
         salt=salt,
         iterations=iterations,
@@ -61,7 +65,7 @@ def is_password(credential: ScramCredential, mechanism: ScramMechanism, password
 
 
 def derived_salt(key: bytes, text: str, *, length: int = SALT_CHARACTERS) -> bytes:
-    """A salt in the form that Kafka's tools make; always the same for the same arguments."""
+    """Derive a salt of digits and lowercase letters, as Kafka's tools make them. Equal arguments give equal salts."""
     number = int.from_bytes(hashlib.pbkdf2_hmac("sha256", key, text.encode(), 1, dklen=length))
     digits = bytearray()
     for _ in range(length):
@@ -82,7 +86,7 @@ def _stored_key(mechanism: ScramMechanism, salted_password: bytes) -> bytes:
 
 
 class _ClientFirst(NamedTuple):
-    """`n,a=authzid,n=user,r=nonce`, with more attributes perhaps."""
+    """The parsed first message of a client: `n,a=authzid,n=user,r=nonce`, perhaps with more attributes."""
 
     gs2_header: bytes
     bare: bytes
@@ -94,10 +98,14 @@ class ScramServer:
     """The server's side of one exchange: two messages of the client, each with its answer."""
 
     def __init__(self, mechanism: ScramMechanism, *, nonce: str, credential: Callable[[str], ScramCredential]) -> None:
-        """`credential` returns that of a user, or one that no password fits; `nonce` is random, without commas."""
+        """Prepare an exchange. `nonce` must be random and have no commas.
+
+        `credential` returns the credential of a user by name. For an unknown user it must return a credential that no
+        password fits.
+        """
         self.mechanism = mechanism
         self.user: str | None = None
-        """The user who has proven to know the password."""
+        """The name of the user, once the client has proven that it knows the password. None until then."""
         self._nonce = nonce.encode()
         self._credential_of = credential
         self._credential: ScramCredential
@@ -105,7 +113,7 @@ class ScramServer:
         self._server_first = b""
 
     def respond(self, message: bytes) -> bytes:
-        """The answer to the client's next message. Raises ScramError for a wrong password too."""
+        """Return the answer to the client's next message. Raises ScramError for a bad message or a wrong password."""
         assert self.user is None, "the exchange is over"
         if self._first is None:
             self._first = _parse_client_first(message)
@@ -137,10 +145,10 @@ class ScramServer:
 
 
 class ScramClient:
-    """The client's side of one exchange; it proves to know the password, and the server proves to know the user."""
+    """The client's side of one exchange: it proves that it knows the password, and checks the server's proof."""
 
     def __init__(self, mechanism: ScramMechanism, user: str, password: str, *, nonce: str) -> None:
-        """`nonce` is random, without commas."""
+        """Prepare an exchange. `nonce` must be random and have no commas."""
         self._mechanism = mechanism
         self._password = password
         self._nonce = nonce.encode()
@@ -148,11 +156,11 @@ class ScramClient:
         self._server_signature = b""
 
     def first(self) -> bytes:
-        """The first message."""
+        """Return the client's first message."""
         return b"n,," + self._first
 
     def final(self, server_first: bytes) -> bytes:
-        """The second message, for the server's answer to the first. Takes milliseconds."""
+        """Return the client's second message, given the server's answer to the first. This takes milliseconds."""
         attributes = server_first.split(b",")
         if len(attributes) < 3:
             raise ScramError("invalid SCRAM server-first message")
@@ -164,6 +172,7 @@ class ScramClient:
             raise ScramError("the server demands an unusual number of SCRAM iterations")
         salted_password = _salted(self._password, self._mechanism, salt, int(iterations))
         hash_name = self._mechanism.hash_name
+        # "biws" is the Base64 of "n,,", the header of the first message.
         without_proof = b"c=biws,r=" + nonce
         auth_message = b",".join((self._first, server_first, without_proof))
         client_key = hmac.digest(salted_password, _CLIENT_KEY, hash_name)
@@ -173,7 +182,7 @@ class ScramClient:
         return b"%b,p=%b" % (without_proof, base64.b64encode(proof))
 
     def check(self, server_final: bytes) -> None:
-        """Raises ScramError unless the server knows the user's credential."""
+        """Raise ScramError unless the server's last message proves that it knows the user's credential."""
         assert self._server_signature, "`final` comes first"
         if not hmac.compare_digest(server_final, b"v=" + base64.b64encode(self._server_signature)):
             raise ScramError("the server did not prove that it knows this user")
@@ -201,7 +210,7 @@ def _parse_client_first(message: bytes) -> _ClientFirst:
 
 
 def _user(saslname: bytes) -> str:
-    """The name, in which a comma is `=2C` and an equals sign `=3D`."""
+    """Decode a user name from a SCRAM message, in which a comma is `=2C` and an equals sign is `=3D`."""
     if saslname.count(b"=") != saslname.count(b"=2C") + saslname.count(b"=3D"):
         raise ScramError("invalid SCRAM user name: write , as =2C and = as =3D")
     try:

@@ -13,9 +13,9 @@ RESERVED: Final = {
 
 
 def check_user_name(name: str, *, for_http: bool) -> None:
-    """Raise RefusedError(UNACCEPTABLE_CREDENTIAL) for a name that would not work.
+    """Raise RefusedError(UNACCEPTABLE_CREDENTIAL) for a user name that logins can't carry or that is reserved.
 
-    `for_http`: refuse a colon too, which Kafka's mechanisms can carry, but HTTP's Basic login cannot (RFC 7617).
+    With `for_http`, a colon is refused too. Kafka's mechanisms can carry it, but HTTP's Basic login can't (RFC 7617).
     """
     if problem := _problem(name, for_http=for_http):
         raise RefusedError(ErrorCode.UNACCEPTABLE_CREDENTIAL, f"a user cannot be called {name[:100]!r}: {problem}")
@@ -41,5 +41,5 @@ def _problem(name: str, *, for_http: bool) -> str | None:
 
 
 def has_control_character(text: str) -> bool:
-    """Also for half of a surrogate pair, which is not UTF-8."""
+    """Whether the text has a control character, or half of a surrogate pair, which UTF-8 can't encode."""
     return any(unicodedata.category(character) in ("Cc", "Cs") for character in text)

@@ -50,7 +50,10 @@ def set_access_control(image: Image, index: int, command: SetAccessControl) -> A
 
 
 def _changed(image: Image, index: int, **fields: Any) -> ApplyResult:
-    """The image with new parts; without a new value the old one stays, so that what is computed from it does too."""
+    """Return the result of replacing these fields of the image's `AccessState`.
+
+    If no value differs, the image keeps the same object, so that whatever was computed from it stays valid.
+    """
     access = structs.replace(image.access, **fields)
     if access == image.access:
         return ApplyResult(image, NOTHING, Done(index=index))

@@ -70,11 +70,17 @@ from metadata.versions import readable_answer
 from wire.errors import ErrorCode, RefusedError
 
 INITIAL_TRANSACTION_VERSION: Final = 2
-"""The level that a cluster gets with metadata version 3. Later releases keep it: they apply the same entries."""
+"""The `transaction.version` that a cluster gets when it reaches metadata version 3.
+
+Never change this value, because every release must get the same image from the same log entries.
+"""
 
 
 def apply(image: Image, index: int, proposal: Proposal) -> ApplyResult:
-    """Apply the proposal at log index `index`, which is above `image.applied_index`."""
+    """Apply the proposal at log index `index`, and return the new image, the delta and the proposer's answer.
+
+    `index` must be above `image.applied_index`.
+    """
     assert index > image.applied_index, f"entry {index} applied to an image that is at {image.applied_index}"
     command_id = proposal.command_id
     if command_id is not None:
@@ -86,6 +92,7 @@ def apply(image: Image, index: int, proposal: Proposal) -> ApplyResult:
         applied = _HANDLERS[type(proposal.command)](image, index, proposal.command)
     except RefusedError as error:
         applied = ApplyResult(image, NOTHING, Refused.of(error, index=index))
+    # The answer is stored in the image and its snapshots, which every node of this metadata version must read.
     if (answer := readable_answer(applied.answer, image.cluster_metadata_version)) is not applied.answer:
         applied = applied._replace(answer=answer)
     after = structs.replace(applied.image, applied_index=index)
@@ -105,6 +112,7 @@ def _check_version(image: Image, command: Command) -> None:
 
 
 def _remember(image: Image, command_id: CommandId, answer: Answer) -> Image:
+    """Return the image with the answer stored under the command id, so that a repeated proposal gets it again."""
     window = image.answers.get(command_id.broker_id)
     if window is None:
         return image  # the command unregistered its own proposer
@@ -142,14 +150,16 @@ def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion)
     if after.has_transactions and not image.has_transactions:
         after = structs.replace(after, transaction_version=INITIAL_TRANSACTION_VERSION)
     if command.version >= OPERATIONS_METADATA_VERSION and not image.timelines:
+        # Every node must get the same id for the first timeline, so the id is derived from the command's random secret.
         random_bytes = command.secret if isinstance(command.secret, bytes) else b""
         after = history_entries.with_timeline(after, UUID(bytes=sha256(b"timeline" + random_bytes).digest()[:16]))
     if command.first_voters_count:
         session_ms = command.session_timeout_ms or image.session_timeout_ms
         after = structs.replace(after, first_voters_count=command.first_voters_count, session_timeout_ms=session_ms)
     if command.first_voters_count == 1 and command.version >= SAFEGUARDS_METADATA_VERSION:
-        # This may be the first node of a grown cluster that has lost its disk (V14). Its producers will go on in the
-        # older cluster, where a batch with an id that is in use there would pass for a retry and be dropped (S13).
+        # A sole voter may be the first node of a grown cluster that has lost its disk and forms a second quorum (V14).
+        # Its producers will go on in the older cluster. If their ids were in use there, their batches would pass for
+        # retries and be dropped (S13).
         after = history_entries.with_skipped_producer_ids(after)
     delta = Delta(
         metadata_version_changed=True,

@@ -1,7 +1,7 @@
-"""Entries about brokers: registration, fencing, controlled shutdown, removal (KIP-500, KIP-841, KIP-966).
+"""Applies the commands about brokers: registration, fencing, shutdown, removal (KIP-500, KIP-841, KIP-966).
 
-Invariants: a broker's epoch is the log index of its registration, so it only grows; a registered broker starts fenced
-(S10); a broker is unfenced only when no partition has it in its in-sync replicas.
+Invariants: A broker's epoch is the log index of its registration, so it only grows. A registered broker starts fenced
+(S10). A broker is unfenced only when no partition lists it as in sync.
 """
 
 from msgspec import UNSET, UnsetType, structs
@@ -47,14 +47,22 @@ def register(image: Image, index: int, command: RegisterBroker) -> ApplyResult:
 
 
 def _mark_of(image: Image, existing: Broker | None) -> BrokerMark | UnsetType:
-    """The mark of a broker that registers."""
+    """Return the mark that a broker has after it registers.
+
+    A known broker keeps its mark, except for `lost`. From metadata version 4 on, an unknown broker is marked as `new`
+    if the cluster has topics.
+    """
     if existing is not None:
         return UNSET if existing.mark == "lost" else existing.mark
     return "new" if image.topics and image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION else UNSET
 
 
 def _new_registration(index: int, command: RegisterBroker, existing: Broker | None) -> Broker:
-    """The new registration; it keeps the directories lost since the broker was last unfenced."""
+    """Return the broker as this registration describes it, fenced.
+
+    The notes of lost directories and of a crash carry over from `existing`, so that a second restart can't hide them.
+    Only unfencing clears them.
+    """
     before: tuple[Broker, ...] = () if existing is None else (existing,)
     lost = {d for b in before for d in (*b.lost_directory_ids, *b.directory_ids)} - set(command.directory_ids)
     return Broker(
@@ -141,7 +149,7 @@ def unfence(image: Image, index: int, command: UnfenceBroker) -> ApplyResult:
 
 
 def unfenced_broker(broker: Broker) -> Broker:
-    """The broker after it is unfenced, without the marks of lost data from its registration."""
+    """Return the broker as it is once unfenced, without its notes of a crash and of lost directories."""
     return structs.replace(
         broker, fenced=False, is_fenced_early=UNSET, clean_shutdown=True, lost_directory_ids=(), lost_everything=False
     )
@@ -168,7 +176,7 @@ def _replace_broker(image: Image, index: int, before: Broker, after: Broker) -> 
 
 
 def registered_broker(image: Image, broker_id: int, epoch: int) -> Broker:
-    """The broker under that epoch; raises RefusedError(BROKER_ID_NOT_REGISTERED | STALE_BROKER_EPOCH)."""
+    """Return the broker if it has this epoch. Raises RefusedError(BROKER_ID_NOT_REGISTERED | STALE_BROKER_EPOCH)."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         raise RefusedError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker_id {broker_id} is not registered")

@@ -1,9 +1,10 @@
 """Notes the cuts of partitions: the events after which a log may lack records that were committed before (G4).
 
 A cut is a recovery, an unclean election, the take-over of a store, or a broker's report that its log has become
-shorter. It is named by the first leader epoch after it. The metadata does not know at which offset the log was cut:
-that is where this epoch begins in the leader's log. The coordinators of groups ask for it (`broker/groups/cuts.py`).
-Only a take-over can change records before that offset too, so it notes where the two histories part.
+shorter. The image names a cut by the first leader epoch after it. The image does not have the cut's offset, which is
+where that epoch begins in the leader's log, so the coordinators of groups ask the leader (`broker/groups/cuts.py`).
+Only a take-over can also replace records before that offset. It therefore notes a *fork*, which is the offset of the
+first replaced record.
 
 Each cut is also a `Loss` in the image for a day, so that health reports it even if no node has the lost records (H1).
 """
@@ -22,13 +23,16 @@ from metadata.image import SAFEGUARDS_METADATA_VERSION, Image, Loss, LossCause, 
 from metadata.integers import MAX_INT32
 
 CUTS_KEPT: Final = 8
-"""For each partition. A coordinator deals with a cut within seconds, so earlier ones matter only if it was away."""
+"""How many of its last cuts the image keeps for each partition.
+
+A coordinator deals with a cut within seconds, so earlier cuts matter only if the coordinator was away.
+"""
 
 
 def with_cuts(image: Image, topic: Topic, partitions: Collection[int]) -> Topic:
     """Return the topic with a cut before the present leader epoch of each of these partitions.
 
-    The topic is unchanged while the cluster may have nodes that could not read that.
+    Before metadata version 5 the topic stays unchanged, because some nodes might not be able to read the cuts.
     """
     if not partitions or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
         return topic
@@ -37,7 +41,10 @@ def with_cuts(image: Image, topic: Topic, partitions: Collection[int]) -> Topic:
 
 
 def with_forks(topic: Topic, fork_offsets: Mapping[int, int]) -> Topic:
-    """Return the topic with a note that the latest cut of each of these partitions reaches back to that offset."""
+    """Return the topic with a fork for each partition in `fork_offsets`, at the partition's present leader epoch.
+
+    A fork says that the latest cut has replaced the records from that offset on.
+    """
     forks = dict(topic.forks or {})
     for index, offset in fork_offsets.items():
         forks[index] = (*forks.get(index, ()), (topic.partitions[index].leader_epoch, offset))[-CUTS_KEPT:]

@@ -1,6 +1,6 @@
-"""Entries about the cluster's history: a new timeline, and the recovery from older metadata (S22).
+"""Applies the commands about the cluster's history: a new timeline, and the recovery from older metadata (S22).
 
-Invariants: timelines follow each other without a gap; a recovery only raises epochs and producer ids.
+Invariants: Timelines follow each other without a gap. A recovery never lowers an epoch or the next producer id.
 """
 
 from hashlib import sha256
@@ -19,25 +19,31 @@ from metadata.directory_proofs import RECOVERED_INCARNATION, RECOVERING_INCARNAT
 from metadata.image import TIMELINES_MAX, Broker, Image, Partition, Timeline, Topic
 
 SKIPPED_BLOCKS_MAX: Final = 2**20
-"""Ids stay below 2^53, which JSON's readers take exactly, for millions of controllers."""
+"""The limit for the random number of blocks of producer ids that a new timeline skips.
+
+With this limit, ids stay below 2^53 for millions of controllers, so that readers of JSON get them exactly.
+"""
 
 
 def begin_timeline(image: Image, index: int, command: BeginTimeline) -> ApplyResult:
-    """Also skip a random number of producer ids (S13). If all nodes come from a backup, none knows the ids that were
-    given since; their producers may still run, and a leader would take a batch of one for a retry of another.
+    """Begin a new controller's timeline, and skip a random number of producer ids (S13).
+
+    If all nodes were restored from a backup, no node knows which ids were given out after the backup. Producers with
+    those ids may still run. If a new producer got the same id, a leader would take the batches of one producer for
+    retries of the other.
     """
     after = with_skipped_producer_ids(with_timeline(image, command.timeline_id))
     return ApplyResult(after, NOTHING, Done(index=index))
 
 
 def with_skipped_producer_ids(image: Image) -> Image:
-    """The image without a number of producer ids that is as random as the id of its last timeline."""
+    """Return the image with `next_producer_id` raised by an amount that comes from its last timeline's random id."""
     skipped = image.timelines[-1].timeline_id.int % SKIPPED_BLOCKS_MAX * PRODUCER_IDS_A_BLOCK
     return structs.replace(image, next_producer_id=image.next_producer_id + skipped)
 
 
 def with_timeline(image: Image, timeline_id: UUID) -> Image:
-    """The image with a timeline that begins after its last command. The first one names the quorum too."""
+    """Return the image with a new timeline after its last command. The first timeline's id becomes the `quorum_id`."""
     timeline = Timeline(timeline_id=timeline_id, after_index=image.applied_index)
     timelines = (*image.timelines, timeline)[-TIMELINES_MAX:]
     return structs.replace(image, timelines=timelines, quorum_id=image.quorum_id or timeline_id)
@@ -71,12 +77,12 @@ def recover(image: Image, index: int, command: Recover) -> ApplyResult:
 
 
 def _new_quorum_id(image: Image, index: int) -> UUID:
-    """An id that is as random as that of the timeline in which the recovery takes place."""
+    """Derive the id of a recovered quorum from the current timeline's random id, so that all nodes get the same id."""
     return UUID(bytes=sha256(image.timelines[-1].timeline_id.bytes + index.to_bytes(8)).digest()[:16])
 
 
 def _broker_of(start: RegisterBroker) -> Broker:
-    """A broker with the directories that the recovery has seen."""
+    """Return a broker with the addresses and log directories that the recovery has found on its node."""
     facts = structs.asdict(start)
     return Broker(epoch=facts.pop("expected_broker_epoch"), **facts)
 

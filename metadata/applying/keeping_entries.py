@@ -1,7 +1,7 @@
-"""Entries and marks with which the cluster keeps its replicas (`metadata/deciding/replica_repair.py`).
+"""Applies the commands and marks of the automatic upkeep of replicas (`metadata/deciding/replica_repair.py`).
 
-Invariant: an operator's move overrides the cluster's. It ends the growth of a topic whose factor it changes, and the
-mark of a drained broker that it gives a replica.
+Invariant: an operator's move overrides the cluster's automatic move. If the operator changes a topic's replication
+factor, the topic stops growing. If the operator gives a drained broker a replica, the broker loses that mark.
 """
 
 from collections.abc import Iterable
@@ -47,7 +47,10 @@ def end_growth(image: Image, index: int, command: EndGrowth) -> ApplyResult:
 
 
 def with_moves(before: Image, after: Image, command: ChangePartitions, moves: Iterable[PartitionChange]) -> Image:
-    """The image `after` with the marks that follow from these applied changes of placements."""
+    """Return the image `after` with the marks updated for `moves`, which are the applied changes of placements.
+
+    The marks are a topic's `automatic_moves` and `grows`, and a broker's mark `drained`.
+    """
     topics, brokers = dict(after.topics), after.brokers
     for change in moves:
         topic = topics[change.topic_id]

@@ -33,6 +33,7 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
     for change in command.changes:
         try:
             current = partition_of(image, change.topic_id, change.partition)
+            # Check against the state that earlier changes of this same command have left.
             if (changing := partitions.get(change.topic_id)) is not None:
                 current = changing[change.partition]
             check_change(image.brokers, current, change)
@@ -78,11 +79,15 @@ def _with_unclean_epochs(topic: Topic, epochs: Mapping[int, int]) -> Topic:
 
 
 def _may_have_two_histories(image: Image, partition: Partition) -> bool:
-    """Whether the partition went through a recovery, and all nodes can store what follows from that."""
+    """Whether the partition has been through a recovery, and the metadata version allows `Topic.unclean_epochs`.
+
+    A recovery shows in the leader epoch, which it raises by at least `EPOCH_STEP`.
+    """
     return partition.leader_epoch >= EPOCH_STEP and image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
 
 
 def _next(current: Partition, change: PartitionChange) -> Partition:
+    """Return the partition after a change that has passed `check_change`, with its new epochs."""
     elected = (change.leader, change.leader_broker_epoch) != (current.leader, current.leader_broker_epoch)
     placement = placement_after(current, change)
     loses_one = not set(current.replicas) <= set(placement.replicas)
@@ -119,7 +124,7 @@ def _refusal(change: PartitionChange, error: RefusedError) -> PartitionRefusal:
 
 
 def partition_of(image: Image, topic_id: UUID, partition: int) -> Partition:
-    """The partition; raises RefusedError(UNKNOWN_TOPIC_ID | UNKNOWN_TOPIC_OR_PARTITION)."""
+    """Return the partition's state. Raises RefusedError(UNKNOWN_TOPIC_ID | UNKNOWN_TOPIC_OR_PARTITION)."""
     topic = image.topics.get(topic_id)
     if topic is None:
         raise RefusedError(ErrorCode.UNKNOWN_TOPIC_ID, f"topic_id {topic_id} does not exist")
@@ -203,6 +208,7 @@ def _check_sets(current: Partition, change: PartitionChange) -> None:
     if change.last_known_leader not in (-1, *replicas):
         raise RefusedError(ErrorCode.INVALID_REQUEST, f"last_known_leader {change.last_known_leader} is no replica")
     sources = {*current.in_sync_replicas, *current.eligible_leader_replicas}
+    # If every candidate has crashed, the last known leader may become eligible again (`elections._eligible`).
     last_resort = not in_sync and eligible == (current.last_known_leader,)
     if not sources.issuperset(eligible) and not last_resort:
         raise RefusedError(
@@ -219,6 +225,7 @@ def _check_leader(brokers: Mapping[int, Broker], current: Partition, change: Par
             f"leader {change.leader} is not registered under broker_epoch {change.leader_broker_epoch}",
         )
     stays = (change.leader, change.leader_broker_epoch) == (current.leader, current.leader_broker_epoch)
+    # A stopping broker may keep a leadership that it has, but must not get a new one.
     if broker.fenced or not (stays or broker.in_service):
         raise RefusedError(ErrorCode.INELIGIBLE_REPLICA, f"leader {change.leader} is fenced or about to stop")
     if change.leader not in change.in_sync_replicas:

@@ -1,7 +1,7 @@
-"""Entries about the cluster's store: manifests, starts, checkpoints and a take-over.
+"""Applies the commands about tiered storage: manifests, start offsets, checkpoints and a take-over.
 
-Invariants: a partition's manifest number never falls (R3); its local start is never beyond what the store has or
-retention has deleted (R1).
+Invariants: A partition's manifest number never falls (R3). The start of its replicas' local logs never passes a record
+unless the store has that record or retention has deleted it (R1).
 """
 
 from collections.abc import Mapping
@@ -32,6 +32,7 @@ from metadata.remote.topic_rules import compaction_refusal, is_compacted, is_sto
 
 
 def change_remote(image: Image, index: int, command: ChangeRemote) -> ApplyResult:
+    """Apply a change of `RemoteState`. A change whose precondition fails has no effect, but is answered `Done` too."""
     remote = image.remote
     match change := command.change:
         case AdoptPartitions():
@@ -78,9 +79,10 @@ def _with_changes(image: Image, command: StorePartitions) -> RemoteState:
 
 
 def _with_crcs(remote: RemoteState, changed: Mapping[UUID, Mapping[int, int]]) -> RemoteState:
-    """The state with the CRCs of new manifests, and without those of topics that it no longer has.
+    """Return the state with the `changed` CRCs of last batches, and without the CRCs of topics that it does not have.
 
-    The field is left out while it is empty, so that nodes of metadata version 4 can read the snapshot.
+    UNKNOWN_CRC removes a partition's entry. The field is left out while it is empty, so that nodes of metadata version
+    4 can read the snapshot.
     """
     crcs = dict(remote.last_crcs or {})
     for topic_id, partitions in changed.items():
@@ -91,6 +93,11 @@ def _with_crcs(remote: RemoteState, changed: Mapping[UUID, Mapping[int, int]]) -
 
 
 def _with_manifest(stored: StoredPartition, change: NewManifest) -> StoredPartition:
+    """Return the partition's state with the new manifest, or `stored` itself if the change does not apply.
+
+    The change must expect the current manifest number, and raise it. A fresh copy must not replace records that may be
+    only in the store.
+    """
     if not change.expected_number == stored.number < change.number or (change.is_fresh_copy and stored.is_freed):
         return stored
     if change.is_fresh_copy:
@@ -125,6 +132,7 @@ def _with_checkpoint(image: Image, change: ConfirmCheckpoint) -> RemoteState:
 
 
 def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:
+    """Enter the stored partitions of a take-over into the image, where they are newer or the change replaces them."""
     known, replaced = image.remote.topics.get(change.topic_id, {}), {*(change.replaces or ())}
     newer = {
         partition: replace(adopted, number=max(adopted.number, own.number))
@@ -163,10 +171,11 @@ def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:
 
 
 def after_new_configs(remote: RemoteState, topic: Topic, configs: Mapping[str, str]) -> RemoteState:
-    """The state after a topic gets these settings; raises INVALID_CONFIG if it may not become compacted.
+    """Return the state of tiered storage after the topic has got the settings `configs`.
 
-    A topic that is no longer stored keeps only its numbers, raised, so that no upload that is under way is committed
-    if it is stored again.
+    If the topic stops being stored, only its manifest numbers remain. They are raised, so that an upload that is under
+    way can't be committed if the topic is stored again. Raises RefusedError(INVALID_CONFIG) if the settings would
+    compact a topic whose records may be only in the store.
     """
     if is_stored(topic.configs) and not is_stored(configs):
         indexes = range(len(topic.partitions))

@@ -67,11 +67,11 @@ def create(image: Image, index: int, command: CreateTopic) -> ApplyResult:
 
 
 def with_writable_offsets(image: Image) -> Image:
-    """Let the offsets topic take writes with one replica after a recovery: a group must write before it can read.
+    """Return the image with `min.insync.replicas=1` for the offsets topic, for the time after a recovery.
 
-    Other topics keep their minimum: only an operator may accept records that have a single copy. A commit that is lost
-    with its single copy only makes a group read records again, or a queue repeat jobs. `replica_repair.py` puts the
-    minimum back.
+    A group must write to that topic before it can read. If a commit is lost with its single copy, a group only reads
+    records again, or a queue repeats jobs. Other topics keep their minimum, because only an operator may accept records
+    that have a single copy. `replica_repair.py` puts the minimum back later.
     """
     topic = image.topic(OFFSETS_TOPIC)
     if (
@@ -108,7 +108,7 @@ def alter_configs(image: Image, index: int, command: AlterTopicConfigs) -> Apply
     if command.min_in_sync_replicas is not None:
         partitions = tuple(_with_min_in_sync_replicas(p, command.min_in_sync_replicas) for p in partitions)
     changed = frozenset(i for i, (a, b) in enumerate(zip(topic.partitions, partitions, strict=True)) if a is not b)
-    # Any statement of the minimum, by the cluster or by an operator, ends the exception that a recovery has made.
+    # Once the cluster or an operator sets or deletes the minimum, the value from before a recovery is forgotten.
     usual = UNSET if MIN_IN_SYNC in (*command.set_configs, *command.deleted_configs) else topic.usual_min_in_sync
     if configs == topic.configs and not changed and usual == topic.usual_min_in_sync:
         return ApplyResult(image, NOTHING, Done(index=index))
@@ -123,7 +123,10 @@ def alter_configs(image: Image, index: int, command: AlterTopicConfigs) -> Apply
 
 
 def with_default_min_in_sync_replicas(image: Image, minimum: int) -> tuple[Image, dict[UUID, frozenset[int]]]:
-    """The image with a new minimum for the topics that have none of their own, and the partitions that changed."""
+    """Apply a new default of `min.insync.replicas` to the topics without a value of their own.
+
+    Return the new image, and the changed partitions by topic id.
+    """
     changed = {
         topic_id: structs.replace(
             topic, partitions=tuple(_with_min_in_sync_replicas(partition, minimum) for partition in topic.partitions)
@@ -136,9 +139,9 @@ def with_default_min_in_sync_replicas(image: Image, minimum: int) -> tuple[Image
 
 
 def _with_min_in_sync_replicas(partition: Partition, min_in_sync_replicas: int) -> Partition:
-    """The partition under a new minimum: with enough in-sync replicas, no other replica is eligible (S3).
+    """Return the partition under a new minimum. If enough replicas are in sync for it, none stays eligible (S3).
 
-    The partition epoch rises in any case, so that a change computed with the old minimum is refused.
+    The partition epoch rises in any case, so that a change that was computed with the old minimum is refused.
     """
     needed = min(min_in_sync_replicas, partition.assigned_count)
     suffice = len(partition.in_sync_replicas) >= needed
@@ -169,7 +172,10 @@ def create_partitions(image: Image, index: int, command: CreatePartitions) -> Ap
 
 
 def _initial_in_sync_replicas(image: Image, assignment: PartitionAssignment) -> tuple[int, ...]:
-    """The leader and all replicas in service, since the log is empty. Without a leader: all, so that any may lead."""
+    """Return the in-sync replicas of a new partition: the leader and all replicas in service, as the log is empty.
+
+    If the partition has no leader, all its replicas are in sync, so that any of them may be elected.
+    """
     if assignment.leader == -1:
         return assignment.replicas
     return tuple(r for r in assignment.replicas if r == assignment.leader or image.brokers[r].in_service)

@@ -43,7 +43,7 @@ class ConfigChanges(NamedTuple):
 
 
 def alter_topic_configs(request: AlterConfigsRequest, context: DecisionContext) -> AlterTopicConfigs | AdminAnswer:
-    """Return the command that changes a topic's settings, or `Done` if nothing changes or the request only validates."""
+    """Return the command that changes a topic's settings, or `Done` if nothing changes or with `validate_only`."""
     topic = find_topic_by_name(context.image, request.name)
     defaults = context.topic_defaults
     changes = topic_config_changes(request.changes, lambda name: topic_configs.in_force(name, topic.configs, defaults))
@@ -73,7 +73,7 @@ def alter_topic_configs(request: AlterConfigsRequest, context: DecisionContext) 
 def alter_broker_configs(
     request: AlterBrokerConfigsRequest, context: DecisionContext
 ) -> AlterBrokerConfigs | AdminAnswer:
-    """Return the command that changes dynamic broker settings, or `Done` if nothing changes or is only validated."""
+    """Return the command that changes dynamic broker settings, or `Done` if nothing changes or with `validate_only`."""
     broker_id = request.broker_id
     if broker_id != CLUSTER_WIDE and broker_id not in context.image.brokers:
         raise RefusedError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker_id {broker_id} is not registered")
@@ -108,7 +108,7 @@ def alter_broker_configs(
 
 
 def alter_group_configs(request: AlterGroupConfigsRequest, image: Image) -> AlterGroupConfigs | AdminAnswer:
-    """Return the command that changes a group's settings, or `Done` if nothing changes or the request only validates."""
+    """Return the command that changes a group's settings, or `Done` if nothing changes or with `validate_only`."""
     if not 0 < len(request.group_id) <= MAX_GROUP_ID_CHARACTERS:
         raise RefusedError(
             ErrorCode.INVALID_REQUEST, f"name a group, with at most {MAX_GROUP_ID_CHARACTERS} characters"
@@ -166,8 +166,8 @@ def _changes(
 ) -> ConfigChanges:
     """Validate the changes, and return what to set and what to delete.
 
-    `type_of` returns a setting's type, and raises RefusedError for an unknown name. It returns None for a name that is
-    accepted without a look-up, because Kafka's tools also delete settings that this release does not have.
+    `type_of` returns a setting's type, and raises RefusedError for an unknown name. It returns None for a name that may
+    be deleted even if this release does not know it, because Kafka's tools delete such names.
     """
     if len(changes) > MAX_CONFIGS:
         raise RefusedError(ErrorCode.INVALID_CONFIG, f"{len(changes)} configs in one request: at most {MAX_CONFIGS}")

@@ -87,7 +87,7 @@ class ControllerSettings:
     proposal_retry_ms: int = 1000
     """How long the controller waits before it repeats a proposal that has not changed the image."""
     rebalances_leaders: bool
-    """Kafka's `auto.leader.rebalance.enable`."""
+    """Whether the controller elects preferred leaders at intervals (Kafka's `auto.leader.rebalance.enable`)."""
     leader_imbalance_check_interval_ms: int
     leader_imbalance_per_broker_percentage: int
     """A broker gets its preferred partitions back if other brokers lead more than this percentage of them."""

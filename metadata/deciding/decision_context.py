@@ -18,9 +18,9 @@ class TopicPolicy:
     """Defaults and limits for new topics."""
 
     default_partitions_count: int
-    """Kafka's `num.partitions`."""
+    """The number of partitions of a new topic whose request names none (Kafka's `num.partitions`)."""
     default_replication_factor: int
-    """Kafka's `default.replication.factor`, or `keeping.GROWING`."""
+    """Kafka's `default.replication.factor`. With `keeping.GROWING`, new topics get replicas as the cluster grows."""
     max_partitions_count: int = MAX_PARTITIONS_PER_TOPIC
     """The most partitions of one topic, limited so that a topic fits into one command of the metadata log."""
     broker_defaults: Mapping[str, str] = field(default_factory=dict)

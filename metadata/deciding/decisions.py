@@ -83,7 +83,7 @@ from metadata.versions import decide_transaction_version, decide_version
 from wire.errors import ErrorCode, RefusedError
 
 USE_DEFAULT: Final = -1
-"""Kafka's value for a count that the broker chooses."""
+"""Kafka's value for a partition count or replication factor that means "use the cluster's default"."""
 
 
 def decide(request: DecidedRequest, context: DecisionContext) -> Command | AdminAnswer:  # noqa: C901, PLR0911, PLR0912 - a line a kind

@@ -18,7 +18,7 @@ from wire.errors import ErrorCode, RefusedError
 def reassign_partitions(
     request: ReassignPartitionsRequest, context: DecisionContext
 ) -> ChangePartitions | PartitionsChanged:
-    """Return the command that starts or cancels the moves, or the answer if nothing changes or is only validated."""
+    """Return the command that starts or cancels the moves, or the answer if nothing changes or with `validate_only`."""
     changes, refusals = collect_changes(
         context.image,
         request.assignments,

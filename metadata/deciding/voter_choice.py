@@ -23,7 +23,7 @@ class Fitness(Enum):
     SETTLED = "settled"
     """The node has been in service for a while, and its copy of the quorum's log is up to date."""
     FRESH = "fresh"
-    """The node is up to date, but has just started. It may fill a free place, but replaces no working voter."""
+    """The node is up to date, but has just started. It may fill a free place, or that of a lost or drained voter."""
     ABSENT = "absent"
     """The node has been down for a short time, or is still copying the quorum's log."""
     LOST = "lost"

@@ -1,1 +1,1 @@
-"""What the quorum knows of the cluster's store: which objects count, who owns the store, and the rules of topics."""
+"""The metadata of tiered storage: which objects in the store count, who owns the store, and the rules for topics."""

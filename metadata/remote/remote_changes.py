@@ -1,6 +1,7 @@
-"""The changes of `RemoteState`. Each is a request and its command at once, since the controller has nothing to choose.
+"""The changes of `RemoteState`. Each serves as both request and command, because the controller has nothing to choose.
 
-A change whose precondition fails has no effect. Its sender reads the outcome in the image, so it may repeat it.
+A change whose precondition fails has no effect, and gets no refusal. The sender reads the outcome in the image, and may
+safely repeat the change.
 """
 
 from collections.abc import Mapping
@@ -22,9 +23,10 @@ from metadata.remote.remote_state import (
 
 
 class NewManifest(Struct, frozen=True, kw_only=True, array_like=True, tag=0, forbid_unknown_fields=True):
-    """A partition's next manifest, whose files are written; None if no record is left in the store.
+    """Commit a partition's next manifest, after its files were written to the store.
 
-    Preconditions: the partition has this leader epoch, and its last manifest has `expected_number` (R2, R3).
+    `manifest` is None if no record is left in the store. Preconditions: the partition has this leader epoch, and its
+    last manifest has the number `expected_number` (R2, R3).
     """
 
     topic_id: UUID
@@ -38,19 +40,20 @@ class NewManifest(Struct, frozen=True, kw_only=True, array_like=True, tag=0, for
     last_leader_epoch: bounds.EpochField
     size_bytes: bounds.BytesField
     is_fresh_copy: bool = False
-    """It replaces the copy of a compacted log, so its start may be lower."""
+    """Whether the manifest replaces the whole copy of a compacted log, so that its start offset may be lower."""
 
 
 class NewManifestWithCrc(NewManifest, frozen=True, kw_only=True, tag=2):
-    """From metadata version 5 on, if the manifest knows the CRC of its last batch."""
+    """A `NewManifest` that also has the CRC of its last batch. From metadata version 5 on, if that CRC is known."""
 
     last_crc: CrcField
 
 
 class NewStart(Struct, frozen=True, kw_only=True, array_like=True, tag=1, forbid_unknown_fields=True):
-    """Raise a partition's start, or the start of its replicas' logs. Precondition: it has this leader epoch.
+    """Raise a stored partition's start offset, or the offset below which replicas may delete their local records.
 
-    The local start moves at most to the store's end, and only if the brokers of all replicas see the store (R1).
+    Precondition: the partition has this leader epoch. The local start moves at most to the end of the stored records,
+    and only if the brokers of all replicas see the store (R1).
     """
 
     topic_id: UUID
@@ -66,7 +69,7 @@ class _Change(Struct, frozen=True, kw_only=True, tag=True, forbid_unknown_fields
 
 
 class StorePartitions(_Change, frozen=True, kw_only=True):
-    """The changes of one leader; each is applied or left out separately."""
+    """New manifests and start offsets from one leader. Each of them is applied or ignored separately."""
 
     changes: Annotated[
         tuple[NewManifest | NewManifestWithCrc | NewStart, ...], Meta(max_length=bounds.MAX_CHANGES_PER_COMMAND)
@@ -74,38 +77,48 @@ class StorePartitions(_Change, frozen=True, kw_only=True):
 
 
 class SeeStore(_Change, frozen=True, kw_only=True):
-    """Whether a broker finds its cluster's token in the store at its URL."""
+    """Record whether a broker sees the cluster's store, which means that it finds the cluster's token at its URL."""
 
     broker_id: bounds.BrokerIdField
     sees: bool
 
 
 class AnnounceCheckpoint(_Change, frozen=True, kw_only=True):
-    """Announce a token, unless its number has one. Precondition: the last checkpoint is `expected`."""
+    """Announce the token of the next checkpoint before it is written, unless that number has a token already.
+
+    Precondition: the last confirmed checkpoint is `expected`.
+    """
 
     expected: CheckpointToken | None
     announced: CheckpointToken
 
 
 class ConfirmCheckpoint(_Change, frozen=True, kw_only=True):
-    """The checkpoint is the store's newest. Precondition: it is the announced one."""
+    """Record that the checkpoint was written and is the store's newest.
+
+    Precondition: it is the announced checkpoint.
+    """
 
     checkpoint: CheckpointToken
     created_ms: TimeField
     is_new_store: bool = False
-    """The store was empty or another cluster's, so it is not known which brokers see it."""
+    """Whether the store was empty or another cluster's before. All brokers must then report again that they see it."""
 
 
 class EndSweeps(_Change, frozen=True, kw_only=True):
-    """No checkpoint has a stored topic any more. Precondition: the last one is `checkpoint`."""
+    """Record that no checkpoint has a stored topic any more, so that nothing is left for a sweep to delete.
+
+    Precondition: the last confirmed checkpoint is `checkpoint`.
+    """
 
     checkpoint: CheckpointToken
 
 
 class AdoptPartitions(_Change, frozen=True, kw_only=True):
-    """Take the manifests of a checkpoint where they are newer, before the topic or the partitions are created.
+    """In a take-over, enter a topic's manifests from a checkpoint into the metadata, where they are newer.
 
-    A partition that exists gets a new leader epoch, so that its leader compares its log with the store.
+    This may happen before the topic or its partitions are created. A partition that exists gets a new leader epoch, so
+    that its leader compares its log with the store.
     """
 
     topic_id: UUID
@@ -114,11 +127,11 @@ class AdoptPartitions(_Change, frozen=True, kw_only=True):
     ]
     next_producer_id: bounds.ProducerIdField
     last_crcs: Mapping[bounds.PartitionIndexField, CrcField] | UnsetType = UNSET
-    """Of the last batches of `partitions`, where they are known."""
+    """By partition, the CRC of the last stored batch, where it is known. From metadata version 5 on."""
     replaces: tuple[bounds.PartitionIndexField, ...] | UnsetType = UNSET
-    """The partitions that take their manifest even if it is not newer."""
+    """The partitions that take the checkpoint's manifest even if it is not newer. From metadata version 5 on."""
     fork_offsets: Mapping[bounds.PartitionIndexField, bounds.LogIndexField] | UnsetType = UNSET
-    """From where on a log does not have the store's records. These three fields are from metadata version 5 on."""
+    """By partition, the first offset at which the log does not have the store's record. From metadata version 5 on."""
 
 
 RemoteChange: TypeAlias = (

@@ -1,6 +1,7 @@
-"""The part of the image about the cluster's store; a cluster has it from metadata version 4 on.
+"""The part of the image that describes tiered storage. A cluster has it from metadata version 4 on.
 
-The quorum decides which objects count: only those of the manifest that a partition has here (R1, R3).
+The quorum decides which objects in the store count: only the objects of the manifest that this state names for a
+partition (R1, R3).
 """
 
 from collections.abc import Mapping
@@ -23,22 +24,28 @@ TimeField = Annotated[int, Meta(ge=-1, le=MAX_INT64)]
 
 
 class StoredPartition(Struct, frozen=True, kw_only=True, array_like=True, gc=False, forbid_unknown_fields=True):
-    """The store has the records [start_offset, end_offset). A trim may move the start beyond the end."""
+    """What the store has of one partition: the records from `start_offset` up to, but without, `end_offset`.
+
+    A trim may move the start beyond the end.
+    """
 
     number: NumberField = 0
-    """Of the last committed manifest. It never falls, so no file of this number or a lower one is committed later."""
+    """The number of the last committed manifest. It never falls, so no file up to this number is committed later."""
     manifest: ManifestField | None = None
     start_offset: OffsetField = 0
     end_offset: OffsetField = 0
     last_leader_epoch: bounds.EpochField = -1
-    """Of the record before `end_offset`."""
+    """The leader epoch of the last stored record, which is the record before `end_offset`."""
     size_bytes: bounds.BytesField = 0
     local_start_offset: OffsetField = 0
-    """Replicas may delete the records below it from their disks (R1)."""
+    """The offset below which replicas may delete records from their disks (R1)."""
     freed_newest_ms: TimeField = -1
-    """No record below `local_start_offset` is newer, so a search for a later time needs no store."""
+    """No record below `local_start_offset` has a later timestamp than this, so a search beyond it needs no store."""
     first_leader_epoch: bounds.EpochField = 0
-    """Above 0 if the records come from another cluster, whose clients ignore leaders of lower epochs."""
+    """The leader epoch with which the partition begins. It is above 0 if the records come from another cluster.
+
+    That cluster's clients would ignore a leader with a lower epoch than they have seen.
+    """
 
     @property
     def has_records(self) -> bool:
@@ -70,16 +77,16 @@ class RemoteState(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     """The stored partitions, and the tokens by which nodes know that the store is their cluster's."""
 
     topics: Mapping[UUID, StoredTopic] = {}
-    """By topic id. During a take-over there are ids whose topics are not created yet."""
+    """The stored partitions by topic id. During a take-over, some of these topics may not be created yet."""
     checkpoint: CheckpointToken | None = None
     """The last checkpoint that is known to be written."""
     checkpoint_ms: TimeField = -1
     announced: CheckpointToken | None = None
-    """The next one, which may be written already."""
+    """The token of the next checkpoint, which is not confirmed yet but may be in the store already."""
     brokers_with_same_store: tuple[bounds.BrokerIdField, ...] = field(default=(), name="seeing_brokers")  # as stored
-    """Those that have found one of these tokens in the store at their URL, at their last look that had a result."""
+    """The brokers that see the store: their last conclusive look found `checkpoint` or `announced` at their URL."""
     is_swept: bool = True
-    """Whether no topic is stored, and the sweep has deleted the files of former ones."""
+    """Whether no topic is stored, and the sweep has deleted the files of all topics that were stored earlier."""
     last_crcs: Mapping[UUID, Mapping[bounds.PartitionIndexField, CrcField]] | UnsetType = UNSET
     """The CRC of each partition's last stored batch, where it is known; from metadata version 5 on (R2).
 
@@ -91,7 +98,7 @@ class RemoteState(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
         return NOTHING_STORED if topic is None else topic.get(partition, NOTHING_STORED)
 
     def last_crc(self, topic_id: UUID, partition: int) -> int:
-        """The partition's entry in `last_crcs`, or UNKNOWN_CRC."""
+        """Return the CRC of the partition's last stored batch, or UNKNOWN_CRC."""
         return (self.last_crcs or {}).get(topic_id, {}).get(partition, UNKNOWN_CRC)
 
     def is_freed(self, topic_id: UUID) -> bool:

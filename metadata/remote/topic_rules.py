@@ -1,6 +1,6 @@
-"""Which settings a stored topic may have: the rules of Kafka 4.3, but compacted topics are stored too.
+"""Which settings a topic with tiered storage may have: the rules of Kafka 4.3, except that it may be compacted.
 
-A topic is stored only by a setting of its own, so a change of the nodes' defaults never starts or ends a copy.
+Only a topic's own setting turns tiered storage on, so a change of the nodes' defaults never starts or ends the copying.
 """
 
 from collections.abc import Mapping
@@ -14,9 +14,9 @@ COPY_DISABLE: Final = "remote.log.copy.disable"
 DELETE_ON_DISABLE: Final = "remote.log.delete.on.disable"
 CLEANUP_POLICY: Final = "cleanup.policy"
 AS_TOTAL: Final = -2
-"""As a local retention: the same as the total one."""
+"""The value of `local.retention.ms` or `local.retention.bytes` that means "the same as the total retention"."""
 TAKE_OVER_MARK: Final = "take-over:"
-"""The `mirror.source` of a topic that a take-over copies begins with this, until the take-over opens the topic."""
+"""The prefix of a topic's `mirror.source` while a take-over copies the topic and has not opened it yet."""
 DAMAGED_SOURCE: Final = "damaged copy"
 """The `mirror.source` of a compacted topic that a take-over could not copy, and has left in the store."""
 _NO_DEFAULTS: Final[Mapping[str, str]] = {}
@@ -31,7 +31,10 @@ def is_compacted(configs: Mapping[str, str], defaults: Mapping[str, str] = _NO_D
 
 
 def check_settings(before: Mapping[str, str], after: Mapping[str, str], defaults: Mapping[str, str]) -> None:
-    """Raise INVALID_CONFIG unless a topic's own settings may change so; `defaults` are the brokers', by topic key."""
+    """Raise RefusedError(INVALID_CONFIG) if a topic's own settings may not change from `before` to `after`.
+
+    `defaults` are the brokers' defaults, by the name of the topic setting.
+    """
     if is_stored(after):
         for total_key in ("retention.ms", "retention.bytes"):
             _check_local_retention(total_key, after, defaults)
@@ -43,7 +46,11 @@ def check_settings(before: Mapping[str, str], after: Mapping[str, str], defaults
 
 
 def _check_local_retention(total_key: str, configs: Mapping[str, str], defaults: Mapping[str, str]) -> None:
-    """A default of the brokers that is above the topic's total retention is no error: it has no effect."""
+    """Raise RefusedError if a stored topic's local retention does not fit its total retention, `total_key`.
+
+    The topic's own local retention must not exceed the total. A default of the brokers may, because it then has no
+    effect. While copying is disabled, the local retention must not be shorter than the total.
+    """
     local_key = f"local.{total_key}"
     local, total = int(in_force(local_key, configs, defaults)), int(in_force(total_key, configs, defaults))
     if local in (AS_TOTAL, total):
