@@ -138,7 +138,7 @@ def _walk(data: bytes, position: int, indexes: range, first_index: int) -> int:
             # find negative numbers and varints that are longer than was read. `_end_of_record` checks such a record.
             is_short = (
                 offset == index + index
-                and not (length | value_size) & ~0x3FFE
+                and not (length | offset | value_size) & ~0x3FFE
                 and timestamp <= 0x3FFF
                 and (key_size == 1 or not key_size & ~0x7E)
                 and ((not data[at] and at + 1 == end) or _are_short_headers(data, at, end))

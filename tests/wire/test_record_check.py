@@ -71,6 +71,18 @@ def test_a_broken_record_is_refused_where_a_reader_fails(records, data):
         assert bool(found) == bool(checks(broken)), (found, checks(broken))
 
 
+def test_an_offset_delta_of_three_bytes_is_read_whole():
+    """If only two of its bytes were read, the third would pass for the key's size, and the broken record for valid."""
+    count = 8192
+    before = bytes(build_batch([(None, b"", (), 0)] * count)[61:])
+    valid = made(before + one(ATTRIBUTES, ZERO, number(count), NULL, VALUE, ZERO), count=count + 1)
+    broken = made(before + one(ATTRIBUTES, ZERO, number(count), VALUE, ZERO), count=count + 1)
+    assert ("", "") == (reads(valid), checks(valid))
+    assert reads(broken)
+    assert checks(broken)
+    assert record_check.malformed_reason(broken)
+
+
 @pytest.mark.parametrize("codec", [codec for codec in Compression if codec])
 def test_what_does_not_decompress_is_refused(codec):
     twice = compress(codec, compress(codec, bytes(PLAIN) * 100))
