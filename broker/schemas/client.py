@@ -108,6 +108,9 @@ class SchemaClient:
                 # A deletion with an unknown outcome is not repeated. If it has worked, the repetition would be refused,
                 # and the client would get an error for a success.
                 if error.code not in PASSING or (is_in_doubt and isinstance(call, calls.DeleteVersions)):
+                    # A refusal of this attempt says nothing about an earlier attempt, which may have written (S15).
+                    if is_in_doubt and isinstance(call, calls.ADDING_CALLS):
+                        raise OutcomeUnknownError(error.code, error.message) from None
                     raise
                 if self._now_s() + backoff.next_s >= deadline_s:
                     kind = OutcomeUnknownError if is_in_doubt else RefusedError

@@ -4,11 +4,15 @@ import asyncio
 import random
 import subprocess
 import sys
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from broker.errors import OutcomeUnknownError
 from broker.schemas import calls
+from broker.schemas.client import SchemaClient
 from broker.schemas.shard import RegistryShard
+from kraft.background.backoff import Alarm
 from metadata.deciding.config_changes import check_topic_settings
 from metadata.image import Image
 from schemas import decisions
@@ -21,7 +25,7 @@ from tests.broker.nodes import three_nodes
 from tests.schemas.conftest import registry_cluster
 from tests.schemas.examples import ORDER, ORDER_WITH_NOTE, record
 from tests.waiting import until
-from wire.errors import RefusedError
+from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch
 
 
@@ -82,6 +86,25 @@ async def test_a_write_that_outlives_its_request_counts_for_the_next_one(tmp_pat
         monkeypatch.undo()
         with pytest.raises(RegistryError, match="incompatible"):
             await coordinator.answer(calls.RegisterSchema("s", source("string", "")))
+
+
+@pytest.mark.parametrize(
+    ("call", "first", "expected"),
+    [
+        (calls.SetSubjectLevel("s", Level.FULL), OutcomeUnknownError, OutcomeUnknownError),
+        (calls.SetSubjectLevel("s", Level.FULL), RefusedError, RefusedError),
+        (calls.GetHighestSchemaId(), OutcomeUnknownError, RefusedError),
+    ],
+)
+async def test_s15_a_refusal_does_not_hide_that_an_earlier_attempt_may_have_written(call, first, expected):
+    send = AsyncMock(
+        side_effect=[
+            first(ErrorCode.NOT_COORDINATOR, "moved"),
+            RefusedError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, "busy"),
+        ]
+    )
+    with pytest.raises(expected, match="busy"):
+        await SchemaClient(send, Mock(), Alarm()).ask(call)
 
 
 async def test_c1_ids_that_only_the_lost_nodes_had_are_not_given_again(tmp_path):
