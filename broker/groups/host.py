@@ -21,6 +21,7 @@ from broker.groups.log_events import EVENTS
 from broker.groups.offset_audit import OffsetAudit, moves_back
 from broker.now_or_later import NowOrLater, then
 from broker.steps import keep
+from kraft.background.backoff import wait_for_event
 from metadata import topic_names
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatResponse
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
 
 OFFSETS_TOPIC: Final = topic_names.OFFSETS_TOPIC
 EXPIRING_AT_ONCE: Final = 20
+TOMBSTONES_RETRY_S: Final = 1.0
 HEARTBEATS_AT_ONCE: Final = 20
 """How many heartbeats that may change a group of KIP-848 begin in one turn of the loop. There is a limit because all
 members of a large group send such a heartbeat in a rebalance."""
@@ -290,8 +292,8 @@ class GroupHost(CoordinatorHost["GroupShard"]):
 
     async def _clean_after_deletions(self) -> None:
         while True:
-            await self._topics_deleted.wait()
-            self._topics_deleted.clear()
+            is_owing = any(shard.offsets.owed_tombstones for shard in self._shards.values())
+            await wait_for_event(self._topics_deleted, TOMBSTONES_RETRY_S if is_owing else None)
             for shard in list(self._shards.values()):
                 with suppress(RefusedError, OutcomeUnknownError):  # the next leader does it
                     await shard.forget_deleted()

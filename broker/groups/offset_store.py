@@ -59,6 +59,8 @@ class OffsetStore:
         self._deleting: Counter[str] = Counter()
         """By group: how many writes that delete offsets are in the log and not committed yet."""
         self._topic_offsets = TopicOffsets()
+        self.owed_tombstones: dict[str, list[TopicPartition]] = {}
+        """By group: the offsets of deleted topics that are gone from memory, but that the log still has (S17)."""
         self.cuts = Cuts(context.image)
 
     # ---- commits
@@ -81,6 +83,8 @@ class OffsetStore:
             return
         group = self._find_or_add(commit.group_id, now)
         group.renew_session(commit.member_id, now)
+        if self.owed_tombstones:
+            self.repeat_tombstones([group.group_id], now)
         limit = self._settings.offset_metadata_bytes_max
         codes = dict.fromkeys(commit.offsets, ErrorCode.NONE)
         accepted = {}
@@ -139,6 +143,8 @@ class OffsetStore:
         deletes = len(kept) < len(offsets)
 
         def appended() -> None:
+            if group.group_id in self.owed_tombstones:
+                self._settle_owed(group.group_id, offsets)
             if deletes:
                 self._deleting[group.group_id] += 1
             if kept:
@@ -157,6 +163,7 @@ class OffsetStore:
                 self._set_offsets(present, offsets)
             else:
                 self._hold(group.group_id, producer.producer_id, offsets)
+            self._forget_owed(present)  # the topic may have been deleted while the write was under way
             answer(ErrorCode.NONE)
             self.remove_if_unused(present)
 
@@ -407,10 +414,31 @@ class OffsetStore:
             under_way = (one for one in self.changing_partitions(group_id) if one.topic in names)
             offsets = list(dict.fromkeys([*group.offsets.of_topics(names), *under_way]))
             self._delete_unused(group, offsets)
-            self._supersede_pending(group_id, offsets)
-            for partition in offsets:
-                # Do not wait for the write, or a consumer of a new topic with this name could read the offset.
+            if offsets:
+                self.owed_tombstones[group_id] = [*self.owed_tombstones.get(group_id, ()), *offsets]
+                self._forget_owed(group)
+
+    def _forget_owed(self, group: Group) -> None:
+        """Drop offsets before the log has their tombstones, or a consumer of a new topic could get them."""
+        if partitions := self.owed_tombstones.get(group.group_id):
+            self._supersede_pending(group.group_id, partitions)
+            for partition in partitions:
                 group.offsets.forget(partition)
+
+    def _settle_owed(self, group_id: str, appended: Collection[TopicPartition]) -> None:
+        """Note that the log has newer records for these partitions, so that no later tombstone deletes a new commit."""
+        if rest := [partition for partition in self.owed_tombstones.pop(group_id) if partition not in appended]:
+            self.owed_tombstones[group_id] = rest
+
+    def repeat_tombstones(self, group_ids: Iterable[str], now: Now) -> None:
+        """Write the tombstones of these groups again that the log has refused, as it does while its disk is full.
+
+        Otherwise the next coordinator would load the old offsets, and apply them to a new topic of the same name (S17).
+        """
+        for group_id in group_ids:
+            if partitions := self.owed_tombstones.get(group_id):
+                self._write_offsets(self._find_or_add(group_id, now), dict.fromkeys(partitions), answer=lambda _: None)
+        self._effects.merge_writes()
 
     def _delete_unused(self, group: Group, offsets: list[TopicPartition]) -> None:
         """Delete these offsets, and the group with them if it is empty and has no other offsets."""

@@ -15,6 +15,7 @@ from broker.groups.records import OffsetRecord, offset_record, read_record
 from broker.node_context import NodeContext
 from broker.now_or_later import NowOrLater, result_of, then
 from broker.replication.replica import Replica
+from broker.steps import runs
 from logstore.log_answers import AppendResult
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, read_marker
@@ -175,6 +176,12 @@ class GroupShard(Shard[GroupCoordinator]):
 
     async def forget_deleted(self) -> None:
         """Delete offsets of deleted topics, a few groups at a time. Raises as `wait_until_written`."""
+        for group_ids in runs(list(self.offsets.owed_tombstones), FORGETTING_AT_ONCE):
+            if self.leads:
+                self.offsets.repeat_tombstones(group_ids, self.now())
+                self._carry_out()
+                await asyncio.sleep(0)  # a refused write is no reason for the next line to wait
+                await self.wait_until_written()
         forget = self.offsets.forget_deleted
         while self.leads and self.is_loaded and self.execute(lambda *_: forget(FORGETTING_AT_ONCE)):
             await self.wait_until_written()

@@ -184,6 +184,29 @@ def test_s17_a_consumer_of_a_new_topic_of_the_same_name_does_not_get_the_old_off
     assert (None, 4) == (group.successor().offset(), group.successor().offset("u"))
 
 
+@pytest.mark.parametrize("is_in_doubt", [False, True])
+@pytest.mark.parametrize("new_offset", [None, 1])
+def test_s17_the_refused_tombstones_of_a_deleted_topic_are_written_again(is_in_doubt, new_offset):
+    """They delete neither an offset of another topic, nor a commit for a new topic of the same name."""
+    group = Conversation(is_prompt=False)
+    group.commit(4, topic="u")
+    group.commit(7)
+    group.commit_log(1 if is_in_doubt else 2)
+    group.is_full = True
+    group.delete_topic("t")
+    group.commit_log()
+    assert group.offset() is None
+    group.is_full = False
+    if new_offset is not None:
+        group.commit(new_offset)
+    group.core.offsets.repeat_tombstones(["g"], group.now)
+    group.carry_out()
+    group.commit_log()
+    assert not group.core.offsets.owed_tombstones
+    for coordinator in (group, group.successor()):
+        assert (new_offset, 4) == (coordinator.offset(), coordinator.offset("u"))
+
+
 def test_a_deleted_topic_changes_only_groups_with_offsets_of_it():
     group = Conversation()
     group.commit(3)

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 from types import SimpleNamespace
+from unittest.mock import patch
 from uuid import UUID
 
 import pytest
@@ -11,6 +12,7 @@ from broker.async_purgatory import AsyncPurgatory
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call
 from broker.groups.classic.member import Joining
+from broker.groups.host import GroupHost
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.records import offset_record
 from broker.groups.shard import FORGETTING_AT_ONCE, GroupShard
@@ -18,6 +20,7 @@ from logstore.log_answers import AppendResult, LogSlice
 from logstore.log_config import LogConfig
 from tests.broker.groups.conversation import image_with
 from tests.broker.stand_in_node import stand_in_node
+from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from wire.record_batch import build_batch, iterate_batches, stamp
@@ -239,6 +242,24 @@ async def test_s17_a_topic_that_is_deleted_and_created_while_groups_load_has_no_
     assert not driven.shard.is_loaded
     await loading
     assert driven.offset is None
+
+
+async def test_s17_the_offsets_of_a_deleted_topic_leave_a_log_that_has_refused_writes(driven):
+    driven.commit(5)
+    driven.log.commit()
+    driven.log.refuses = ErrorCode.NOT_ENOUGH_REPLICAS
+    driven.shard.forget_topics(["t"])
+    host = SimpleNamespace(_shards={0: driven.shard}, _topics_deleted=asyncio.Event())
+    host._topics_deleted.set()
+    with patch("broker.groups.host.TOMBSTONES_RETRY_S", 0.001):
+        cleaning = asyncio.create_task(GroupHost._clean_after_deletions(host))
+        await until(lambda: not driven.shard.groups)
+        driven.log.refuses = None
+        await until(lambda: len(driven.log.batches) > 1)
+        cleaning.cancel()
+    driven.log.commit()
+    driven.shard = driven.new_shard()
+    assert (await driven.load()).offset is None
 
 
 async def test_offsets_of_a_deleted_topic_are_deleted_a_few_groups_at_a_time(driven):
