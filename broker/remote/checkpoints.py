@@ -133,7 +133,7 @@ class Checkpoints:
         self._losses = Losses(context, leaders)
         incoming = context.coordinators.calls.incoming
         incoming.serve(StoreTails, lambda _: leaders.store_tails(TAILS_TIMEOUT_S))
-        incoming.serve(AwaitStableOffsets, lambda call: completeness.await_stable_offsets(context, call))
+        incoming.serve(AwaitStableOffsets, lambda call: completeness.await_stable_offsets(context, leaders, call))
         incoming.serve(WriteCheckpoint, self._answer)
 
     def on_checkpoint(self) -> None:

@@ -18,6 +18,7 @@ from broker.calls.messages import BrokerCall
 from broker.copying.next_object import oldest_open_producer
 from broker.errors import OutcomeUnknownError
 from broker.remote.context import Key, RemoteContext
+from broker.remote.leaders import Leaders
 from broker.steps import Pace
 from wire.errors import RefusedError
 
@@ -41,6 +42,8 @@ class PartitionEnd(Struct, frozen=True, array_like=True, gc=False):
 
     It is -1 if the transaction has its marker already, but the marker is not committed.
     """
+    has_lost_records: bool
+    """Whether the leader knows of a lost file that it can't replace. The sweep would miss a file that is cut short."""
 
 
 class AwaitStableOffsets(BrokerCall[list[PartitionEnd]], frozen=True):
@@ -49,7 +52,9 @@ class AwaitStableOffsets(BrokerCall[list[PartitionEnd]], frozen=True):
     wait_s: float
 
 
-async def await_stable_offsets(context: RemoteContext, call: AwaitStableOffsets) -> list[PartitionEnd]:
+async def await_stable_offsets(
+    context: RemoteContext, leaders: Leaders, call: AwaitStableOffsets
+) -> list[PartitionEnd]:
     """Return the high watermarks of the stored partitions that this broker leads, as they were at the call.
 
     First wait, for at most `call.wait_s`, until the transactions below these high watermarks have ended.
@@ -77,7 +82,9 @@ async def await_stable_offsets(context: RemoteContext, call: AwaitStableOffsets)
                 if not replica.knows_high_watermark:  # a new leader learns it from its followers' next fetches
                     unstable.append(replica)
                 continue
-            ends[replica.key] = PartitionEnd(*replica.key, replica.log.log_start_offset, end_offset, producer_id)
+            has_loss = (led := leaders.partitions.get(replica.key)) is not None and led.has_lost_records
+            start_offset = replica.log.log_start_offset
+            ends[replica.key] = PartitionEnd(*replica.key, start_offset, end_offset, producer_id, has_loss)
             if is_open and not replica.log.config.remote_log_copy_disable:
                 unstable.append(replica)
         if not (waiting := unstable) or context.now_s >= deadline_s:
@@ -130,7 +137,7 @@ class Tails(Struct, frozen=True):
                 return None
             return Gap(partition=key[1], cause=GapCause.UNANSWERED if is_copied else GapCause.NOT_COPIED)
         if key in self.stored and max(copy.end_offset, end.log_start_offset) >= end.high_watermark:
-            return None
+            return Gap(partition=key[1], cause=GapCause.LOST) if end.has_lost_records else None
         if not is_copied or key not in self.stored or end.open_producer_id is None:
             cause = GapCause.UNANSWERED if is_copied else GapCause.NOT_COPIED
             return Gap(partition=key[1], cause=cause, end_offset=end.high_watermark)

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from archive.store import MissingFileError, StoreError
+from archive.store import CutFileError, MissingFileError, StoreError
 from broker.errors import StoreUnavailableError
 from broker.event_log import logger
 from broker.remote.chunks import Chunk, ChunkCache, Source, cost_of
@@ -189,7 +189,8 @@ class StoredReads:
 
     def on_failure(self, log: PartitionLog, error: StoreError) -> None:
         self.failures += 1
-        if isinstance(error, MissingFileError):
+        # The check that follows compares names and sizes, so it would not find damage inside a file.
+        if isinstance(error, MissingFileError | CutFileError):
             self._index.doubted.add(log.key)
         if self.trouble is None:
             logger().error("read from the store failed", log=log.name, reason=str(error))

@@ -128,6 +128,20 @@ async def test_a_loss_is_in_health_and_checkpoints_until_the_file_is_back(site, 
     assert written == await site.read()
 
 
+async def test_an_object_that_a_reader_finds_cut_short_is_in_health_and_checkpoints(site, folder, kraft):
+    """The sweep does not notice such an object, because it compares only names."""
+    written = await fill(site, 40)
+    await free(site)
+    lose(objects_in(folder)[0], "cut")
+    await site.http("GET", "/topics/t/partitions/0/records?offset=9&format=binary", status=503)
+    await until(lambda: "offsets 0 to 9 of t-0 are on no disk" in site.reasons())
+    (lack,) = (await site.checkpoint())["lacks"]
+    assert "missing or cut short" in lack
+    await run_advice(site, kraft)
+    assert [] == (await site.checkpoint())["lacks"]
+    assert written[2][8:] == (await site.read())[2]
+
+
 async def test_r1_the_rest_of_a_lost_object_stays_on_the_disk_and_outlives_the_advised_trim(site, folder, kraft):
     await site.create(**KEPT, remote_log_copy_disable="true")
     await site.fill(COUNT)
