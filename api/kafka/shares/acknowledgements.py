@@ -76,16 +76,20 @@ def acknowledge(
     caller: Caller, session: ShareSession, request: ShareFetchRequest | ShareAcknowledgeRequest
 ) -> Outcomes:
     """Apply the request's acknowledgements, and return an outcome for each partition that has acknowledgements."""
-    outcomes: Outcomes = {}
+    # A request may name a partition twice. Its entries are joined, so that they count all together or not at all.
+    batches: dict[SharedPartition, list[AcknowledgementBatch]] = {}
     for topic in request.topics:
-        for one in topic.partitions:
-            partition = SharedPartition(topic.topic_id, one.partition_index)
-            if one.acknowledgement_batches and not isinstance(outcomes.get(partition), RefusedError):
-                try:
-                    spans = _spans(one.acknowledgement_batches, may_renew=request.is_renew_ack)
-                    outcomes[partition] = _apply(queue_of(caller, session, partition), session.member_id, spans)
-                except RefusedError as refused:
-                    outcomes[partition] = refused
+        for entry in topic.partitions:
+            if entry.acknowledgement_batches:
+                partition = SharedPartition(topic.topic_id, entry.partition_index)
+                batches.setdefault(partition, []).extend(entry.acknowledgement_batches)
+    outcomes: Outcomes = {}
+    for partition, own_batches in batches.items():
+        try:
+            spans = _spans(own_batches, may_renew=request.is_renew_ack)
+            outcomes[partition] = _apply(queue_of(caller, session, partition), session.member_id, spans)
+        except RefusedError as refused:
+            outcomes[partition] = refused
     return outcomes
 
 

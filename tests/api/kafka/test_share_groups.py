@@ -193,6 +193,9 @@ async def test_the_acknowledgements_of_a_partition_count_all_or_none(node):
     assert ({0: 1, 1: 1}, {2: 1}) == (await one.fetch(count=2), await other.fetch(count=1))
     assert ErrorCode.INVALID_RECORD_STATE == await one.acknowledge((0, 0, ACCEPT), (2, 2, ACCEPT))
     assert ErrorCode.INVALID_RECORD_STATE == await one.acknowledge((0, 2**62, ACCEPT))
+    twice = ShareAcknowledgeRequest(**one._fields([(0, 0, ACCEPT)], None))
+    twice.topics[0].partitions.append(AcknowledgePartition(0, [AcknowledgementBatch(2, 2, [ACCEPT])]))
+    assert (await one.client.ask(ApiKey.SHARE_ACKNOWLEDGE, twice)).responses[0].partitions[0].error_code
     for invalid in [(1, 0, ACCEPT)], [(0, 1, 9)], [(0, 1)], [(0, 2, ACCEPT, ACCEPT)], [(1, 1, ACCEPT), (0, 0, ACCEPT)]:
         assert ErrorCode.INVALID_REQUEST == await one.acknowledge(*invalid)
     assert [(0, 4)] == await offsets(one)
