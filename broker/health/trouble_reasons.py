@@ -78,7 +78,7 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[str]:
     for node_id in troubles.overwhelmed:
         yield (
             f"requests wait at node {node_id} for more than 10 s: its clients hold all of queued.max.request.bytes; "
-            "see who they are in its log, or raise it"
+            "look for stalled clients under `connection closed` in its log, or raise that setting"
         )
     for first in troubles.hanging_transactions:
         subject = "a transaction hangs" if first.count == 1 else f"{first.count} transactions hang; the first"
