@@ -1,1 +1,1 @@
-"""HTTP itself: bodies, parameters, media types, errors, answers."""
+"""The parts of HTTP that all routes share: request bodies, query parameters, media types, errors and answers."""

@@ -1,4 +1,7 @@
-"""The types of answers: every field is declared, so that the OpenAPI document and the clients made from it know it."""
+"""The base types of JSON answers, and the body of an error.
+
+Every field of an answer is declared, so that it appears in the OpenAPI document and in the clients generated from it.
+"""
 
 from typing import Any, TypeAlias
 
@@ -8,35 +11,38 @@ Count: TypeAlias = int
 
 
 class Answer(Struct, kw_only=True, forbid_unknown_fields=True):
-    """The base of all JSON objects in answers. A field that is not always there has the default `UNSET`."""
+    """The base class of all JSON objects in answers. A field that may be left out has the default `UNSET`."""
 
 
 class ResourceMetadata(Answer):
     self: str
-    """The resource's own address."""
+    """The URL of this resource."""
     resource_name: str
 
 
 class ListMetadata(Answer):
     self: str
     next: str | None
-    """The address of the next page; null on the last one."""
+    """The URL of the next page, or null on the last page."""
 
 
 class Relationship(Answer):
     related: str
-    """The address of the related resource or list."""
+    """The URL of the related resource or list."""
 
 
 class Resource(Answer, tag_field="kind"):
-    """A resource of v3. Subclasses name their `kind` with `tag=`."""
+    """The base class of the resources of the v3 API. A subclass sets its `kind` field with `tag=`."""
 
     metadata: ResourceMetadata
     cluster_id: str
 
 
 class Listing(Answer, tag_field="kind"):
-    """A list of v3, or one page of it. Subclasses name their `kind` with `tag=` and the type of `data`."""
+    """The base class of the lists of the v3 API. An instance is a whole list or one page of it.
+
+    A subclass sets its `kind` field with `tag=`, and declares the type of the items in `data`.
+    """
 
     metadata: ListMetadata
     data: list[Any]
@@ -51,7 +57,7 @@ class CommittedPosition(Answer):
     topic_name: str
     partition_id: int
     offset: int | None
-    """null if the group has committed none."""
+    """The offset that the group has committed for the partition, or null if it has committed none."""
 
 
 class Error(Answer):
@@ -60,29 +66,32 @@ class Error(Answer):
     error_code: int
     message: str
     outcome: str | UnsetType = UNSET
-    """Of a write: `not_written`, `unknown` (it may be in the log) or `written` (by an earlier request)."""
+    """What became of a failed write: `not_written`, `unknown` or `written`.
+
+    With `unknown` the records may be in the log. With `written` an earlier request has written them.
+    """
     field: str | UnsetType = UNSET
-    """`replication_factor`, if the cluster can't give a topic that many replicas."""
+    """The field of the request that was refused: `replication_factor`, if a topic can't get that many replicas."""
     record_errors: list[RecordError] | UnsetType = UNSET
-    """The invalid records of a write that writes all or none."""
+    """The invalid records that made a write fail, if that write had to store either all of its records or none."""
     schema_error_code: int | UnsetType = UNSET
-    """Of a write: the code with which the schema registry has refused the schema of a record."""
+    """The schema registry's own error code, if a write has failed because the registry refused a record's schema."""
     expected_offset: int | UnsetType = UNSET
     log_end_offset: int | UnsetType = UNSET
     earliest_offset: int | UnsetType = UNSET
     latest_offset: int | UnsetType = UNSET
     partition_id: int | UnsetType = UNSET
-    """The partition that failed, of several."""
+    """The partition that failed, if the request was about several partitions."""
     offset: int | UnsetType = UNSET
     next_offset: int | UnsetType = UNSET
     """Where a reader can go on."""
     cause: str | UnsetType = UNSET
-    """Why a batch that the disk has whole can't be read: it is `too_large` or `malformed`."""
+    """Why a batch can't be read although it is intact on the disk: `too_large` to decompress, or `malformed`."""
     topic: str | UnsetType = UNSET
     partition: int | UnsetType = UNSET
     members_count: int | UnsetType = UNSET
-    """Of a group that must be empty."""
+    """How many members the group has, if the request was refused because the group is not empty."""
     sequence: int | UnsetType = UNSET
-    """The last one that the writer of an atomic batch has committed."""
+    """The last sequence that this writer has committed, if an atomic batch was refused for its sequence."""
     offsets: list[CommittedPosition] | UnsetType = UNSET
-    """The group's committed offsets, if an atomic batch does not begin there."""
+    """The group's committed offsets, if an atomic batch was refused because it does not begin at these offsets."""

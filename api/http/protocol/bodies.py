@@ -1,8 +1,10 @@
-"""Request bodies: read with a deadline, a size limit and the node's limit of bytes in flight, then inflated.
+"""Reads and decompresses request bodies, within a deadline, a size limit and the node's limit of bytes in flight.
 
-Refuses with 413 above the limit (from Content-Length, while reading and while inflating), 408 at the deadline, 400 for
-a broken gzip stream, 415 for another encoding, 429 if the node holds too many bytes. Invariant: memory grows with the
-bytes received and inflated, never with the announced length.
+A body above the size limit is refused with 413. The size is checked in Content-Length, while reading and while
+inflating. The other refusals are 408 at the deadline, 400 for a broken gzip stream, 415 for an unsupported encoding,
+and 429 if the node holds too many bytes.
+
+Invariant: memory grows with the bytes that were received and inflated, never with the length that a client announces.
 """
 
 from __future__ import annotations
@@ -25,21 +27,26 @@ if TYPE_CHECKING:
     from api.http.settings import HttpSettings
 
 _GZIP_OR_ZLIB: Final = 32 + zlib.MAX_WBITS
+"""The `wbits` value with which zlib accepts both a gzip header and a zlib header."""
 INFLATE_SLICE_BYTES: Final = 256 * 1024
+"""The most output that one call of zlib may produce, so that a small body can't expand at once to a huge size."""
 DEFLATED_SLICE_BYTES: Final = 16 * 1024
-"""zlib copies the input that it has not used at each call."""
+"""How much compressed input zlib gets at a time. This is small because zlib copies its unused input at each call."""
 SMALLER: Final = "send smaller batches, or have http.body.max.bytes raised"
 
 
 class Inflater:
-    """Inflates a gzip or zlib stream piece by piece; several gzip members in a row are one stream (RFC 1952)."""
+    """Decompresses a gzip or zlib stream piece by piece. Several gzip members in a row are one stream (RFC 1952)."""
 
     def __init__(self) -> None:
         self._stream = zlib.decompressobj(_GZIP_OR_ZLIB)
         self._started = False
 
     def inflate(self, data: bytes) -> Iterator[bytes]:
-        """Yield `data` inflated, in slices of limited size, which may be empty."""
+        """Decompress the next piece of the stream, and yield the result in slices of limited size.
+
+        A slice may be empty. Raises ApiError (400) if the data is not valid gzip.
+        """
         for start in range(0, len(data), DEFLATED_SLICE_BYTES):
             self._started = True
             rest, has_more = data[start : start + DEFLATED_SLICE_BYTES], False
@@ -51,10 +58,12 @@ class Inflater:
                 except zlib.error as error:
                     raise bad_request(f"the body is not valid gzip: {error}") from None
                 rest = self._stream.unused_data if self._stream.eof else self._stream.unconsumed_tail
+                # After a full slice, zlib may have more output even though it has used all of its input.
                 has_more = len(piece) == INFLATE_SLICE_BYTES and not self._stream.eof
                 yield piece
 
     def finish(self) -> None:
+        """Mark the end of the input. Raises ApiError (400) if the compressed stream is incomplete."""
         if self._started and not self._stream.eof:
             raise bad_request("the gzip body is cut short: send the whole stream")
 
@@ -78,9 +87,10 @@ def _timeout_error(deadline_s: float) -> ApiError:
 async def read_body(
     request: web.Request, settings: HttpSettings, *, extra_bytes: int = 0, inflates: bool = True
 ) -> bytes:
-    """Read and inflate the whole body; `extra_bytes` are allowed beyond the usual limit.
+    """Read the whole body, and return it decompressed.
 
-    Without `inflates` the body is returned as it came, whatever its Content-Encoding.
+    The body may be `extra_bytes` larger than the usual limit. If `inflates` is False, the body is returned as it was
+    sent, whatever its Content-Encoding.
     """
     limit_bytes = settings.body_bytes_max + extra_bytes
     announced = request.content_length
@@ -90,7 +100,8 @@ async def read_body(
         )
     inflater = _inflater(request) if inflates else None
     held = request_bytes()
-    if request.content.is_eof():  # a small body arrives with the head
+    if request.content.is_eof():
+        # A small body arrives together with the headers, so it needs no wait and no timeout.
         body = request.content.read_nowait()
         held.reserve_body(len(body))
     else:
@@ -122,7 +133,7 @@ async def _inflate(inflater: Inflater, body: bytes, limit_bytes: int, held: Requ
 
 
 async def _collect(request: web.Request, limit_bytes: int, held: RequestBytes) -> bytes:
-    # A list of pieces would hold the body twice while it is joined, and `getvalue` makes no copy.
+    # A list of pieces would hold the body twice while it is joined, whereas `BytesIO.getvalue` makes no copy.
     content, body = request.content, io.BytesIO()
     while piece := await content.readany():
         if body.tell() + len(piece) > limit_bytes:
@@ -133,7 +144,11 @@ async def _collect(request: web.Request, limit_bytes: int, held: RequestBytes) -
 
 
 async def stream_body(request: web.Request, settings: HttpSettings) -> AsyncIterator[bytes]:
-    """Yield a chunked body as it arrives, inflated, in pieces of limited size; the caller limits what it keeps."""
+    """Yield a chunked body as it arrives, decompressed and in pieces of limited size.
+
+    The total size has no limit, so the caller must limit what it keeps in memory. Raises ApiError (408) if nothing
+    arrives for `stream_idle_s`.
+    """
     inflater = _inflater(request)
     content, pace = request.content, Pace()
     while True:

@@ -1,4 +1,4 @@
-"""The bodies that change settings of a topic or a broker, and how a setting is shown."""
+"""The request bodies that change the settings of a topic or a broker, and the answers that show a setting."""
 
 from collections.abc import Iterable
 from typing import Annotated, Literal, NamedTuple
@@ -20,7 +20,7 @@ class AlteredConfig(Struct, forbid_unknown_fields=True):
 
 
 class AlteredConfigs(Struct, forbid_unknown_fields=True):
-    """Changes that take place together or not at all."""
+    """Changes of settings. Either all of them are made, or none."""
 
     data: Annotated[list[AlteredConfig], Meta(min_length=1, max_length=MAX_CONFIGS)]
     validate_only: bool = False
@@ -31,7 +31,7 @@ class ConfigValue(Struct, forbid_unknown_fields=True):
 
 
 class ConfigSynonymData(Answer):
-    """One of the values that a setting could have in force."""
+    """The value that one source gives to a setting. It may be overridden by the value from another source."""
 
     name: str
     value: str
@@ -39,33 +39,33 @@ class ConfigSynonymData(Answer):
 
 
 class ConfigData(Resource):
-    """What the settings of topics and of brokers have in common."""
+    """The fields of a setting that are the same for topics and for brokers."""
 
     name: str
     value: str | None
-    """The value in force; null if there is none, or if it is a secret."""
+    """The value that applies, or null if the setting has no value or is a secret."""
     type: ConfigType
     is_default: bool
     is_read_only: bool
-    """Whether only the configuration file can change it."""
+    """Whether the setting can be changed only in the configuration file."""
     is_sensitive: bool
     has_effect: bool
-    """False for a setting of Kafka that is accepted and ignored."""
+    """False for a setting of Kafka that Kraft accepts but ignores."""
     source: ConfigSource
     documentation: str
     synonyms: list[ConfigSynonymData]
-    """The values from each source, the one in force first."""
+    """The values that the setting has from each source. The value that applies comes first."""
 
 
 class Alteration(NamedTuple):
-    """Changes that take place together or not at all."""
+    """The checked changes of settings that one request asks for. Either all of them are made, or none."""
 
     changes: tuple[ConfigChange, ...]
     validate_only: bool = False
 
 
 def alteration_of(wanted: AlteredConfigs) -> Alteration:
-    """Return the changes of a `configs:alter`."""
+    """Convert the body of `configs:alter` to an `Alteration`. Raises ApiError (400) if a SET has no value."""
     changes = []
     for index, item in enumerate(wanted.data):
         value = config_text(f"data[{index}].value", item.value)
@@ -76,10 +76,10 @@ def alteration_of(wanted: AlteredConfigs) -> Alteration:
 
 
 def alteration_to(name: str, wanted: ConfigValue) -> Alteration:
-    """Return the change of a PUT of one setting."""
+    """Convert the body of a PUT, which sets the one setting `name`, to an `Alteration`."""
     return Alteration((ConfigChange(name=name, value=config_text("value", wanted.value)),))
 
 
 def synonyms_of(synonyms: Iterable[ConfigSynonym]) -> list[ConfigSynonymData]:
-    """The values that a setting has from each source, the one in force first."""
+    """Convert the values that a setting has from each source to the type for answers, and keep their order."""
     return [ConfigSynonymData(name=one.name, value=one.value, source=one.source) for one in synonyms]

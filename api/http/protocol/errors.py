@@ -1,8 +1,10 @@
-"""Errors of the HTTP API: the body, and the table from refusals to statuses and codes.
+"""The errors of the HTTP API, and the translation of the broker's refusals to HTTP statuses and error codes.
 
-The codes are those of Confluent's REST API, and 503/50003 for what is worth a retry. The body is
-`{"error_code","message"}`, with `outcome` for a produce. 500 means a bug, or data that this node's disk has lost; never
-bad input. S15: `not_written` is used only if nothing was written, `unknown` in any doubt.
+The codes are those of Confluent's REST API. An error that is worth a retry has the status 503 and the code 50003. The
+body is `{"error_code","message"}`, and for a produce request it also has `outcome`. The status 500 means a bug, or data
+that this node's disk has lost. It never means bad input.
+
+S15: the outcome is `not_written` only if it is certain that nothing was written, and `unknown` in any doubt.
 """
 
 from __future__ import annotations
@@ -51,7 +53,10 @@ DAMAGED: Final = 50002
 RETRIABLE: Final = 50003
 
 RECORD_ERRORS: Final = "record_errors"
-"""The key under which a refused produce lists its invalid records: `[{"index", "message"}]`; the others are valid."""
+"""The field of an error's body that lists the invalid records of a refused write, as `[{"index", "message"}]`.
+
+The records that are not listed are valid.
+"""
 
 
 class Outcome(enum.StrEnum):
@@ -60,17 +65,20 @@ class Outcome(enum.StrEnum):
     NOT_WRITTEN = "not_written"
     UNKNOWN = "unknown"
     WRITTEN = "written"
-    """Written earlier by the same idempotent produce; the offset is no longer known (S13)."""
+    """An earlier attempt of the same idempotent request wrote the records, but their offset is forgotten (S13)."""
 
 
 PASSING_STATUSES: Final = (429, 503, 507)
-"""The same request may succeed later."""
+"""The statuses of temporary errors, after which the same request may succeed. Their answers have `Retry-After`."""
 MESSAGE_CHARACTERS_MAX: Final = 2000
-"""A message may quote the request, which can be far longer."""
+"""The length at which an error's message is cut, because a message may quote a very long part of the request."""
 
 
 class ApiError(Exception):
-    """An error answer: status, code, message, and further fields and headers."""
+    """An exception that becomes an HTTP error answer with this status, error code and message.
+
+    `details` are added to the answer's JSON body, and `headers` to its headers. `outcome` says what became of a write.
+    """
 
     def __init__(
         self,
@@ -93,7 +101,7 @@ class ApiError(Exception):
             self.headers.setdefault("Retry-After", str(RETRY_AFTER_S))
 
     def __copy__(self) -> ApiError:
-        """Return an equal error for another request, which may change it."""
+        """Return a copy with its own headers and details, so that another request can change it safely."""
         headers, details = dict(self.headers), dict(self.details)
         return type(self)(
             self.status, self.error_code, self.message, outcome=self.outcome, headers=headers, details=details
@@ -106,17 +114,24 @@ class ApiError(Exception):
         return body
 
     def with_outcome(self, outcome: Outcome) -> ApiError:
-        """Set the outcome, unless it has one."""
+        """Set the error's outcome unless it already has an outcome, and return the error itself."""
         self.outcome = self.outcome or outcome
         return self
 
 
 class SchemaDataError(ApiError):
-    """A key or value of the body is to be encoded by a schema, which the quick decoder of records does not take."""
+    """The fast decoder of records has met a key or value that must be encoded with a schema, which it can't parse.
+
+    The caller decodes the body again with the decoder that knows the fields for schemas.
+    """
 
 
 class StaleRouteError(ApiError):
-    """This node does not lead the partition, or not yet: nothing was done, and a retry may find the leader."""
+    """The request did not reach the current leader or coordinator, for example because this node does not lead yet.
+
+    It is safe to repeat the request, because nothing was done or a repetition does no harm. A retry may find the
+    leader.
+    """
 
 
 _STATUS: Final[dict[ErrorCode, tuple[int, int]]] = {
@@ -135,6 +150,7 @@ _STATUS: Final[dict[ErrorCode, tuple[int, int]]] = {
     ErrorCode.DUPLICATE_RESOURCE: (409, EXISTS),
     ErrorCode.UNKNOWN_SERVER_ERROR: (500, SERVER_ERROR),
 }
+"""The HTTP status and the error code for each of Kafka's codes. A code in no table here gets the status 400."""
 
 _RETRIABLE: Final = frozenset(
     {
@@ -163,6 +179,7 @@ _RETRIABLE: Final = frozenset(
         ErrorCode.INVALID_UPDATE_VERSION,
     }
 )
+"""Kafka's codes for temporary failures, which are answered with 503."""
 
 _STALE_ROUTE: Final = frozenset(
     {
@@ -172,10 +189,14 @@ _STALE_ROUTE: Final = frozenset(
         ErrorCode.OFFSET_NOT_AVAILABLE,
     }
 )
+"""Those of the retriable codes that mean that the leader is another broker or is not ready yet."""
 
 
 def from_refusal(refused: RefusedError, *, outcome: Outcome | None = None) -> ApiError:
-    """Translate a refusal; one that a retry at another node may solve becomes a `StaleRouteError`."""
+    """Translate a refusal of the broker to an HTTP error.
+
+    The result is a `StaleRouteError` if a retry at the partition's current leader may succeed.
+    """
     if isinstance(refused, ExpectedOffsetError):
         details = {"expected_offset": refused.expected_offset, "log_end_offset": refused.log_end_offset}
         return ApiError(412, EXPECTED_OFFSET, refused.message, outcome=outcome, details=details)
@@ -207,6 +228,10 @@ def _from_code(refused: RefusedError, outcome: Outcome | None) -> ApiError:
 
 
 def invalid_records(error: ApiError) -> dict[int, ApiError]:
+    """Split the error of a refused write into one error for each invalid record, keyed by the record's index.
+
+    The result is empty if the error names no single records.
+    """
     return {
         record["index"]: ApiError(error.status, error.error_code, record["message"], outcome=error.outcome)
         for record in error.details.get(RECORD_ERRORS, ())
@@ -218,7 +243,7 @@ def from_unknown_outcome(error: OutcomeUnknownError) -> ApiError:
 
 
 def damaged_range_error(message: str, offset: int, next_offset: int) -> ApiError:
-    """Return the error for a damaged range: readers continue at `next_offset`."""
+    """Return the error (500) for records that can't be read from `offset` on. A reader continues at `next_offset`."""
     return ApiError(500, DAMAGED, message, details={"offset": offset, "next_offset": next_offset})
 
 
@@ -227,7 +252,7 @@ def bad_request(message: str) -> ApiError:
 
 
 def not_authenticated(message: str, challenge: str) -> ApiError:
-    """`challenge`: the ways to log in, for `WWW-Authenticate`."""
+    """Return a 401 error. `challenge` is its `WWW-Authenticate` header, which lists the ways to log in."""
     return ApiError(401, NOT_AUTHENTICATED, message, headers={"WWW-Authenticate": challenge})
 
 

@@ -1,4 +1,4 @@
-"""Fields that several resources share: a partition, an offset, and a timestamp."""
+"""The types of fields that several resources share (partition, offset and timestamp), and conversions of times."""
 
 import datetime as dt
 from typing import Annotated, Final
@@ -10,14 +10,17 @@ from metadata.integers import MAX_INT32, MAX_INT64
 PartitionField = Annotated[int, Meta(ge=0, le=MAX_INT32)]
 OffsetField = Annotated[int, Meta(ge=0, le=MAX_INT64)]
 TimestampField = Annotated[int, Meta(ge=0, le=MAX_INT64)]
-"""Milliseconds since the epoch, as everywhere in this API."""
+"""A time in milliseconds since the epoch, like all timestamps of this API."""
 
 _EPOCH: Final = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
 _MILLISECOND: Final = dt.timedelta(milliseconds=1)
 
 
 def timestamp_ms(timestamp: int | dt.datetime | UnsetType | None, now_ms: int) -> int:
-    """Return the timestamp in milliseconds, by default now; a time without a zone is UTC."""
+    """Convert a client's timestamp to milliseconds since the epoch, or return `now_ms` if the client sent none.
+
+    A date and time without a time zone is taken as UTC.
+    """
     if timestamp is None or timestamp is UNSET:
         return now_ms
     if isinstance(timestamp, int):
@@ -28,7 +31,7 @@ def timestamp_ms(timestamp: int | dt.datetime | UnsetType | None, now_ms: int) -
 
 
 def date_time(timestamp_ms: int) -> str | None:
-    """Return the time in UTC as in RFC 3339; None if its year has more than four digits."""
+    """Format a timestamp as an RFC 3339 time in UTC. Return None if its year would have more than four digits."""
     try:
         moment = _EPOCH + timestamp_ms * _MILLISECOND
     except OverflowError:

@@ -1,7 +1,7 @@
-"""Errors of consumer groups and consumer instances.
+"""The HTTP errors of consumer groups, share groups and consumer instances.
 
-Uses Confluent's codes where they exist, and translates the codes of a coordinator. A code that asks for a retry at
-another coordinator becomes a `StaleRouteError`.
+They have Confluent's error codes where such codes exist. This module also translates the codes of a group's
+coordinator. A code that asks for a retry at another coordinator becomes a `StaleRouteError`.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ LOCK_ENDED: Final = 40909
 NO_DEAD_LETTERS: Final = 40910
 CONSUMER_CONFIG: Final = 42204
 SHOWN_MAX: Final = 249
+"""How many characters of a group's or an instance's name an error message repeats."""
 
 _NOT_HERE: Final = frozenset({ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
 
@@ -45,7 +46,11 @@ def share_group_not_found(group_id: str) -> ApiError:
 
 @contextmanager
 def share_errors(group_id: str, *, creates: bool = False) -> Iterator[None]:
-    """Translate the errors of `ShareCoordinatorDriver`. `creates`: only a group of another type is "not found"."""
+    """Translate the errors that `ShareCoordinatorDriver` raises in the block to HTTP errors.
+
+    Pass `creates=True` if the operation creates a missing group. GROUP_ID_NOT_FOUND then can only mean that a group of
+    another type has this name, so it becomes 409 instead of 404.
+    """
     try:
         yield
     except (RefusedError, OutcomeUnknownError) as error:
@@ -81,12 +86,15 @@ def consumer_config_error(message: str) -> ApiError:
 
 
 def coordinator_unavailable(message: str) -> StaleRouteError:
-    """Return the error for a change of coordinator: nothing was done."""
+    """Return the error that says that the group's coordinator is changing. Nothing was done, so a retry is safe."""
     return StaleRouteError(503, RETRIABLE, message)
 
 
 def coordinator_error(code: ErrorCode, group_id: str, *, members_count: int = 1) -> ApiError:
-    """Translate a coordinator's code, other than NONE, for an administrator of the group."""
+    """Return the HTTP error for the code with which a coordinator has refused to change or delete a group.
+
+    `code` must not be NONE. `members_count` is shown if the group was refused because it has members.
+    """
     if code in _NOT_HERE:
         return coordinator_unavailable(f"group {group_id[:SHOWN_MAX]!r} is moving to another coordinator: try again")
     if code in (ErrorCode.NON_EMPTY_GROUP, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.REBALANCE_IN_PROGRESS):

@@ -1,9 +1,11 @@
-"""The limit on the bytes of requests and answers that a node holds at one time.
+"""Limits the bytes of requests and answers that a node holds in memory at one time: its bytes in flight.
 
-Refuses (429, Retry-After) what would exceed it: bodies before they are read, records before they are encoded. Answers
-use at most half of it, and the fuller that half, the less one fetch returns; so clients that do not read their answers
-cannot block writes, nor other readers. Invariant: a request releases its bytes when it ends, in every case; what its
-client has not read by then counts for the connection (`listener.py`).
+A request that would exceed the limit is refused with 429 and Retry-After. Bodies are checked before they are read, and
+fetched records before they are encoded. Answers may use at most half of the limit, and the fuller that half is, the
+less one fetch returns. So clients that do not read their answers can block neither writes nor other readers.
+
+Invariant: a request releases its bytes when it ends, in every case. The bytes that its client has not read by then are
+counted for the connection instead (`listener.py`).
 """
 
 from __future__ import annotations
@@ -15,12 +17,14 @@ from api.http.protocol.errors import THROTTLED, ApiError
 from wire.errors import ErrorCode, RefusedError
 
 FETCH_BYTES_MIN: Final = 64 * 1024
-"""One fetch may always return this much."""
+"""How many bytes one fetch may always return, however many bytes the node holds."""
 FETCH_PARTS: Final = 8
-"""One fetch may take this fraction of the free space."""
+"""One fetch may return at most 1 / FETCH_PARTS of the space that is still free for answers."""
 
 
 class InFlightBytes:
+    """The count of all bytes of requests and answers that one node holds, and the limits of that count."""
+
     __slots__ = ("answer_bytes", "answer_bytes_max", "bytes_max", "held_bytes")
 
     def __init__(self, bytes_max: int) -> None:
@@ -32,30 +36,37 @@ class InFlightBytes:
 
     @property
     def fetch_bytes_max(self) -> int:
-        """The most that the next fetch may return."""
+        """The most bytes that the next fetch may return. The number shrinks as more answers wait in memory."""
         return max((self.answer_bytes_max - self.answer_bytes) // FETCH_PARTS, FETCH_BYTES_MIN)
 
     @property
     def is_pressed(self) -> bool:
-        """Whether answers hold so much that clients which do not read theirs will soon block other readers."""
+        """Whether answers use over three quarters of their limit, so that unread answers will soon block readers."""
         return 4 * self.answer_bytes > 3 * self.answer_bytes_max
 
     def check(self, count: int, held_bytes: int, bytes_max: int) -> None:
-        """Refuse `count` further bytes if they exceed `bytes_max` or the node's limit."""
+        """Raise ApiError (429) if `count` more bytes would exceed a limit. This does not count the bytes.
+
+        `held_bytes + count` must fit `bytes_max`, and the node's total must also fit the node's own limit.
+        """
         if held_bytes + count > bytes_max or self.held_bytes + count > self.bytes_max:
             raise ApiError(429, THROTTLED, _above_limit(held_bytes, bytes_max))
 
     def reserve(self, count: int) -> None:
-        """Count the records of another broker's call; refuses them above the limit."""
+        """Count the bytes of records that another broker has sent. Raises RefusedError if they exceed the limit."""
         if self.held_bytes + count > self.bytes_max:
             raise RefusedError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, _above_limit(self.held_bytes, self.bytes_max))
         self.held_bytes += count
 
     def change(self, count: int) -> None:
+        """Add `count` bytes without checking the limit. A negative `count` releases bytes."""
         self.held_bytes += count
 
     def change_answers(self, count: int) -> None:
-        """Count bytes of answers that exist already, so cannot be refused."""
+        """Add `count` bytes of answers, or release bytes if it is negative.
+
+        The limit is not checked, because these bytes are in memory already.
+        """
         self.held_bytes += count
         self.answer_bytes += count
         assert 0 <= self.answer_bytes <= self.held_bytes, (self.answer_bytes, self.held_bytes)
@@ -66,6 +77,8 @@ def _above_limit(held_bytes: int, bytes_max: int) -> str:
 
 
 class RequestBytes:
+    """The bytes in flight of one request. Every change is also applied to the node's `InFlightBytes`."""
+
     __slots__ = ("_account", "answer_bytes", "body_bytes")
 
     def __init__(self, account: InFlightBytes) -> None:
@@ -74,18 +87,18 @@ class RequestBytes:
         self.answer_bytes = 0
 
     def separate(self) -> RequestBytes:
-        """A count of its own, for a task that may end after its request; the task releases it."""
+        """Return a new, empty count for a task that may outlive the request. The task must release that count."""
         return RequestBytes(self._account)
 
     def reserve_body(self, count: int) -> None:
-        """Count bytes of the body before they are read; may refuse."""
+        """Count `count` more bytes of the body. Raises ApiError (429) if they exceed the node's limit."""
         account = self._account
         account.check(count, account.held_bytes, account.bytes_max)
         account.held_bytes += count
         self.body_bytes += count
 
     def set_body(self, total: int) -> None:
-        """Set the size of the body; may refuse growth."""
+        """Set the counted size of the body to `total`. Raises ApiError (429) if a growth exceeds the node's limit."""
         if total > self.body_bytes:
             self.reserve_body(total - self.body_bytes)
         else:
@@ -93,12 +106,12 @@ class RequestBytes:
             self.body_bytes = total
 
     def change_body(self, count: int) -> None:
-        """Count bytes of the body that exist already, or release some."""
+        """Count bytes of the body that are in memory already, without a check. A negative `count` releases bytes."""
         self._account.held_bytes += count
         self.body_bytes += count
 
     def reserve_answer(self, count: int) -> None:
-        """Count bytes that go into the answer; may refuse."""
+        """Count `count` more bytes of the answer. Raises ApiError (429) if they exceed a limit."""
         account = self._account
         account.check(count, account.answer_bytes, account.answer_bytes_max)
         account.held_bytes += count
@@ -106,6 +119,7 @@ class RequestBytes:
         self.answer_bytes += count
 
     def set_answer(self, total: int) -> None:
+        """Set the counted size of the answer to `total`, without checking a limit."""
         self._account.change_answers(total - self.answer_bytes)
         self.answer_bytes = total
 
@@ -120,7 +134,7 @@ _current: Final[ContextVar[RequestBytes]] = ContextVar("held")
 
 
 def count_request_bytes(account: InFlightBytes) -> RequestBytes:
-    """Start to count for the request that the current task answers."""
+    """Start a new count of bytes for the current task's request, which `request_bytes` returns from then on."""
     held = RequestBytes(account)
     _current.set(held)
     return held

@@ -1,12 +1,15 @@
-"""Decode JSON that clients send.
+"""Decodes and checks the JSON and MessagePack bodies that clients send.
 
-Turns every error of a decoder (depth, digits, broken UTF-8, wrong types) into a 400 that names the field. Also refuses
-numbers with more than 1,000 digits, which most readers cannot parse, and repeated fields, of which a decoder silently
-keeps the last. Ignores a byte-order mark at the start (RFC 8259, 8.1). Long lists are refused before they
-are decoded (`list_limits`), and other requests have their turn between the passes over a large body.
+Every error of a decoder becomes a 400 that names the field, whether the cause is the depth, the number of digits,
+broken UTF-8 or a wrong type. A number with more than 1,000 digits is refused, because most readers can't parse it. A
+repeated field is refused, because a decoder would silently keep only the last value. A byte-order mark at the start is
+ignored (RFC 8259, 8.1).
 
-Invariant: accepted JSON is valid UTF-8. `msgspec.Raw` checks only the syntax, and its text is later returned inside
-other JSON documents.
+Lists that are too long are refused before they are decoded (`list_limits`). Between the passes over a large body, the
+event loop serves other requests.
+
+Invariant: accepted JSON is valid UTF-8. This needs its own check, because `msgspec.Raw` checks only the syntax, and the
+raw text is later returned inside other JSON documents.
 """
 
 import re
@@ -27,10 +30,13 @@ T_co = TypeVar("T_co", covariant=True)
 
 DIGITS_MAX: Final = 1000
 SAID_BACK_MAX: Final = 200
-"""The longest quote, in characters, of a refused name or value."""
+"""How many characters of a refused name or value an error message repeats."""
 BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
 LINES_BYTES: Final = 256 * 1024
-"""NDJSON is decoded in pieces of this size, since each document, which may have one byte, becomes an object."""
+"""The size of the pieces in which NDJSON is decoded.
+
+Each document becomes a Python object and may be only one byte long, so a whole body could make millions at once.
+"""
 _SAMPLED: Final = 50
 _DIGITS_AS_ZEROS: Final = bytes.maketrans(b"123456789", b"0" * 9)
 _SAMPLED_DIGITS: Final = b"0" * (DIGITS_MAX // _SAMPLED)
@@ -39,7 +45,7 @@ _SCHEMA_DATA: Final = re.compile(
     r"(Object missing required field `type`|Invalid value '(AVRO|JSONSCHEMA|PROTOBUF)'|Expected `str`, got `null`"
     r"|Object contains unknown field `(subject|schema)\w*`) - at `[^`]*\.(key|value)(\.type)?`"
 )
-"""How the decoder of records fails on a key or value that is to be encoded by a schema."""
+"""Matches the messages with which the fast decoder of records fails on a key or value that needs a schema."""
 _raw: Final = msgspec.json.Decoder(msgspec.Raw)
 _TRAILING: Final = re.compile(r"trailing characters \(byte (?P<byte>\d+)\)")
 _AT: Final = re.compile(r" - at (?P<key>`key` in )?`(?P<path>[^`]*)`$")
@@ -50,13 +56,13 @@ _UNKNOWN: Final = re.compile(r"^Object contains unknown field `(?P<field>[^`]*)`
 
 
 class Decoder(Protocol[T_co]):
-    """The part of a msgspec decoder that is used here."""
+    """The one method of a msgspec decoder that this module calls."""
 
     def decode(self, body: bytes, /) -> T_co: ...
 
 
 async def decode(decoder: Decoder[T], body: bytes) -> T:
-    """Decode a body without records, or raise the ApiError (400) that names the mistake and its place."""
+    """Decode a JSON body that has no records. Raises ApiError (400) with the mistake and its place in the body."""
     body, pace = body.removeprefix(BYTE_ORDER_MARK), Pace()
     await list_limits.check_values(body, pace)
     value = await _decode(decoder, body, pace)
@@ -65,11 +71,13 @@ async def decode(decoder: Decoder[T], body: bytes) -> T:
 
 
 async def decode_records(decoder: Decoder[T], body: bytes, *, stored: Collection[str] = ()) -> T:
-    """As `decode`, for a body with records.
+    """Decode a JSON body that has records. Raises ApiError if the body is invalid or has too many records.
 
-    `stored`: fields whose JSON text is stored unchanged; repeated names are allowed inside them.
+    `stored` names the fields whose JSON text is stored unchanged. Repeated names are allowed inside those fields.
     """
-    if len(body) <= DIGITS_MAX:  # too short for any limit, so only a mistake needs the steps below
+    if len(body) <= DIGITS_MAX:
+        # Fast path: such a short body can't exceed any limit. If anything looks wrong with it, the full checks below
+        # find the mistake and explain it.
         try:
             value = decoder.decode(body)
         except (msgspec.DecodeError, ValueError, RecursionError):
@@ -87,7 +95,10 @@ def _is_utf8(body: bytes) -> bool:
 
 
 async def decode_unchecked(decoder: Decoder[T], body: bytes) -> T:
-    """The first half of `decode_records`; the caller must go on with `check_no_repeats`."""
+    """Decode a JSON body that has records, like `decode_records`, but do not check for repeated fields.
+
+    The caller must call `check_no_repeats` afterwards.
+    """
     body = body.removeprefix(BYTE_ORDER_MARK)
     await list_limits.check_json_records(body)
     return await _decode(decoder, body, Pace())
@@ -96,7 +107,11 @@ async def decode_unchecked(decoder: Decoder[T], body: bytes) -> T:
 async def check_no_repeats(
     value: object, body: bytes, *, stored: Collection[str], quotes_min: int | None = None
 ) -> None:
-    """Refuse a repeated field. `quotes_min`: the quotes that `value` needs; a body with no more repeats nothing."""
+    """Raise ApiError (400) if an object in `body` has a field twice, except inside the fields named in `stored`.
+
+    `value` is the decoded body. `quotes_min` is the number of quote characters that `value` needs in JSON, if the
+    caller has counted them. A body with exactly that many quotes can't repeat a field, so it needs no search.
+    """
     pace = Pace()
     if quotes_min is None or b"\\" in body or body.count(b'"') != quotes_min:
         body = body.removeprefix(BYTE_ORDER_MARK)
@@ -117,6 +132,7 @@ async def _decode(decoder: Decoder[T], body: bytes, pace: Pace) -> T:
 
 
 async def _check_text(body: bytes, pace: Pace) -> None:
+    """Raise ApiError (400) unless the body is valid UTF-8."""
     if not body.isascii():
         try:
             body.decode()
@@ -126,11 +142,14 @@ async def _check_text(body: bytes, pace: Pace) -> None:
 
 
 async def _check_digits(body: bytes, pace: Pace) -> None:
-    # More than 1,000 digits show in at least 20 samples in a row, and a sample is cheap enough for every body.
+    """Raise ApiError (400) if a number in the body has more than `DIGITS_MAX` digits."""
+    # Only every 50th byte is looked at first, which is cheap enough for every body. More than 1,000 digits in a row
+    # show up as at least 20 sampled digits in a row, and only then is the whole body searched.
     if _SAMPLED_DIGITS in body[::_SAMPLED].translate(_DIGITS_AS_ZEROS):
         text = b""
         for piece in without_strings(body):
             await pace.pause_if_due()
+            # The end of the previous piece is kept, because a number may span two pieces.
             text = text[-DIGITS_MAX:] + piece.translate(_DIGITS_AS_ZEROS)
             if _MANY_DIGITS in text:
                 raise _decoding_error(_too_many_digits())
@@ -151,7 +170,11 @@ def too_deep_error() -> ApiError:
 
 
 async def decode_lines(body: bytes, *, count_max: int) -> list[msgspec.Raw]:
-    """Decode many documents (NDJSON) that are stored unchanged, as `decode` does; stops soon after `count_max`."""
+    """Split an NDJSON body into its documents, and return the raw text of each.
+
+    Raises ApiError (400) for invalid JSON, invalid UTF-8 or too many digits. Decoding stops soon after `count_max`
+    documents, so the caller must refuse a result that is longer than that.
+    """
     body, pace = body.removeprefix(BYTE_ORDER_MARK), Pace()
     await _check_text(body, pace)
     documents: list[msgspec.Raw] = []
@@ -168,7 +191,11 @@ async def decode_lines(body: bytes, *, count_max: int) -> list[msgspec.Raw]:
 
 
 def _documents(body: bytes) -> Iterator[list[msgspec.Raw]]:
-    """Yield the documents: many lines at once while each line has whole ones, then one by one."""
+    """Yield the documents of an NDJSON body in lists, so that the caller can pause between the lists.
+
+    The body is first cut at line breaks, into pieces of many lines. If that fails, for example because a document spans
+    several lines, the documents are taken one by one until the rest is small.
+    """
     text, start = memoryview(body), 0
     with suppress(msgspec.DecodeError):
         while start + LINES_BYTES < len(body) and (end := body.rfind(b"\n", start, start + LINES_BYTES) + 1):
@@ -180,12 +207,16 @@ def _documents(body: bytes) -> Iterator[list[msgspec.Raw]]:
             start = end
         yield _raw.decode_lines(text[start:])
     except msgspec.DecodeError:
-        _raw.decode_lines(body)  # the same error, with its position in the whole body
+        # Decoding the whole body raises the same error, but with its position in the body instead of in the piece.
+        _raw.decode_lines(body)
         raise
 
 
 def _first_document_bytes(text: memoryview) -> int:
-    """Return the length of the first document with the white space around it; only the decoder's error has it."""
+    """Return the length of the first JSON document in `text`, including the white space around it.
+
+    msgspec reveals this length only in its error about trailing characters, so it is parsed from that message.
+    """
     try:
         _raw.decode(text)
     except msgspec.DecodeError as error:
@@ -195,7 +226,7 @@ def _first_document_bytes(text: memoryview) -> int:
 
 
 def is_one_document(body: bytes) -> bool:
-    """Return whether the body is valid JSON."""
+    """Return whether the body is exactly one valid JSON document."""
     try:
         _raw.decode(body)
     except (msgspec.DecodeError, RecursionError):
@@ -204,7 +235,7 @@ def is_one_document(body: bytes) -> bool:
 
 
 async def decode_msgpack(decoder: msgspec.msgpack.Decoder[T], body: bytes) -> T:
-    """Decode records in MessagePack."""
+    """Decode a MessagePack body that has records. Raises ApiError if it is invalid or has too many records."""
     await list_limits.check_packed_records(body)
     pace = Pace()
     try:
@@ -230,7 +261,7 @@ def _syntax(message: str) -> str:
 
 
 def explain(message: str) -> str:
-    """Translate a message of msgspec about a wrong type into one that names the field and the fix."""
+    """Translate msgspec's message about an invalid body to a message that names the field and says how to fix it."""
     where = _AT.search(message)
     path = where["path"].removeprefix("$").removeprefix(".") if where else ""
     said = message[: where.start()] if where else message
@@ -247,7 +278,7 @@ def explain(message: str) -> str:
 
 
 def _explain_field(path: str, said: str) -> str | None:
-    """Explain a missing or an unknown field; None if it is neither."""
+    """Return our message for a missing or an unknown field, or None if msgspec's message is about something else."""
     if missing := _MISSING.match(said):
         name = _join(path, missing["field"])
         return f"{name} is missing: it is required"
@@ -258,7 +289,7 @@ def _explain_field(path: str, said: str) -> str | None:
 
 
 def _shorten(text: str) -> str:
-    """Limit the length of a quote from the request."""
+    """Cut a text from the request to the length that an error message may repeat."""
     return text if len(text) <= SAID_BACK_MAX else f"{text[:SAID_BACK_MAX]}..."
 
 

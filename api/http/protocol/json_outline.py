@@ -1,18 +1,24 @@
-"""The structure of JSON text, piece by piece, without a parser: for checks that must not build what the text holds."""
+"""Scans the structure of JSON text piece by piece, without parsing it.
+
+It is for checks that must not build the objects which the text describes.
+"""
 
 import re
 from collections.abc import Iterator
 from typing import Final
 
 PIECE_BYTES: Final = 16 * 1024
-"""The slowest check takes a few milliseconds for a piece."""
+"""The size of the pieces. The slowest check takes a few milliseconds for a piece of this size."""
 
 _MARK: Final = re.compile(rb'["{}\[\],:]')
 _QUOTE: Final = ord('"')
 
 
 def _without_escapes(text: bytes) -> Iterator[bytes]:
-    """Yield the text in pieces of its own length, in which each quote begins or ends a string."""
+    """Yield the text in pieces, with escaped quotes and escaped backslashes replaced by underscores.
+
+    Every quote that is left begins or ends a string. The length does not change, so positions stay valid.
+    """
     is_escaped = False
     for start in range(0, len(text), PIECE_BYTES):
         piece = text[start : start + PIECE_BYTES]
@@ -25,16 +31,20 @@ def _without_escapes(text: bytes) -> Iterator[bytes]:
 
 
 def without_strings(text: bytes) -> Iterator[bytes]:
-    """Yield the text in pieces, with a space for each string."""
+    """Yield the JSON text in pieces, with each string replaced by a space."""
     is_in_string = False
     for piece in _without_escapes(text):
         parts = piece.split(b'"')
+        # The parts are alternately outside and inside a string. As an index, `is_in_string` selects those outside.
         yield b" " * is_in_string + b" ".join(parts[is_in_string::2])
         is_in_string ^= len(parts) % 2 == 0
 
 
 def marks(text: bytes) -> Iterator[list[int]]:
-    """Yield, piece by piece, the positions of the quotes around strings and of the punctuation between them."""
+    """Yield the positions of the JSON text's structural characters, in one list for each piece of the text.
+
+    These are the quotes around strings, and the braces, brackets, commas and colons outside of strings.
+    """
     is_in_string, start = False, 0
     for piece in _without_escapes(text):
         positions = []

@@ -1,4 +1,4 @@
-"""Answers that are made once and sent often: with an ETag, and compressed beforehand."""
+"""Answers that are built once and sent often. Each has an ETag and is compressed in advance."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 HEADERS: Final = {
-    "Cache-Control": "no-cache",  # clients ask by ETag each time, so that nothing is left of an older release
+    # With `no-cache` a client checks the ETag each time, so it never keeps a file of an older release.
+    "Cache-Control": "no-cache",
     "Vary": "Accept-Encoding",
     "X-Content-Type-Options": "nosniff",
 }
@@ -28,14 +29,14 @@ class KeptReply(NamedTuple):
 
 
 def keep(body: bytes, media_type: str, headers: Mapping[str, str] = MappingProxyType({})) -> KeptReply:
-    """Prepare the answer; a large body takes milliseconds."""
+    """Compute the ETag and the gzip form of a body, for `reply_from`. For a large body this takes milliseconds."""
     etag = f'W/"{sha256(body).hexdigest()[:16]}"'
     every = {"Content-Type": media_type, "ETag": etag, **HEADERS, **headers}
     return KeptReply(body, gzip.compress(body, mtime=0), every)
 
 
 def reply_from(kept: KeptReply, request: web.Request) -> web.Response:
-    """Answer with the body, or with 304 if the client has it."""
+    """Answer with the prepared body, or with 304 if the request's If-None-Match shows that the client has it."""
     if kept.headers["ETag"] in request.headers.get("If-None-Match", ""):
         return web.Response(status=304, headers=kept.headers)
     if accepts_gzip(request.headers.get("Accept-Encoding")):
@@ -44,4 +45,4 @@ def reply_from(kept: KeptReply, request: web.Request) -> web.Response:
 
 
 KEPT: Final = web.AppKey("kept_documents", dict[object, KeptReply])
-"""The documents that describe the API, by what they depend on."""
+"""The application's cache of the documents that describe the API. A key is what its document depends on."""

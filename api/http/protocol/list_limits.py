@@ -1,6 +1,7 @@
-"""Refuse a body whose lists are too long, before it is decoded: a decoder would build all their items in one go.
+"""Refuses a body whose lists are too long, before the body is decoded.
 
-The limits are far above those of single lists, which the routes check afterwards with a better message.
+The check comes first because a decoder would build all items of the lists without a pause. The limits here are far
+above the limits of single lists, which the routes check afterwards with a better message.
 """
 
 import asyncio
@@ -17,22 +18,27 @@ from api.http.protocol.json_outline import without_strings
 from broker.steps import Pace
 
 VALUES_MAX: Final = 200_000
-"""Of a body without records: twenty for each of 10,000 partitions, offsets or ACLs."""
+"""The most JSON values in a body without records. That allows 20 for each of 10,000 partitions, offsets or ACLs."""
 RECORDS_AND_HEADERS_MAX: Final = 200_000
 HEADERS_MAX: Final = 10_000
 """The most headers of one record."""
 _PACKED_LISTS: Final = frozenset({*range(0x80, 0xA0), *range(0xDC, 0xE0)})
-"""The first bytes of MessagePack's maps and arrays."""
+"""The byte values with which a map or an array begins in MessagePack."""
 _AT_MOST: Final = Meta(max_length=RECORDS_AND_HEADERS_MAX)
-"""A list in MessagePack begins with its length, for which the decoder would reserve memory."""
+"""A limit on the length of a MessagePack list.
+
+Such a list begins with its length, and without the limit the decoder would reserve memory for any length.
+"""
 
 _items: Final[ContextVar["count[int]"]] = ContextVar("items")
+"""The counter of the objects that have been decoded from the current body."""
 
 
 class _Item(Struct, gc=False):
-    """Any object of a body with records: it counts itself, and has only the fields that lead to lists.
+    """A stand-in for any object in a body with records. Each instance counts itself when it is decoded.
 
-    The decoder skips the others, among them the JSON that records hold, without building anything.
+    It declares only the fields that lead to lists. The decoder skips all other fields, including the JSON inside
+    records, without building anything.
     """
 
     entries: "list[_Item] | None" = None
@@ -47,6 +53,8 @@ class _Item(Struct, gc=False):
 
 
 class _PackedRecord(_Item, gc=False):
+    """A stand-in for a record in MessagePack, which also refuses a key or value that is a map or an array."""
+
     headers: Annotated[list[_Item], _AT_MOST] | None = None
     key: Raw = Raw(b"\xc0")
     value: Raw = Raw(b"\xc0")
@@ -72,6 +80,7 @@ def too_many_records_error() -> ApiError:
 
 async def check_values(body: bytes, pace: Pace) -> None:
     """Refuse (400) JSON with more than `VALUES_MAX` values in its arrays and objects."""
+    # A value and its comma take at least two bytes, so a smaller body can't have too many values.
     if len(body) <= 2 * VALUES_MAX:
         return
     commas = 0
@@ -84,21 +93,27 @@ async def check_values(body: bytes, pace: Pace) -> None:
 
 async def check_json_records(body: bytes) -> None:
     """Refuse (422) JSON with more than `RECORDS_AND_HEADERS_MAX` records and headers."""
+    # A record or header takes at least three bytes (`{},`), so these cheap tests rule out almost every body.
     if len(body) > 3 * RECORDS_AND_HEADERS_MAX and body.count(b"{") > RECORDS_AND_HEADERS_MAX:
         await asyncio.to_thread(_count_items, _decode_json, body)
 
 
 async def check_packed_records(body: bytes) -> None:
-    """As `check_json_records`, for MessagePack; also refuses (400) keys and values that are lists."""
+    """Refuse MessagePack with too many records and headers (422), or with a map or array as key or value (400)."""
     if len(body) > RECORDS_AND_HEADERS_MAX:
         await asyncio.to_thread(_count_items, _decode_packed, body)
 
 
 def _count_items(decode: Callable[[bytes], object], body: bytes) -> None:
-    """For a thread: the decoder calls Python for each item, where the interpreter can switch to the event loop."""
+    """Count the body's records and headers by decoding them to stand-ins. Raises ApiError if there are too many.
+
+    This runs in a thread. The decoder calls Python code for each item, and at those points the interpreter can switch
+    to the event loop's thread.
+    """
     _items.set(count())
     try:
         decode(body)
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:  # the real decoder gets no further, and explains
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        # Other errors are ignored here, because the real decoder stops at the same place and then explains the mistake.
         if f"length <= {RECORDS_AND_HEADERS_MAX}" in str(error):
             raise too_many_records_error() from None

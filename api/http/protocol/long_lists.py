@@ -1,6 +1,7 @@
-"""Answers with a list that grows with the cluster: built in steps, and sent in chunks if they are large.
+"""Builds JSON answers with a list that grows with the cluster, such as the list of all partitions.
 
-So neither the time for which such an answer holds the event loop nor its memory grows with the list.
+The list is encoded in steps, and a large answer is sent in chunks. So neither the time for which the answer blocks the
+event loop nor its memory grows with the list.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
 WHOLE_BYTES_MAX: Final = 4 * 1024 * 1024
-"""A smaller answer is sent at once, with its length."""
+"""An answer below this size is sent in one piece with a Content-Length. A larger answer is sent in chunks."""
 CHUNK_BYTES: Final = 256 * 1024
 
 _encode: Final = msgspec.json.Encoder().encode
@@ -27,14 +28,17 @@ _encode: Final = msgspec.json.Encoder().encode
 async def list_reply(
     request: web.Request, envelope: object, items: Iterable[Any], *, field: str = "data"
 ) -> web.StreamResponse:
-    """Answer with `envelope`, whose empty list `field` gets the items; a generator makes them, and must not fail."""
+    """Answer with `envelope` as JSON, with the `items` inserted into its list `field`, which must be empty.
+
+    `items` is usually a generator. It must not raise, because the start of the answer may have been sent already.
+    """
     before, found, after = _encode(envelope).partition(b'"%b":[]' % field.encode())
     assert found, envelope
     return await _reply(request, before + found[:-1], items, after)
 
 
 async def array_reply(request: web.Request, items: Iterable[Any]) -> web.StreamResponse:
-    """As `list_reply`, with nothing around the list."""
+    """Answer with the `items` as a plain JSON array. As in `list_reply`, iterating over `items` must not raise."""
     return await _reply(request, b"[", items, b"")
 
 
@@ -53,7 +57,8 @@ async def _reply(request: web.Request, before: bytes, items: Iterable[Any], afte
     while not is_complete:
         is_complete = await _fill(body, rest, CHUNK_BYTES, pace)
         text = bytes(body[:-1]) + (b"]" + after if is_complete else b"")
-        del body[:-1]  # the last comma is sent only if another item follows
+        # The last comma stays in the buffer, because it may be sent only if another item follows.
+        del body[:-1]
         for start in range(0, len(text), CHUNK_BYTES):
             chunk = text[start : start + CHUNK_BYTES]
             await answer.write(chunk if packer is None else packer.compress(chunk))
@@ -65,7 +70,10 @@ async def _reply(request: web.Request, before: bytes, items: Iterable[Any], afte
 
 
 async def _fill(body: bytearray, items: Iterator[Any], size_bytes: int, pace: Pace) -> bool:
-    """Add items, each with a comma after it, until the body has this size; returns whether they are used up."""
+    """Append encoded items to `body`, each with a comma after it, until the body has at least `size_bytes`.
+
+    Return True if the items ran out before that size was reached.
+    """
     for item in items:
         body += _encode(item)
         body += b","

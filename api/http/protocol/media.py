@@ -1,6 +1,7 @@
-"""Media types of request bodies and answers.
+"""The media types of request bodies and of answers.
 
-Refuses (415, 406) unsupported types and lists the supported ones. Ignores parameters such as charset.
+An unsupported type is refused with a message that lists the supported types: 415 for Content-Type, and 406 for Accept.
+Parameters of a type, such as charset, are ignored.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ NDJSON: Final = "application/x-ndjson"
 EVENT_STREAM: Final = "text/event-stream"
 RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
 STORE_FILE: Final = "application/vnd.kraft.archive"
-"""An object or a checkpoint of `archive`."""
+"""The media type of a file in the format of `archive`: an object with batches, or a checkpoint."""
 JSON_V2: Final = "application/vnd.kafka.json.v2+json"
 BINARY_V2: Final = "application/vnd.kafka.binary.v2+json"
 PLAIN_V2: Final = "application/vnd.kafka.v2+json"
@@ -30,13 +31,17 @@ PROTOBUF_V2: Final = "application/vnd.kafka.protobuf.v2+json"
 WITH_SCHEMA_V2: Final = (AVRO_V2, JSON_SCHEMA_V2, PROTOBUF_V2)
 REGISTRY_V1: Final = "application/vnd.schemaregistry.v1+json"
 
-# Defaults of clients: curl -d sends x-www-form-urlencoded, aiohttp octet-stream; only the former means JSON here.
+# Clients set a type by default: `curl -d` sends x-www-form-urlencoded, and aiohttp sends octet-stream. Only curl's
+# default is taken as JSON here.
 _PLAIN_JSON: Final = frozenset({"", JSON, "application/x-www-form-urlencoded", "application/json-seq"})
 _SYNONYMS: Final = {"application/x-msgpack": MSGPACK, "application/vnd.msgpack": MSGPACK, "application/ndjson": NDJSON}
 
 
 def content_type(request: web.Request) -> str:
-    """Return the media type of the body; defaults that clients send with JSON count as plain JSON."""
+    """Return the media type of the request's body, in lower case and without parameters.
+
+    A missing type counts as JSON, and so does the form type that `curl -d` sends by default.
+    """
     claimed = request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
     return JSON if claimed in _PLAIN_JSON else _SYNONYMS.get(claimed, claimed)
 
@@ -47,7 +52,10 @@ def media_type_error(claimed: str, *known: str) -> ApiError:
 
 
 def negotiate(request: web.Request, *known: str) -> str:
-    """Return the first type in `Accept` that this route writes; `known[0]` if any will do."""
+    """Choose the answer's media type: the first type in the `Accept` header that is among `known`.
+
+    Return `known[0]` if the client accepts any type or plain JSON. Raises ApiError (406) if no type fits.
+    """
     header = request.headers.get("Accept")
     if header is None:
         return known[0]
@@ -62,7 +70,10 @@ def negotiate(request: web.Request, *known: str) -> str:
 
 
 def label_v2(request: web.Request, response: web.StreamResponse) -> None:
-    """Give a JSON answer of v2 or of the schema registry the type of that API, if the client asks for it."""
+    """Change the Content-Type of a JSON answer to the vendor type of v2 or of the schema registry.
+
+    This happens only if the client's `Accept` header names that type, and never for a route under `/v3/`.
+    """
     accepted = request.headers.get("Accept")
     if accepted is None or "/vnd." not in accepted or request.path.startswith("/v3/"):
         return

@@ -1,6 +1,6 @@
-"""Readable names for the private parts of aiohttp, which only this module uses.
+"""Wraps the private parts of aiohttp that Kraft needs. No other module uses those parts.
 
-`pyproject.toml` allows aiohttp up to the newest minor release with which these names were tested.
+`pyproject.toml` allows aiohttp only up to the newest minor release with which these private names were tested.
 """
 # ruff: noqa: SLF001 - private names are the purpose of this module
 
@@ -17,7 +17,7 @@ AnyRequest = TypeVar("AnyRequest", bound=web.Request)
 
 
 class PinnedConnection(web.RequestHandler):
-    """aiohttp's connection, which shows how far its parser and its handler are, and can answer in one step."""
+    """A connection of aiohttp that exposes the state of its parser and handler, and can send an answer quickly."""
 
     __slots__ = ()
 
@@ -30,19 +30,27 @@ class PinnedConnection(web.RequestHandler):
         return bool(self._messages)
 
     def parse(self, data: bytes) -> Any:
-        """Take received bytes; returns the body of the last request whose head they complete, None if there is none."""
+        """Feed received bytes to aiohttp's parser.
+
+        Return the body stream of the last request whose headers these bytes complete, or None if they complete no
+        request's headers.
+        """
         before = self._request_count
         web.RequestHandler.data_received(self, data)
         return self._messages[-1][1] if self._request_count != before else None
 
     def serve_nothing(self) -> None:
-        """Ignore what the client sends; `force_close` would close the transport too."""
+        """Make aiohttp ignore everything that the client sends, but leave the connection open.
+
+        aiohttp's public `force_close` would close the transport too.
+        """
         self._force_close = True
 
     def send_at_once(self, request: web.BaseRequest, response: web.Response) -> bool:
-        """Send the usual answer with one write, as aiohttp would in a dozen coroutines; False for any other answer.
+        """Send an ordinary answer with a single write and return True. For any other answer, only return False.
 
-        The usual one has status 200 and a body, and keeps its HTTP/1.1 connection open. No signal is sent for it.
+        aiohttp would need a dozen coroutines for the same work. An ordinary answer has the status 200 and a small body,
+        and keeps its HTTP/1.1 connection open. aiohttp's signals, such as `on_response_prepare`, are not sent for it.
         """
         body, headers, transport = response._body, response._headers, self.transport
         is_usual = (
@@ -70,7 +78,7 @@ class PinnedConnection(web.RequestHandler):
 def new_request(
     app: web.Application, kind: type[AnyRequest], message: RawRequestMessage, connection: tuple[Any, ...]
 ) -> AnyRequest:
-    """Create a request as aiohttp's `AppRunner` does, but of another class."""
+    """Create a request as aiohttp's `AppRunner` does, but as an instance of the class `kind`."""
     request: AnyRequest = app._make_request(message, *connection, _cls=kind)  # type: ignore[assignment,misc]  # it returns `_cls`
     return request
 

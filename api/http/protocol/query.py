@@ -1,7 +1,8 @@
-"""Query parameters, parsed by their declaration: a struct with a field for each.
+"""Parses query parameters according to their declaration, which is a struct with one field for each parameter.
 
-A field is a `str`, an `int`, a `bool`, `bytes` (whose escapes need not be UTF-8) or a `Literal` of strings; its `Meta`
-has the limits of an integer. Refuses (400, naming the parameter) unknown, repeated and missing names and wrong values.
+A field is a `str`, an `int`, a `bool`, `bytes` or a `Literal` of strings. The percent-escapes of a `bytes` parameter
+need not be UTF-8. The limits of an integer are in the field's `Meta`. An unknown, repeated or missing parameter, or a
+wrong value, is refused with a 400 that names the parameter.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from aiohttp import web
 
     Reader = Callable[[str, str, str], str | int | bool | bytes]
-    """Takes the name, the text and the raw query, and returns the value."""
+    """A function that parses one parameter. It takes the name, the decoded text and the whole raw query string."""
 
 INTEGER_DIGITS_MAX: Final = 20
 SHOWN_MAX: Final = 64
@@ -31,23 +32,26 @@ _PAIRS: Final = re.compile(r"(?=[^&])([^&=]*)=?([^&]*)").findall
 
 
 class Query(Struct, kw_only=True):
-    """The base of all declarations."""
+    """The base class of the structs that declare a route's query parameters."""
 
 
 class LenientQuery(Query):
-    """Of an API whose clients send parameters that mean nothing here: unknown ones are ignored, as are repetitions."""
+    """A declaration of query parameters that ignores unknown and repeated parameters instead of refusing them.
+
+    It is for APIs whose clients send parameters that mean nothing to Kraft, such as that of the schema registry.
+    """
 
 
 Q = TypeVar("Q", bound=Query)
 
 
 def parse_query(kind: type[Q], request: web.Request) -> Q:
-    """Parse the request's query."""
+    """Parse the request's query into an instance of `kind`. Raises ApiError (400) if the query does not fit it."""
     raw = request.rel_url.raw_query_string
     values: dict[str, Any] = {}
     if raw:  # most requests have no query, and parsing one costs microseconds
         readers = _readers(kind)
-        # Splitting a query without escapes costs a third of `request.query`.
+        # A query without escapes is split here, which takes a third of the time of aiohttp's `request.query`.
         for name, text in _PAIRS(raw) if _IS_PLAIN(raw) else request.query.items():
             if name in values:
                 raise bad_request(f"the query parameter {name[:SHOWN_MAX]!r} is given twice: give it once")
@@ -62,7 +66,7 @@ def parse_query(kind: type[Q], request: web.Request) -> Q:
 
 
 def parse_lenient_query(kind: type[Q], request: web.Request) -> Q:
-    """Parse the query for a `LenientQuery`. Its flags may also be `True` and `False`."""
+    """Parse the request's query into a `LenientQuery`. A flag may be in any case here, such as `True` or `False`."""
     if not request.rel_url.raw_query_string:
         return kind()
     readers, given = _readers(kind), request.query
@@ -76,7 +80,7 @@ def parse_lenient_query(kind: type[Q], request: web.Request) -> Q:
 
 
 def check_no_query(request: web.Request) -> None:
-    """Refuse any parameter, at a route that has none."""
+    """Raise ApiError (400) if the request has any query parameter. This is for routes that take none."""
     if request.rel_url.raw_query_string:
         for name in request.query:
             raise unknown_parameter(name, {})
@@ -96,19 +100,19 @@ def fields_of(kind: type[Query]) -> dict[str, inspect.Field]:
 
 
 def type_of(field: inspect.Field) -> inspect.Type:
-    """Return the parameter's type, without a None or an UNSET, which stand for a missing one."""
+    """Return the type of a parameter's value, without the None or UNSET that stands for a missing parameter."""
     kind = field.type.type if isinstance(field.type, inspect.Metadata) else field.type
     return kind.types[0] if isinstance(kind, inspect.UnionType) else kind
 
 
 def integer_limits(kind: inspect.IntType) -> tuple[int, int]:
-    """Return the least and the largest value; a parameter without limits is at least 0."""
+    """Return the lowest and the highest value of an integer parameter. The defaults are 0 and `MAX_INT64`."""
     return 0 if kind.ge is None else kind.ge, MAX_INT64 if kind.le is None else kind.le
 
 
 @cache
 def _readers(kind: type[Query]) -> dict[str, Reader]:
-    """Return what reads the text of each parameter, by name."""
+    """Return the function that parses each parameter of `kind`, keyed by the parameter's name."""
     return {name: _reader_of(field) for name, field in fields_of(kind).items()}
 
 
@@ -149,14 +153,19 @@ def _flag(name: str, text: str, _raw: str) -> bool:
 
 
 def _octets(name: str, text: str, raw: str) -> bytes:
+    """Return the exact bytes of a parameter, even if its percent-escapes are not valid UTF-8."""
     if "\N{REPLACEMENT CHARACTER}" not in text:
         return text.encode(errors="surrogatepass")
+    # Decoding may have replaced invalid bytes in `text`, so the value is taken from the raw query instead.
     pairs = (pair.partition("=") for pair in raw.split("&"))
     return next(unquote_to_bytes(value.replace("+", " ")) for key, _, value in pairs if unquote(key) == name)
 
 
 def parse_integer(text: str) -> int | None:
-    """Parse at most 20 ASCII digits, else return None: int() alone accepts `1_0`, ` 1` and other scripts."""
+    """Return the integer in `text`, or None unless it consists of 1 to 20 ASCII digits after an optional minus.
+
+    `int` alone is too lenient: it accepts `1_0`, ` 1` and the digits of other scripts.
+    """
     digits = text.removeprefix("-")
     if not (digits.isascii() and digits.isdigit()) or len(digits) > INTEGER_DIGITS_MAX:
         return None

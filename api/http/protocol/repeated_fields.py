@@ -1,7 +1,7 @@
-"""Find fields that occur twice in a JSON document: decoders silently keep the last one.
+"""Finds fields that occur twice in a JSON object. A decoder would silently keep only the last value.
 
-A quick check costs a fraction of the decoding. The search that names the field costs many times as much, so it runs
-only on bodies that fail the quick check, and in steps.
+A quick check (`encodes_as_given`) costs a fraction of the decoding. The search that names the field (`repeated_field`)
+costs many times as much, so it runs only on bodies that fail the quick check, and it pauses regularly.
 """
 
 from collections.abc import Collection
@@ -16,7 +16,7 @@ _encode: Final = msgspec.json.Encoder().encode
 _decode_name: Final = msgspec.json.Decoder(str).decode
 _QUOTE: Final = b'"'
 _ESCAPED_QUOTE: Final = rb"\u0022"
-"""The other way to write a quote inside a string; encoded as \\" again."""
+"""The second way to write a quote inside a JSON string. The encoder turns it into a backslash and a quote."""
 
 
 def encodes_as_given(value: Any, body: bytes) -> bool:
@@ -30,30 +30,33 @@ def encodes_as_given(value: Any, body: bytes) -> bool:
         return False
     encoded = _encode(value)
     lost = body.count(_QUOTE) - encoded.count(_QUOTE)
-    if b"\\" in body:  # without one nothing is escaped, and to look for a longer text takes as long as the rest
+    # The search for the escape takes as long as the rest of this check, so it is skipped if nothing is escaped.
+    if b"\\" in body:
         lost += body.count(_ESCAPED_QUOTE) - encoded.count(_ESCAPED_QUOTE)
     return lost == 0
 
 
 class _Level:
-    """An object or array that has begun."""
+    """The state of a JSON object or array that the search has entered and not left yet."""
 
     __slots__ = ("index", "name", "names")
 
     def __init__(self) -> None:
         self.names: set[str] = set()
         self.name: str | None = None
-        """The current field; None in an array."""
+        """The name of the field that the search is in, or None in an array."""
         self.index = 0
 
 
 async def repeated_field(body: bytes, stored: Collection[str]) -> str | None:
-    """Return the path of a repeated field of valid JSON, such as `entries[3].value`; None if there is none.
+    """Return the path of the first repeated field, such as `entries[3].value`, or None if no field is repeated.
 
-    Does not look inside the fields that `stored` names.
+    `body` must be valid JSON. The search does not look inside the fields that `stored` names.
     """
     levels: list[_Level] = []
-    opening = closing = stored_depth = 0  # the last two quotes; how deep inside a stored field
+    # `opening` and `closing` are the positions of the last two quotes, so at a colon they enclose the field's name.
+    # `stored_depth` is the depth of nesting inside a stored field.
+    opening = closing = stored_depth = 0
     pace = Pace()
     for positions in marks(body):
         for position in positions:

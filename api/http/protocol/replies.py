@@ -1,6 +1,6 @@
-"""Answers in JSON or as bytes, compressed if the client accepts that.
+"""Builds answers from JSON values or from bytes, and compresses them if the client accepts gzip.
 
-Large bodies are compressed in a thread: a megabyte takes milliseconds, which would block the event loop.
+Large bodies are compressed in a thread, because a megabyte takes milliseconds and would block the event loop.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
 JSON: Final = "application/json"
 GZIP_BYTES_MIN: Final = 1024
-"""Below the size of a packet, compression saves nothing."""
+"""The smallest body that is compressed. A smaller body fits into one packet anyway, so nothing would be saved."""
 THREAD_BYTES_MIN: Final = 128 * 1024
-"""From here on compression takes more than half a millisecond, and a thread keeps the event loop free."""
+"""The smallest body that is compressed in a thread. It would block the event loop for over half a millisecond."""
 _GZIP_WINDOW: Final = 16 + zlib.MAX_WBITS
 _BATCHES: Final = (RECORD_BATCH, STORE_FILE)
 
@@ -41,7 +41,10 @@ def body_reply(
 
 
 async def compress(request: web.Request, response: web.StreamResponse) -> None:
-    """Compress a large body if the client accepts gzip; never record batches, whose bytes must not change."""
+    """Replace the response's body with its gzip form, if the body is large enough and the client accepts gzip.
+
+    Record batches and archive files are never compressed, because their bytes must not change.
+    """
     if not isinstance(response, web.Response) or not isinstance(response.body, bytes):
         return
     body, headers = response.body, response.headers
@@ -67,7 +70,7 @@ def gzip_stream() -> zlib._Compress:
 
 
 def accepts_gzip(accept_encoding: str | None) -> bool:
-    """Return whether the client names gzip, without q=0 (RFC 9110, 12.5.3); a wildcard does not count."""
+    """Return whether an Accept-Encoding header names gzip without q=0 (RFC 9110, 12.5.3). `*` does not count."""
     if accept_encoding is None:
         return False
     for item in accept_encoding.lower().split(","):

@@ -1,7 +1,7 @@
-"""Send large answers, and close connections whose clients do not read them.
+"""Sends large answers, and closes the connections of clients that do not read their answers.
 
 Once a second, and after each large answer, the bytes that still wait in a connection's transport are counted as bytes
-in flight. aiohttp alone sends small answers.
+in flight. Small answers do not go through `send`.
 """
 
 from __future__ import annotations
@@ -18,23 +18,29 @@ if TYPE_CHECKING:
     from api.http.protocol.in_flight import InFlightBytes
 
 LARGE_BYTES: Final = 64 * 1024
-"""A larger answer counts until the transport has sent it; a smaller one only until it is complete."""
+"""An answer above this size counts as bytes in flight until the transport has sent it.
+
+A smaller answer counts only until it is built.
+"""
 PIECE_BYTES: Final = 256 * 1024
-"""To encrypt this much blocks the event loop for about a quarter of a millisecond."""
+"""How much is written to a TLS connection at a time. Encrypting it blocks the event loop for about 0.25 ms."""
 TLS_HIGH_WATER_BYTES: Final = 64 * 1024
-"""Without it aiohttp buffers half a MiB of each TLS connection."""
+"""The limit of a TLS connection's write buffer. By default, aiohttp would buffer half a MiB for each connection."""
 PRESSED_DEADLINE_S: Final = 5.0
-"""The deadline for clients that do not read, while answers use most of their limit."""
+"""How long a client may read nothing before it is disconnected, while answers use most of their memory limit."""
 
 
 async def send(request: web.Request, response: web.Response) -> None:
-    """Send the whole answer; raises ConnectionError if the client has closed the connection."""
+    """Send the whole answer. Raises ConnectionError if the client has closed the connection."""
     body = response.body
     assert isinstance(body, bytes)
-    await response.prepare(request)  # while the body is set, so that Content-Length is right
+    # This must happen while the body is still set, so that Content-Length is right.
+    await response.prepare(request)
     transport = request.transport
     is_encrypted = transport is not None and transport.get_extra_info("ssl_object") is not None
     if is_encrypted and request.method != "HEAD":
+        # The body is written in pieces, because encrypting all of it at once would block the event loop. It is taken
+        # out of the response so that `write_eof` does not send it a second time.
         response.body = None
         with memoryview(body) as pieces:
             for start in range(0, len(body), PIECE_BYTES):
@@ -44,13 +50,16 @@ async def send(request: web.Request, response: web.Response) -> None:
 
 
 def check_connected(request: web.Request) -> None:
-    """Raise ConnectionError if the client has left; over TLS aiohttp sees that only at the loop's next turn."""
+    """Raise ConnectionError if the client has closed the connection.
+
+    With TLS, aiohttp itself would notice that only in the next turn of the event loop.
+    """
     if request.transport is None or not can_send(request.transport):
         raise ConnectionResetError("the client has closed the connection")
 
 
 class UnsentAnswers:
-    """The bytes that one client has not read yet, and since when it reads nothing."""
+    """Tracks the answer bytes that one client has not read yet, and disconnects the client if it stops reading."""
 
     __slots__ = ("_account", "_deadline_s", "_left_bytes", "_taken_s", "_transport", "_unsent_bytes")
 
@@ -60,12 +69,14 @@ class UnsentAnswers:
         self._deadline_s = deadline_s
         self._unsent_bytes = 0
         self._left_bytes = 0
+        """The bytes that were in the transport or unacknowledged in the kernel at the last check."""
         self._taken_s = 0.0
+        """When a check last found that `_left_bytes` had changed."""
         if transport.get_extra_info("ssl_object") is not None:
             transport.set_write_buffer_limits(high=TLS_HIGH_WATER_BYTES)
 
     def check_progress(self, now_s: float) -> None:
-        """Count the unsent bytes; abort the connection if the client has read none until the deadline."""
+        """Update the count of unsent bytes, and abort the connection if the client has read nothing for too long."""
         unsent = self.count()
         if not unsent:
             self._left_bytes = 0
@@ -79,13 +90,13 @@ class UnsentAnswers:
             self._transport.abort()
 
     def count(self) -> int:
-        """Count and return the bytes that the transport has not sent."""
+        """Return how many bytes the transport has not sent yet, and count them as the node's bytes in flight."""
         unsent = unsent_bytes(self._transport)
         self._hold(unsent)
         return unsent
 
     def release(self) -> None:
-        """Release the bytes of a closed connection."""
+        """Stop counting this connection's unsent bytes as bytes in flight. Call it when the connection has closed."""
         self._hold(0)
 
     def _hold(self, unsent: int) -> None:

@@ -1,4 +1,4 @@
-"""ACLs, access control and quotas."""
+"""Declares the routes for ACLs, access control and quotas."""
 
 from typing import Final
 

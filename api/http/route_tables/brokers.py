@@ -1,4 +1,4 @@
-"""Brokers and their settings."""
+"""Declares the routes for brokers and their settings."""
 
 from typing import Any, Final
 

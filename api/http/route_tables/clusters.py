@@ -1,4 +1,4 @@
-"""The cluster: health, quorum, metadata version, users, metrics."""
+"""Declares the routes for the cluster as a whole: its health, quorum, metadata version, users and metrics."""
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER, LOGIN, NOTHING
 from api.http.cluster import cluster_health, clusters, metadata_version, quorum, recovery, users

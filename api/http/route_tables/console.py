@@ -1,4 +1,4 @@
-"""The console's files."""
+"""Declares the routes that serve the files of the web console."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""What `kraft backup` reads, and what `kraft restore` writes."""
+"""Declares the routes from which `kraft backup` reads, and to which `kraft restore` writes."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""What clients and the console's pages are made from."""
+"""Declares the routes of the documents that describe the API, from which clients and console pages are made."""
 
 from api.http.access.needs import NOTHING
 from api.http.openapi import served_documents

@@ -1,4 +1,4 @@
-"""Consumer groups: members, offsets and lags; and the settings of all groups."""
+"""Declares the routes for the members, offsets and lags of consumer groups, and for the settings of all groups."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""Consumer instances of v2: group members over HTTP."""
+"""Declares the routes for the consumer instances of the v2 API, which are group members that use HTTP."""
 
 from typing import Any, Final
 

@@ -1,4 +1,4 @@
-"""Overviews: how busy brokers and topics are and were, versions and disks, all topics and lags at a glance."""
+"""Declares the overview routes: current and past load of brokers and topics, versions, disks, all topics and lags."""
 
 from api.http.access.needs import DESCRIBE_CLUSTER, DESCRIBE_TOPIC, SEE_LAGS, SEE_TOPICS
 from api.http.cluster import broker_versions, log_directories

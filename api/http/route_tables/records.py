@@ -1,4 +1,4 @@
-"""Records: write, read, follow and delete them."""
+"""Declares the routes that write, read, stream and delete records."""
 
 from typing import Any, Final
 

@@ -1,4 +1,4 @@
-"""The cluster's store."""
+"""Declares the routes for the cluster's store, which holds the records of tiered storage."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""Where replicas lie, who leads, and how fast they are copied."""
+"""Declares the routes that show and change where replicas are, which broker leads, and how fast replicas are copied."""
 
 from api.http.access.needs import (
     ALTER_CLUSTER,

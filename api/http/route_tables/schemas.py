@@ -1,4 +1,4 @@
-"""The schema registry: Confluent's routes at the root, and the export and import of all schemas."""
+"""Declares the schema registry's routes: Confluent's routes at the root, and the export and import of all schemas."""
 
 from typing import Any, Final
 
@@ -38,11 +38,16 @@ def routes() -> list[Route]:
 
 
 def _route(request: str, handler: Handler, needs: Needs, name: str, summary: str, answer: Any, **more: Any) -> Route:  # noqa: PLR0917 - a row
-    """`request` is the method and the path."""
+    """Declare one route of the schema registry, with the defaults that all of its routes share.
+
+    `request` is the method and the path, as in `GET /schemas`. `answer` is the type of the JSON answer, or a mapping
+    from media types to types. `more` has further fields of `Route`.
+    """
     method, path = request.split()
     content = answer if isinstance(answer, dict) else {JSON: answer, REGISTRY_V1: answer}
     more = {"query": LenientQuery, **more, "errors": {422: _INVALID, **more.get("errors", {})}}
-    more["is_repeatable"] = method == "POST"  # these check or look up, or add only what is not there yet
+    # Every POST of the registry is safe to repeat: it checks, looks up, or adds only what is not there yet.
+    more["is_repeatable"] = method == "POST"
     return Route(method, path, registry_route(handler), needs, name, summary, {200: content}, **more)
 
 

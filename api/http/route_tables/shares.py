@@ -1,4 +1,4 @@
-"""Share groups: queues whose workers acquire and acknowledge records."""
+"""Declares the routes for share groups, which are queues whose workers acquire and acknowledge records."""
 
 from typing import Final
 

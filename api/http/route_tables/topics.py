@@ -1,4 +1,4 @@
-"""Topics, their settings and partitions."""
+"""Declares the routes for topics, their settings and their partitions."""
 
 from api.http.access.needs import (
     ALTER_TOPIC,

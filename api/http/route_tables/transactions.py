@@ -1,4 +1,4 @@
-"""Transactions, for operators."""
+"""Declares the routes with which operators manage transactions."""
 
 from typing import Final
 

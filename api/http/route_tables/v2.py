@@ -1,4 +1,4 @@
-"""Topics and records of v2."""
+"""Declares the routes of the v2 API for topics and records."""
 
 from typing import Any, Final
 
@@ -31,7 +31,7 @@ PARTITION: Final = TOPIC + "/partitions/{partition}"
 
 
 def in_v2(kind: Any) -> dict[str, Any]:
-    """Return the content of an answer in JSON, which has the type of v2 if the client asks for it."""
+    """Declare a JSON answer of type `kind`, which is sent as plain JSON or, on request, with v2's media type."""
     return {JSON: kind, PLAIN_V2: kind}
 
 

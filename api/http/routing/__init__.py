@@ -1,1 +1,1 @@
-"""Find the node that must handle a request: from the path to the partition, its leader or a group's coordinator."""
+"""Brings each request to its handler, and to the node that must serve it: a partition's leader or a coordinator."""

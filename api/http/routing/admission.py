@@ -1,4 +1,7 @@
-"""Decides whether a request may go on to its handler: foreign web pages first, then login, rights and quotas."""
+"""Decides whether a request may reach its handler.
+
+Requests of foreign web pages are refused first. Then the client's login, rights and quotas are checked.
+"""
 
 from __future__ import annotations
 
@@ -27,13 +30,17 @@ if TYPE_CHECKING:
 
 
 async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Run the handler if the client may send this request. Nothing is looked up before that is decided.
+    """Check that the client may send this request, then run the handler and return its answer.
 
-    A read, which may wait long, ends when the client's rights or login end.
+    No resource is looked up before the checks have passed. A GET or HEAD request, which may wait for a long time, is
+    interrupted when the client's rights or login end.
     """
     context, route = context_of(request), route_of(request)
     node, settings = context.node, context.settings
-    check_metadata(node, route)  # before the login, which needs the cluster's users
+    # This comes before the login, because a login needs the cluster's users from the metadata.
+    check_metadata(node, route)
+    # `client` is set only if another node has forwarded the request and has signed who the client is. The checks of the
+    # login and the quotas below are for requests that come directly from a client.
     client = await context.node_signature.client_of(request) if has_node_headers(request.headers) else None
     if client is None:
         node.counts.http_requests += 1

@@ -1,6 +1,6 @@
 """The five routes that read and change the settings of a resource: a topic, a group, a broker, or all brokers.
 
-Each kind of resource derives a class from `ConfigRoutes`, and its route table lists that class's handlers.
+Each kind of resource has a subclass of `ConfigRoutes`, and its route table lists the handlers of that subclass.
 """
 
 from abc import ABC, abstractmethod
@@ -31,31 +31,35 @@ from metadata.topic_configs import ConfigEntry, TopicConfig
 from wire.errors import RefusedError
 
 Owner = TypeVar("Owner")
-"""What identifies the resource: a topic, a group's id or a broker's id."""
+"""The type that identifies the resource whose settings are meant: a topic, a group's id or a broker's id."""
 
 
 class ConfigRoutes(ABC, Generic[Owner]):
-    """The handlers for one kind of resource."""
+    """The handlers that list, get, set, delete and alter the settings of one kind of resource."""
 
     listing: type[Listing]
+    """The type of the answer that lists the settings."""
     find_config: Callable[[str], TopicConfig] | None = None
-    """Finds a setting's declaration, or refuses with similar names. None if only the controller judges names."""
+    """A function that returns a setting's declaration by name, or raises RefusedError with a list of similar names.
+
+    It is None for resources whose setting names only the controller checks.
+    """
 
     @abstractmethod
     async def owner(self, request: web.Request) -> Owner:
-        """Return the resource that the path names; raises ApiError if there is none."""
+        """Return the resource that the request's path names. Raises ApiError if there is no such resource."""
 
     @abstractmethod
     def path(self, owner: Owner, /) -> str:
-        """Return the path of the resource's settings, relative to the cluster."""
+        """Return the URL path of the resource's settings, relative to the cluster's URL."""
 
     @abstractmethod
     async def settings(self, request: web.Request, owner: Owner) -> Sequence[ConfigData]:
-        """Return the resource's settings as the client gets them."""
+        """Return all settings of the resource, in the form in which the client gets them."""
 
     @abstractmethod
     def admin_request(self, node: Node, /, owner: Owner, alteration: Alteration) -> AdminRequest:
-        """Return the request that has the controller make these changes."""
+        """Return the request that asks the controller to make these changes to the resource's settings."""
 
     async def list_configs(self, request: web.Request) -> web.Response:
         owner = await self.owner(request)
@@ -70,7 +74,7 @@ class ConfigRoutes(ABC, Generic[Owner]):
         raise ApiError(404, NOT_FOUND, f"{self.missing_text(owner)} {name[:SHOWN_MAX]!r}")
 
     def missing_text(self, _: Owner, /) -> str:
-        """Return how the message for a setting that `settings` lacks begins."""
+        """Return the start of the 404 message for a setting that `settings` does not list. The name is appended."""
         return "there is no setting"
 
     async def put_config(self, request: web.Request) -> web.Response:
@@ -91,7 +95,10 @@ class ConfigRoutes(ABC, Generic[Owner]):
         return no_content()
 
     def _name(self, request: web.Request) -> str:
-        """Return the setting that the path names; raises 404, with similar names, if there is none."""
+        """Return the name of the setting in the request's path.
+
+        Raises ApiError (404) with similar names if `find_config` does not know the setting.
+        """
         name = request.match_info["config"]
         try:
             return name if self.find_config is None else self.find_config(name).name
@@ -100,7 +107,7 @@ class ConfigRoutes(ABC, Generic[Owner]):
 
 
 def fields_of(links: Links, path: str, entry: ConfigEntry) -> dict[str, Any]:
-    """Return the fields of `ConfigData` for a setting of a topic or a group."""
+    """Return the keyword arguments that build a `ConfigData` for one setting of a topic or a group."""
     config = entry.config
     return {
         "metadata": links.metadata(f"{path}/{config.name}"),

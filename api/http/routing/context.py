@@ -1,4 +1,4 @@
-"""What all handlers of a node share: the node, settings, bytes in flight and the client for other nodes."""
+"""The state that all HTTP handlers of a node share: the node, its settings, its bytes in flight and its forwarder."""
 
 from __future__ import annotations
 
@@ -27,13 +27,16 @@ T = TypeVar("T")
 
 
 class Context:
-    """The shared state of one node's HTTP API. Invariant: no request waits in `poll` while the node drains."""
+    """The shared state of one node's HTTP API.
+
+    Invariant: no request waits in `poll` while the node drains, which means that it is about to stop serving.
+    """
 
     def __init__(self, node: Node, settings: HttpSettings) -> None:
         self.node = node
         self.settings = settings
         self.tasks = node.tasks.child()
-        """The owner of the HTTP API's background tasks, which end with its last listener."""
+        """Owns the background tasks of the HTTP API. They are ended when the API's last listener stops."""
         self.in_flight = InFlightBytes(settings.in_flight_bytes_max)
         self.partition_choice = PartitionChoice()
         self.node_signature = NodeSignature(node)
@@ -43,13 +46,16 @@ class Context:
         self.interruptions = Interruptions(node.authorizer)
         self.is_draining = False
         self.listeners = 0
-        """The number of listeners that serve the application; the last one to stop closes it."""
+        """The number of listeners that serve the application. The last listener to stop closes the application."""
         self.surplus_connections: set[asyncio.Transport] = set()
-        """Connections beyond the limits that have not been refused yet."""
+        """The connections that exceed the limits on connections, and that have not been refused yet."""
         self._polls: set[asyncio.Task[Any]] = set()
 
     async def poll(self, waiting: Coroutine[Any, Any, T]) -> T | None:
-        """Run `waiting`; returns None if the node starts to drain meanwhile, so that long polls still get an answer."""
+        """Run the coroutine `waiting` and return its result, or cancel it and return None if the node drains.
+
+        Long polls wait through this method, so that their clients still get an answer when the node stops.
+        """
         if self.is_draining:
             waiting.close()
             return None
@@ -63,7 +69,7 @@ class Context:
             task.cancel()
 
     def drain(self) -> None:
-        """End all long polls now, and let later ones not wait."""
+        """End all long polls at once, and make later long polls return without waiting."""
         self.is_draining = True
         for task in self._polls:
             task.cancel()
@@ -81,7 +87,7 @@ CONTEXT: Final = web.AppKey("context", Context)
 
 
 class NodeRequest(web.Request):
-    """The class of all requests, whose handlers ask for these several times."""
+    """The class of every request. It has the context and the route as attributes, because handlers need them often."""
 
     ATTRS = web.Request.ATTRS | {"context", "route"}
     context: Context

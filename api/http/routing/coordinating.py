@@ -1,8 +1,10 @@
-"""Run work at a group's coordinator: on this node, or by forwarding the whole request.
+"""Runs a request at its group's coordinator: on this node, or by forwarding the whole request to another node.
 
-Finds the coordinator in the committed image, creates the offsets topic on first use, and waits while the coordinator is
-being elected or loads its log. A forwarded request is never forwarded again. Invariant: only a `StaleRouteError` leads
-to a retry: then nothing was done, or a repetition does no harm.
+The coordinator is looked up in the committed image, and the offsets topic is created on first use. The request waits
+while the coordinator is being elected or loads its log. A forwarded request is never forwarded again.
+
+Invariant: only a `StaleRouteError` leads to a retry, because after that error nothing was done or a repetition does no
+harm.
 """
 
 from __future__ import annotations
@@ -35,7 +37,10 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 WORK_S: Final = 8.0
-"""Time for the coordinator beyond the client's own wait: it writes to its log with acks=all, and asks leaders."""
+"""How long a forwarded request may take at the coordinator, in addition to the wait that the client asked for.
+
+The coordinator needs this time to write to its log with acks=all, and to ask the leaders of partitions.
+"""
 WAIT_FIRST_S: Final = 0.02
 WAIT_MAX_S: Final = 0.2
 LOOK_S: Final = 0.25
@@ -45,7 +50,7 @@ _FORWARDED_HEADERS: Final = ("Accept", "Content-Type")
 
 
 class GroupRequest(NamedTuple):
-    """A request about a group, at the group's coordinator."""
+    """A request about a group together with its body, as the work at the group's coordinator receives it."""
 
     request: web.Request
     context: Context
@@ -63,11 +68,12 @@ async def at_coordinator(
     not_found: Callable[[str], ApiError] = group_not_found,
     received: GroupRequest | None = None,
 ) -> web.StreamResponse:
-    """Run `work` at the group's coordinator and return its answer.
+    """Run `work` if this node coordinates the request's group, or else forward the request. Return the answer.
 
-    `is_repeatable`: a repetition does no harm. `makes_topic`: create the offsets topic if it is missing; otherwise
-    raise `not_found` then. `wait_s`: the wait that the client asked for. `received`: if the caller has read
-    the body already, because that names the group.
+    Pass `is_repeatable=False` if sending the request a second time could do harm. If the offsets topic is missing, it
+    is created if `makes_topic` is True, and otherwise the error from `not_found` is raised. `wait_s` is how long the
+    client has asked to wait, and lengthens the timeout of a forwarded request. Pass `received` if the body has been
+    read already, because the body names the group.
     """
     context = context_of(request)
     check_cluster(context, request)
@@ -82,12 +88,14 @@ async def at_coordinator(
                 await _make_topic(context)
             return await _try(received, work, is_repeatable=is_repeatable, wait_s=wait_s, not_found=not_found)
         except StaleRouteError:
+            # A forwarded request is not retried here, because the node that forwarded it does the retrying.
             if is_forwarded(request) or context.is_draining or loop.time() + backoff.next_s > give_up_s:
                 raise
         await backoff.pause()
 
 
 def group_of(request: web.Request) -> str:
+    """Return the group id in the request's path. Raises ApiError (400) if the id is too long."""
     group_id = path_text(request, "group")
     if len(group_id) > GROUP_ID_LENGTH_MAX:
         raise bad_request(f"a group's name has at most {GROUP_ID_LENGTH_MAX} characters, not {len(group_id)}")
@@ -95,12 +103,15 @@ def group_of(request: web.Request) -> str:
 
 
 def client_host() -> str:
-    """Return the client's address in Kafka's form."""
+    """Return the address of the current request's client in Kafka's form, such as `/10.0.0.1`."""
     return f"/{client_rights().identity.host}"
 
 
 async def while_connected(request: web.Request, work: Coroutine[Any, Any, T]) -> T:
-    """Run `work`; raises ConnectionResetError soon after the client disconnects, so that no records are lost to it."""
+    """Run `work` and return its result, but cancel it and raise ConnectionResetError if the client disconnects.
+
+    The disconnection is noticed within `LOOK_S`. This keeps records from being handed to a client that is gone.
+    """
     task = asyncio.ensure_future(work)
     try:
         while True:
@@ -114,7 +125,7 @@ async def while_connected(request: web.Request, work: Coroutine[Any, Any, T]) ->
 
 
 async def confirm_coordinator(received: GroupRequest) -> None:
-    """Raise StaleRouteError unless it is certain that no other broker has coordinated the group by now (S23)."""
+    """Confirm that this broker is still the group's coordinator, and raise StaleRouteError otherwise (S23)."""
     try:
         await received.context.node.groups.shard(received.group_id).confirm()
     except RefusedError as refused:
@@ -136,6 +147,7 @@ async def _try(
     wait_s: float,
     not_found: Callable[[str], ApiError],
 ) -> web.StreamResponse:
+    """Make one attempt to run `work` here or to forward the request. Raises StaleRouteError if a retry may help."""
     request, context, group_id, _ = received
     groups = context.node.groups
     if not groups.has_topic:
@@ -144,6 +156,7 @@ async def _try(
         coordinator = groups.coordinator_of(group_id)
         is_here = coordinator.broker_id == context.node.broker_id
         if is_here:
+            # The result is not needed. The call raises RefusedError if the shard can't serve requests yet.
             groups.shard(group_id)
     except RefusedError as refused:
         raise coordinator_unavailable(refused.message) from None
@@ -151,7 +164,9 @@ async def _try(
         try:
             return await work(received)
         except ApiError as error:
-            if error.status in (404, 409):  # a successor may have the group, the member or the instance
+            if error.status in (404, 409):
+                # These errors are final, but this broker may have been replaced without knowing it. Its successor may
+                # have the group, the member or the instance (S23).
                 await confirm_coordinator(received)
             raise
     if is_forwarded(request):
@@ -164,7 +179,8 @@ async def _forward(
 ) -> web.StreamResponse:
     request, context, _, body = received
     headers = {name: request.headers[name] for name in _FORWARDED_HEADERS if name in request.headers}
-    headers |= {"Host": request.host, CLIENT_HOST: client_host()}  # links must begin as in the client's request
+    # The client's Host header is passed on, so that links in the answer have the address that the client used.
+    headers |= {"Host": request.host, CLIENT_HOST: client_host()}
     path = request.rel_url.raw_path_qs
     relayed = RelayedRequest(request.method, path, headers, body, timeout_s, is_repeatable)
     answering = context.forwarder.relay(coordinator, relayed)

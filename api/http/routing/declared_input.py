@@ -24,18 +24,18 @@ _DECODERS: Final[dict[Any, msgspec.json.Decoder[Any]]] = {}
 
 
 def query_of(request: web.Request, kind: type[Q]) -> Q:
-    """Parse the query; `kind` is the one that the route declares."""
+    """Parse the request's query into `kind`, which must be the query type that the request's route declares."""
     assert kind is _declaration(request).query
     return (parse_lenient_query if issubclass(kind, LenientQuery) else parse_query)(kind, request)
 
 
 async def json_body_of(request: web.Request, kind: type[T]) -> T:
-    """Read and parse the JSON body; `kind` is the one that the route declares."""
+    """Read the request's JSON body and parse it into `kind`, which must be the body type that the route declares."""
     return await parse_json_body(request, kind, await read_body(request, context_of(request).settings))
 
 
 async def parse_json_body(request: web.Request, kind: type[T], body: bytes) -> T:
-    """Parse the JSON body, which has been read already; `kind` is the one that the route declares."""
+    """Parse a JSON body that was read already into `kind`, which must be the body type that the route declares."""
     assert kind is _declaration(request).body
     decoder: json_guard.Decoder[T] = _DECODERS.get(kind) or _DECODERS.setdefault(kind, msgspec.json.Decoder(kind))
     return await json_guard.decode(decoder, body)

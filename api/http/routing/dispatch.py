@@ -1,6 +1,7 @@
-"""Finds the route of a request, and passes the request on. It replaces aiohttp's `Application._handle`.
+"""Finds the route of each request and calls its handler, in place of aiohttp's `Application._handle`.
 
-aiohttp's router tries the patterns of the routes one by one, so the result is kept for each method and path.
+aiohttp's router is slow because it tries the routes' patterns one by one. So the result is cached for each method and
+path.
 """
 
 from __future__ import annotations
@@ -28,14 +29,18 @@ if TYPE_CHECKING:
 
 MATCHES_MAX: Final = 4096
 PATH_LENGTH_MAX: Final = 512
-"""The match of a longer path is not kept."""
+"""The longest path whose matching route is cached."""
 
 
 class Dispatcher:
-    def __init__(self, app: web.Application, answer: Answer, stages: Sequence[Callable[[], list[Route]]]) -> None:
-        """`answer` gets each request with the handler of its route, which the application's middlewares wrap.
+    """Creates the requests of one application and finds their routes. It loads further routes when they are needed."""
 
-        Each of the `stages` returns more routes than the one before. It is called when a request matches no route.
+    def __init__(self, app: web.Application, answer: Answer, stages: Sequence[Callable[[], list[Route]]]) -> None:
+        """Create a dispatcher that calls `answer` with each request and the handler of the request's route.
+
+        The handler is wrapped in the application's middlewares. `stages` are functions that return routes, each more
+        than the stage before. The first stage is loaded at once, and the next stage whenever a request matches no
+        route.
         """
         app[ROUTES] = {}
         self._app = app
@@ -47,7 +52,7 @@ class Dispatcher:
         self._matches: dict[tuple[str, str], _Match] = {}
 
     def make_request(self, message: RawRequestMessage, *connection: Any) -> web.Request:
-        """Create the request for the application, which serves each path with and without a slash at its end."""
+        """Create the request object. A slash at the end of the path is removed, so that both spellings work."""
         path = message.url.raw_path
         if path[-1:] == "/" and path != "/":
             shorter = URL.build(path=path[:-1], query_string=message.url.raw_query_string, encoded=True)
@@ -57,6 +62,7 @@ class Dispatcher:
         return request
 
     def handle(self, request: NodeRequest) -> Awaitable[web.StreamResponse]:
+        """Answer the request. A request with a cached route and without an `Expect` header skips the router."""
         match = self._matches.get((request.method, request.rel_url.raw_path))
         if match is None or hdrs.EXPECT in request.headers:
             return self._match_and_handle(request)
@@ -65,6 +71,7 @@ class Dispatcher:
         return self._answer(request, handler)
 
     async def _resolve(self, request: NodeRequest) -> web.UrlMappingMatchInfo:
+        """Match the request against the routes, and load later stages until a route matches or no stage is left."""
         while (match_info := await self._router.resolve(request)).http_exception is not None and self._later_stages:
             # A thread loads the stage, because its imports would delay the loop. All requests share that one thread:
             # Python 3.11 can crash when two threads read the annotations of a function for the first time at once.

@@ -1,9 +1,11 @@
-"""The HTTP client for other nodes: any node accepts any request, and forwards it to the right one.
+"""The HTTP client with which a node forwards requests to other nodes, so that any node can accept any request.
 
-Records take this way only in the cases that `record_link.py` names. The node that gets a produce builds the batch and
-sends it as the leader will store it; a fetch returns such batches.
-Invariant (S15): a produce is sent at most once. A failure before the connection was established is a `StaleRouteError`:
-nothing was sent, so a retry is safe. After any later failure the outcome is unknown, unless the leader reports it.
+Records are forwarded over HTTP only in the cases that `record_link.py` names. The node that gets a produce request
+builds the batch, and sends it in the form in which the leader stores it. A fetch returns such batches too.
+
+Invariant (S15): a produce request is sent at most once. A failure before the connection is established raises
+`StaleRouteError`, because nothing was sent and a retry is safe. After any later failure the outcome is unknown, unless
+the leader reports the outcome.
 """
 
 from __future__ import annotations
@@ -35,10 +37,16 @@ if TYPE_CHECKING:
 
 CONNECT_TIMEOUT_S: Final = 2.0
 GRACE_S: Final = 1.0
-"""Wait this much longer than a produce's own timeout: the leader's answer is more precise than a timeout here."""
+"""How much longer than a write's own timeout this node waits for the leader's answer.
+
+The leader's answer says more about the outcome than a timeout on this node would.
+"""
 CONNECTIONS_PER_NODE: Final = 256
 KEEPALIVE_S: Final = 30.0
-"""At most half of a listener's own, so that the listener does not close a pooled connection while it is being used."""
+"""How long an idle connection stays in the pool. The pool also uses at most half of the listeners' keep-alive time.
+
+Otherwise the other node's listener could close a pooled connection just as it is being used.
+"""
 
 
 Query = dict[str, str]
@@ -51,21 +59,26 @@ class ForwardedAnswer(NamedTuple):
 
 
 class Call(NamedTuple):
+    """One HTTP request to another node."""
+
     method: str
     path: str
-    """Percent-encoded, as the other node must receive it."""
+    """The URL path, already percent-encoded in the way that the other node must receive it."""
     query: Query
     headers: dict[str, str]
     body: bytearray | None
     timeout: aiohttp.ClientTimeout
     as_node: bool = False
-    """Whether this node asks for itself, not for the client whose request it handles."""
+    """Whether the request is made with this node's own identity, instead of the identity of the current client."""
     is_about_a_leader: bool = True
-    """Whether the call is for a partition's leader. A 404 then means that the other node has older metadata."""
+    """Whether the request goes to a partition's leader.
+
+    A 404 for the topic or the partition then means that the other node has older metadata, so it is retried.
+    """
 
 
 class RelayedRequest(NamedTuple):
-    """A client's request that is forwarded as a whole; `path` includes the query."""
+    """A client's request that is forwarded to another node as a whole. `path` includes the query."""
 
     method: str
     path: str
@@ -73,10 +86,12 @@ class RelayedRequest(NamedTuple):
     body: bytes
     timeout_s: float
     is_repeatable: bool
-    """Whether a repetition does no harm."""
+    """Whether it does no harm to send the request a second time."""
 
 
 class Forwarder:
+    """Sends signed HTTP requests to other nodes over pooled connections, and raises their errors as ApiError."""
+
     def __init__(self, settings: HttpSettings, *, broker_id: int, cluster_id: str, signature: NodeSignature) -> None:
         self._settings = settings
         self._broker_id = broker_id
@@ -87,7 +102,11 @@ class Forwarder:
     async def append(
         self, leader: Broker, topic: Topic, partition: int, batches: bytearray, query: Query
     ) -> ForwardedAnswer:
-        """Send record batches to their leader, at most once; waits a little longer than the query's `timeout` (ms)."""
+        """Send record batches to the partition's leader, at most once, and return the leader's answer.
+
+        The wait for the answer is a little longer than `query["timeout"]`, which is in ms. If the records may have
+        reached the leader and it does not say what became of them, the ApiError has the outcome `unknown` (S15).
+        """
         sent_ms = time.time_ns() // 1_000_000
         headers = {"Content-Type": RECORD_BATCH, TOPIC_ID: uuid_to_text(topic.topic_id), SENT_MS: str(sent_ms)}
         path = f"{self._cluster_path}/topics/{topic.name}/partitions/{partition}/records"
@@ -117,10 +136,11 @@ class Forwarder:
         timeout_s: float,
         as_node: bool = False,
     ) -> ForwardedAnswer:
-        """Read from another node; `path` is relative to the cluster's resource, `as_node` as in `Call`.
+        """Send a GET request to another node and return its answer. `path` is relative to the cluster's URL.
 
-        After any failure of the connection a retry is safe. The answer must begin within `timeout_s` (L1); a large one
-        may take longer, as long as data arrives.
+        With `as_node` the request is made with this node's identity instead of the client's. Any failure of the
+        connection raises StaleRouteError, because it is safe to repeat a read. The answer must begin within `timeout_s`
+        (L1). A large answer may take longer, as long as its data keeps arriving.
         """
         headers = {"Accept": accept}
         if topic_id is not None:
@@ -138,10 +158,10 @@ class Forwarder:
             raise StaleRouteError(503, RETRIABLE, message) from None
 
     async def relay(self, broker: Broker, relayed: RelayedRequest) -> ForwardedAnswer:
-        """Forward a whole request; refusals of the other node are raised unchanged.
+        """Forward a whole request to `broker` and return its answer. Its error answer is raised as an ApiError.
 
-        A failure after the connection was established is a `StaleRouteError` if a repetition does no harm; otherwise
-        the outcome is unknown.
+        A failure after the connection was established raises StaleRouteError if the request is repeatable. Otherwise it
+        raises an ApiError with the outcome `unknown`.
         """
         timeout = aiohttp.ClientTimeout(total=relayed.timeout_s, sock_connect=CONNECT_TIMEOUT_S)
         body = bytearray(relayed.body) if relayed.body else None
@@ -170,7 +190,8 @@ class Forwarder:
                 call.method,
                 url,
                 headers=headers,
-                data=None if call.body is None else io.BytesIO(call.body),  # sent piece by piece, between other work
+                # aiohttp sends a file object piece by piece, so other work can run between the pieces.
+                data=None if call.body is None else io.BytesIO(call.body),
                 allow_redirects=False,
                 timeout=call.timeout,
             ) as response:
@@ -212,7 +233,10 @@ class Forwarder:
 
 
 async def _read(response: aiohttp.ClientResponse, call: Call) -> bytes:
-    """Read the whole answer. Records count as bytes in flight until they become part of this node's own answer."""
+    """Read the whole body of another node's answer.
+
+    Records count as bytes in flight while they are read. Afterwards the caller counts them as part of its own answer.
+    """
     if call.headers.get("Accept") not in (RECORD_BATCH, STORE_FILE) or response.content_length is None:
         return await response.read()
     held = request_bytes().separate()
@@ -232,7 +256,7 @@ def _error_text(error: BaseException) -> str:
 
 
 def _connect_error_text(error: aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError) -> str:
-    """Describe why no connection was established, without internals of the HTTP client."""
+    """Return a text that says why no connection was established, without the internals of the HTTP client."""
     if isinstance(error, aiohttp.ConnectionTimeoutError):
         return f"accepted no connection within {CONNECT_TIMEOUT_S:.0f} s"
     if isinstance(error.os_error, ConnectionRefusedError):
@@ -241,20 +265,26 @@ def _connect_error_text(error: aiohttp.ClientConnectorError | aiohttp.Connection
 
 
 def _certificate_error_text(error: aiohttp.ClientConnectorCertificateError) -> str:
-    """Return OpenSSL's reason, and the settings that matter: trusted authorities here, the advertised name there."""
+    """Return OpenSSL's reason for refusing another node's certificate, and name the settings to check.
+
+    These are the trusted authorities on this node, and the advertised name on the other node.
+    """
     said = getattr(error.certificate_error, "verify_message", "") or str(error.certificate_error)
     return f"{said}; see http.ssl.authorities here, advertised.http.listeners there"
 
 
 def _refusal_error(status: int, answer: bytes, broker: Broker, *, is_about_a_leader: bool) -> ApiError:
+    """Rebuild the ApiError from another node's error answer, as a StaleRouteError if a retry may succeed."""
     try:
         body: dict[str, Any] = msgspec.json.decode(answer, type=dict[str, Any])
         error_code, message = int(body.pop("error_code")), str(body.pop("message"))
         outcome = Outcome(body.pop("outcome")) if "outcome" in body else None
     except (msgspec.DecodeError, KeyError, ValueError, TypeError):
         return ApiError(503, RETRIABLE, f"broker {broker.broker_id} answered {status} without an error code")
+    # This node knows the topic and the partition, so a leader that lacks them has other metadata for the moment.
     is_news = is_about_a_leader and status == 404 and error_code in (40401, 40402)
     stale_route_error = body.pop("stale_route", False) or is_news or error_code == NODE_ONLY
+    # An unknown outcome must not become a StaleRouteError, because that would allow a retry (S15).
     if stale_route_error and outcome is not Outcome.UNKNOWN:
         return StaleRouteError(503, RETRIABLE, message, outcome=outcome)
     return ApiError(status, error_code, message, outcome=outcome, details=body)

@@ -1,12 +1,13 @@
-"""Run work at a partition's leader: on this node, or by forwarding it.
+"""Runs a read or a write at a partition's leader: on this node, or by forwarding it to another node.
 
-Finds the leader in the committed image, and waits while one is being elected or its metadata spreads. A forwarded
-request is never forwarded again. A write waits for a failover until its own timeout if another replica can take over,
-otherwise for `leader_wait_s`: the only replica may stay away for long.
+The leader is looked up in the committed image. The request waits while a leader is being elected, or while the metadata
+about it spreads. A forwarded request is never forwarded again. If another replica can take over, a write waits for the
+failover until its own timeout. Otherwise it waits only for `leader_wait_s`, because the only replica may stay away for
+a long time.
 
-Invariants: only a `StaleRouteError` leads to a retry, as nothing was done then; an idempotent write is also retried
-after an unknown outcome (S13). After one attempt with an unknown outcome the whole request has one, whatever a later
-attempt returns (S15).
+Invariants: a request is retried only after a `StaleRouteError`, because nothing was done then. An idempotent write is
+also retried after an unknown outcome (S13). If one attempt had an unknown outcome and the request fails, the request's
+outcome is unknown, even if a later attempt was clearly refused (S15).
 """
 
 from __future__ import annotations
@@ -39,29 +40,31 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Leader = tuple[int, int] | None
-"""Broker id and broker epoch: after a restart the epoch differs."""
+"""A partition's leader as (broker id, broker epoch), or None. The epoch differs after the broker has restarted."""
 
 WAIT_FIRST_S: Final = 0.01
 WAIT_MAX_S: Final = 0.2
 LOOK_S: Final = 0.25
-"""How often to check whether a broker that has not answered yet still leads."""
+"""How often a request that waits for a leader's answer checks whether that broker still leads the partition."""
 
 
 class WriteKind(enum.Enum):
     """Whether a write may be repeated after an unknown outcome."""
 
     PLAIN = enum.auto()
-    """It may not be repeated, since the records could be written twice."""
+    """A write without a producer id. It must not be repeated, because its records could be written twice."""
     IDEMPOTENT = enum.auto()
-    """It may be repeated, since the log detects duplicates."""
+    """A write with a producer id. It may be repeated, because the log detects duplicates."""
 
 
 class Target(NamedTuple):
+    """The partition at whose leader a request must run."""
+
     context: Context
     topic: Topic
     partition: int
     may_forward: bool
-    """False for a request that another node forwarded."""
+    """Whether this node may forward the request to the leader. False if another node has forwarded it already."""
 
 
 async def at_leader(
@@ -72,10 +75,16 @@ async def at_leader(
     wait_s: float,
     write: WriteKind | None = None,
 ) -> T:
-    """Call `locally` with this node's replica, or `remotely` with the leader; errors of a `write` have an outcome."""
+    """Run a request at the partition's leader and return its result. Retry while the leader changes.
+
+    If this node leads, `locally` is called with its replica and the leader. Otherwise `remotely` is called with the
+    leader. Retries end after `wait_s` at the latest. A failure is raised as ApiError. Pass `write` if the request is a
+    write, so that the error says whether the records were written.
+    """
     loop = asyncio.get_running_loop()
     start_s = loop.time()
-    backoff: Backoff | None = None  # made at the first failure, since every write and read passes here
+    # The backoff is created only at the first failure, because every write and read runs through this function.
+    backoff: Backoff | None = None
     in_doubt = False
     while True:
         last_leader = _current_leader(target, write)
@@ -83,6 +92,7 @@ async def at_leader(
             return await _try(target, locally, remotely, write)
         except ApiError as error:
             in_doubt = in_doubt or error.outcome is Outcome.UNKNOWN
+            # An earlier attempt may have written the records, so a later refusal does not prove "not written" (S15).
             if in_doubt and error.outcome is not Outcome.WRITTEN:
                 error.outcome = Outcome.UNKNOWN
             may_retry = target.may_forward and (isinstance(error, StaleRouteError) or _is_repeatable(error, write))
@@ -98,11 +108,16 @@ def _is_repeatable(error: ApiError, write: WriteKind | None) -> bool:
 
 
 def _retry_limit_s(target: Target, wait_s: float, write: WriteKind | None, last_leader: Leader) -> float:
-    """Return how long to keep trying; `last_leader` is the leader at the last attempt."""
+    """Return for how long the request may be retried, counted from its first attempt.
+
+    A write gets all of `wait_s` if the partition has a new leader or can get one. In other cases the limit is at most
+    `leader_wait_s`. `last_leader` is the leader at the time of the last attempt.
+    """
     context, topic, partition, _ = target
     now = _current_leader(target, write)
     if now != _current_leader(target, None):
-        return min(wait_s, context.settings.leader_wait_s)  # a node cut off from the quorum learns of no new leader
+        # This node is cut off from the quorum, so it would not learn of a new leader however long it waited.
+        return min(wait_s, context.settings.leader_wait_s)
     if write is not None and now is not None and now != last_leader:
         return wait_s
     if write is not None and not context.is_draining and _others_may_lead(context.node.image, topic, partition):
@@ -118,14 +133,17 @@ def _current_leader(target: Target, write: WriteKind | None) -> Leader:
 
 
 def _leader_for(target: Target, image: Image, topic: Topic, write: WriteKind | None) -> Broker | None:
-    """Return the leader by the image; for a write None or another broker if this node may have lost its leadership."""
+    """Return the broker to which the request should go, or None. For a read, this is the leader in the image.
+
+    If the image names this node but the node may have been replaced, a write gets the likely successor instead.
+    """
     if write is None:
         return image.leader_of(topic, target.partition)
     return target.context.node.presumed_leader(image, topic, target.partition)
 
 
 def _others_may_lead(image: Image, topic: Topic, partition: int) -> bool:
-    """Return whether another broker in service could be elected."""
+    """Return whether the partition has a replica besides its leader that is in service and could be elected."""
     state = image.partition(topic.topic_id, partition)
     if state is None:
         return False
@@ -138,9 +156,10 @@ def _others_may_lead(image: Image, topic: Topic, partition: int) -> bool:
 
 @contextlib.asynccontextmanager
 async def while_it_leads(target: Target, leader: Broker, *, longer_s: float) -> AsyncIterator[None]:
-    """Bound the wait for a leader's answer: raises TimeoutError `longer_s` after the broker has lost its leadership.
+    """Interrupt the block with TimeoutError `longer_s` after `leader` has stopped leading the partition.
 
-    A broker that was paused or cut off with a request would otherwise delay it until its own timeout.
+    The block waits for that broker's answer. Without this limit, a broker that was paused or cut off after it got the
+    request would delay the request until the request's own timeout.
     """
     loop = asyncio.get_running_loop()
     leads = (leader.broker_id, leader.epoch)
@@ -167,6 +186,7 @@ async def _try(
     remotely: Callable[[Broker], Awaitable[T]],
     write: WriteKind | None,
 ) -> T:
+    """Make one attempt at the current leader. Every failure is raised as ApiError, with an outcome for a write."""
     context, named, partition, may_forward = target
     node = context.node
     image = node.image
@@ -188,7 +208,7 @@ async def _try(
             )
         return await remotely(leader)
     except RefusedError as refused:
-        # The local replicas may be a moment behind the image.
+        # The image has this partition, but the node's replicas may be a moment behind the image, so a retry helps.
         is_stale = refused.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         error = stale_route_error(refused.message) if is_stale else from_refusal(refused)
     except OutcomeUnknownError as unknown:
@@ -199,7 +219,9 @@ async def _try(
     try:
         raise _with_not_written(error, write) from None
     finally:
-        del error  # with its traceback it would be a cycle, which keeps the records until the next collection
+        # The error's traceback refers to this frame. The cycle would keep the records in memory until the next garbage
+        # collection.
+        del error
 
 
 def stale_route_error(message: str) -> StaleRouteError:

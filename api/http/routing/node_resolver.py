@@ -1,4 +1,4 @@
-"""Let aiohttp find other nodes through the resolver that all connections between nodes share."""
+"""Lets aiohttp resolve the names of other nodes with the resolver that all connections between nodes share."""
 
 import socket
 
@@ -8,7 +8,10 @@ from kraft.sockets.host_names import addresses_of
 
 
 class NodeResolver(AbstractResolver):
-    """Use it without aiohttp's own cache, which would keep an outdated address."""
+    """A resolver for aiohttp that looks up host names with `kraft.sockets.host_names`.
+
+    Switch off aiohttp's own DNS cache when you use it, because that cache would keep outdated addresses.
+    """
 
     async def resolve(
         self,
@@ -29,4 +32,4 @@ class NodeResolver(AbstractResolver):
         ]
 
     async def close(self) -> None:
-        """Nothing to release: the look-ups belong to the process."""
+        """Do nothing, because the look-ups belong to the whole process and not to this resolver."""

@@ -1,6 +1,7 @@
-"""Questions to other brokers, for what each knows only of itself.
+"""Asks the other brokers over HTTP for facts that each broker knows only about itself.
 
-One that is down must not fail or delay an answer about all: it has `ANSWER_S`, and its part is missing then.
+A broker that is down must not fail or delay an answer about all brokers. So each broker has `ANSWER_S` to answer, and
+otherwise its part is left out.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ ANSWER_S: Final = 1.0
 
 
 def check_receiver(request: web.Request, broker: Broker) -> None:
-    """Refuse a question that another node sent to this one instead of `broker`."""
+    """Raise StaleRouteError if another node has forwarded this request for `broker`, and this node is not `broker`."""
     here = context_of(request).node.broker_id
     if is_forwarded(request) and broker.broker_id != here:
         raise StaleRouteError(503, RETRIABLE, f"this is broker {here}, not {broker.broker_id}")
@@ -43,7 +44,10 @@ async def ask(
     *,
     timeout_s: float = ANSWER_S,
 ) -> T:
-    """Return the broker's answer; `path` is relative to the cluster's resource. Raises ApiError."""
+    """Send a GET request to `broker` and return its decoded JSON answer. Raises ApiError if that fails.
+
+    `path` is relative to the cluster's URL.
+    """
     answer = await context.forwarder.get(broker, path, query=query, timeout_s=timeout_s)
     try:
         return decoder.decode(answer.body)
@@ -54,7 +58,10 @@ async def ask(
 async def ask_others(
     request: web.Request, path: str, decoder: msgspec.json.Decoder[T], query: dict[str, str] | None = None
 ) -> list[T]:
-    """Return the answers of all other brokers in service; none if another node asks, as it asks each one itself."""
+    """Send a GET request to all other brokers in service, and return the answers of those that answer.
+
+    Return an empty list if another node has forwarded `request`, because that node asks every broker itself.
+    """
     context = context_of(request)
     if is_forwarded(request):
         return []
@@ -65,7 +72,10 @@ async def ask_others(
 async def read_each(
     context: Context, read: Callable[[Broker], Awaitable[T]], *, with_this_one: bool = True
 ) -> list[tuple[Broker, T | None]]:
-    """Return what `read` returns for each broker, by id; None if it is out of service or does not answer."""
+    """Call `read` for all brokers at the same time, and return (broker, result) pairs in the order of their ids.
+
+    The result is None for another broker that is out of service, and for a broker for which `read` raises ApiError.
+    """
     here = context.node.broker_id
 
     async def read_or_none(broker: Broker) -> T | None:

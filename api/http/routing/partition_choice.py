@@ -1,8 +1,8 @@
-"""Choose partitions for records: by key, or one partition for all records of a request without keys.
+"""Chooses the partitions of records: by their keys, or one partition for all of a request's records without keys.
 
-Records without keys stay together, because a batch costs as much as a single record; the next request takes the next
-partition that has a leader (Kafka's sticky partitioner, KIP-480). Small requests that arrive together count as one
-(`writes/joined_writes.py`). Keys map to the same partitions as in Kafka's clients.
+Records without keys stay together, because a batch costs as much as a single record. The next request gets the next
+partition that has a leader, as with Kafka's sticky partitioner (KIP-480). Small requests that arrive together count as
+one request (`writes/joined_writes.py`). A key maps to the same partition as in Kafka's clients.
 """
 
 from __future__ import annotations
@@ -23,14 +23,15 @@ TOPICS_MAX: Final = 10_000
 class PartitionChoice:
     def __init__(self) -> None:
         self._turns: dict[str, int] = {}
-        """By the name of the topic, whose hash is quicker than that of its id."""
+        """The partition that was last chosen for each topic. The key is the name, which hashes faster than the id."""
 
     def next_partition(self, image: Image, topic: Topic) -> int:
-        """Return the next partition that has a leader; any partition if none has."""
+        """Return the topic's next partition that has a leader, round robin. Return any partition if none has one."""
         count = len(topic.partitions)
         first = self._turns.get(topic.name, -1) + 1
         if len(self._turns) >= TOPICS_MAX:
-            self._turns.clear()  # drops deleted topics; the others merely start again at partition 0
+            # This drops the entries of deleted topics. The other topics merely start again at partition 0.
+            self._turns.clear()
         for turn in range(first, first + count):
             if image.leader_of(topic, turn % count) is not None:
                 self._turns[topic.name] = turn % count
@@ -40,7 +41,11 @@ class PartitionChoice:
     def assign(
         self, image: Image, topic: Topic, records: Sequence[RecordFields], named: Sequence[int | None]
     ) -> list[int]:
-        """Return a partition for each record. Explicit partitions are kept, and checked before the append."""
+        """Return the partition of each record.
+
+        `named` has the partition that the client named for each record, or None. A named partition is returned
+        unchecked, so the caller must check that it exists.
+        """
         keys = [
             key for (key, _, _, _), wanted in zip(records, named, strict=True) if wanted is None and key is not None
         ]
@@ -64,7 +69,7 @@ def are_unkeyed(records: Sequence[RecordFields]) -> bool:
 
 
 def indexes_by_partition(assigned: list[int]) -> dict[int, list[int]]:
-    """Return the indexes of each partition's records, in their order."""
+    """Group the indexes of the records by partition, in their order. `assigned` has each record's partition."""
     groups: dict[int, list[int]] = {partition: [] for partition in dict.fromkeys(assigned)}
     for index, partition in enumerate(assigned):
         groups[partition].append(index)

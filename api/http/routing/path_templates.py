@@ -1,4 +1,4 @@
-"""The beginnings of paths that many routes share, and what each part in braces stands for."""
+"""The path prefixes that many routes share, and the description of each path parameter, such as `{topic}`."""
 
 from typing import Final, NamedTuple
 
@@ -11,6 +11,8 @@ INSTANCE: Final = "/consumers/{group}/instances/{instance}"
 
 
 class PathPart(NamedTuple):
+    """The description and the example of one path parameter, for the OpenAPI document."""
+
     about: str
     example: str | int
     is_text: bool = True

@@ -1,7 +1,8 @@
-"""Find the topic, partition and leader for a path.
+"""Finds the topic, the partition and the leader that a request's path names.
 
-Refuses other cluster ids, invalid names, and unknown topics and partitions, each with its own code. Answers name the
-leader (`X-Leader-Id`, `X-Leader-Url`); with `?redirect=1` the client is redirected to it.
+The id of another cluster, an invalid name, an unknown topic and an unknown partition are each refused with their own
+error code. Answers name the leader in `X-Leader-Id` and `X-Leader-Url`. With `?redirect=1` the client is redirected to
+the leader.
 """
 
 from __future__ import annotations
@@ -45,6 +46,7 @@ ABOUT_LEADER: Final = {
 
 
 def check_cluster(context: Context, request: web.Request) -> None:
+    """Raise ApiError (404) if the path names another cluster. The id `-` stands for this cluster."""
     cluster_id = request.match_info.get("cluster_id", "-")
     if cluster_id not in ("-", context.node.cluster_id):
         raise ApiError(
@@ -55,9 +57,10 @@ def check_cluster(context: Context, request: web.Request) -> None:
 
 
 def path_text(request: web.Request, name: str) -> str:
-    """Return the part of the path that the route calls `name`; decodes invalid UTF-8 as Kafka does.
+    """Return the decoded value of the path parameter `name`. Invalid UTF-8 is replaced as Kafka replaces it.
 
-    The router keeps such escapes in its text, where `%25FF` and `%FF` look the same.
+    A value with a percent sign is decoded again from the raw path. aiohttp's router leaves invalid escapes as they are,
+    so that `%25FF` and `%FF` look the same in its text.
     """
     text: str = request.match_info[name]
     resource = request.match_info.route.resource
@@ -68,7 +71,11 @@ def path_text(request: web.Request, name: str) -> str:
 
 
 async def find_topic(context: Context, request: web.Request) -> Topic:
-    """Return the topic in the path; waits a moment for one that another node has just created."""
+    """Return the topic that the request's path names. Raises ApiError (404) if there is no such topic.
+
+    An unknown topic is waited for briefly, because another node may have just created it. Raises StaleRouteError if the
+    node that forwarded the request knows the topic under another id (S17).
+    """
     check_cluster(context, request)
     name = request.match_info["topic"]
     topic = context.node.image.topic(name) or await topic_by_name_soon(context, name)
@@ -79,7 +86,10 @@ async def find_topic(context: Context, request: web.Request) -> Topic:
 
 
 async def topic_by_name_soon(context: Context, name: str) -> Topic:
-    """As `find_topic`, for a name in the body."""
+    """Return the topic with this name. Raises ApiError (404) if it does not appear within a short wait.
+
+    The wait is for a topic that another node has just created.
+    """
     topic = context.node.image.topic(name)
     give_up = 0.0
     while topic is None:
@@ -134,7 +144,10 @@ def is_forwarded(request: web.Request) -> bool:
 
 
 def redirect_to_leader(context: Context, request: web.Request, topic: Topic, partition: int) -> None:
-    """Raise a redirect (307) if another node leads; the location keeps path and query except `redirect`."""
+    """Redirect the client to the partition's leader, by raising ApiError (307), if another node leads.
+
+    The new location has the same path and query, without the parameter `redirect`.
+    """
     leader = context.node.image.leader_of(topic, partition)
     if leader is None or leader.broker_id == context.node.broker_id:
         return

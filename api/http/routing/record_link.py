@@ -1,7 +1,8 @@
-"""When records go to another node over the record link, and when as an HTTP request (`forwarding.py`).
+"""Decides whether records go to another node over the record link, or in an HTTP request (`forwarding.py`).
 
-HTTP remains for nodes of earlier releases, for a link that cannot be opened, and for a client whom the leader's ACLs
-judge otherwise than this node's: there the leader waits for newer metadata, or refuses and writes the audit log.
+HTTP is used for nodes of earlier releases, if the link can't be opened, and if the leader's ACLs refuse a client that
+this node's ACLs allow. In that last case, the leader's HTTP API waits for newer metadata, or refuses the request and
+writes the audit log.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _NO_CLIENT: Final = Identity(ANONYMOUS, "")
 
 
 class RelayedError(Struct, frozen=True, array_like=True, tag=1):
-    """The leader's error for a read, which the node that forwarded it raises as its own."""
+    """A leader's ApiError for a fetch, as it is sent over the record link. The forwarding node raises it again."""
 
     status: int
     error_code: int
@@ -34,7 +35,8 @@ class RelayedError(Struct, frozen=True, array_like=True, tag=1):
 
     @staticmethod
     def of(error: ApiError) -> RelayedError:
-        is_stale_route = isinstance(error, StaleRouteError) or error.status == 404  # the topic was deleted meanwhile
+        # A 404 means that the topic was deleted after the forwarding node had looked it up.
+        is_stale_route = isinstance(error, StaleRouteError) or error.status == 404
         return RelayedError(error.status, error.error_code, error.message, error.details, is_stale_route)
 
     def as_error(self) -> ApiError:
@@ -48,12 +50,12 @@ def current_client() -> Identity:
 
 
 def may_use_link(context: Context) -> bool:
-    """Return False if the link would carry in plain text what HTTP encrypts."""
+    """Return whether records may use the record link. They may not if HTTP has TLS but the link has none."""
     return context.settings.scheme == "http" or context.node.replication_tls is not None
 
 
 def needs_http(refused: RefusedError) -> bool:
-    """Return whether a call that was refused so must be sent again as an HTTP request."""
+    """Return whether a call on the record link that got this refusal must be sent again as an HTTP request."""
     return isinstance(refused, NoLinkError) or refused.code in (
         ErrorCode.TOPIC_AUTHORIZATION_FAILED,
         ErrorCode.UNSUPPORTED_VERSION,  # the leader's HTTP API has not started yet

@@ -1,4 +1,4 @@
-"""The envelope of v3 resources: kind, links and lists."""
+"""Builds the parts that all resources of the v3 API have: their metadata, their links and the lists of them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ L = TypeVar("L", bound=Listing)
 
 
 class Links:
-    """Builds the links of one answer from the host and scheme of the request."""
+    """Builds the URLs in one answer from the request's host and scheme.
+
+    Each `path` is relative to the cluster's URL.
+    """
 
     __slots__ = ("_base", "_request", "cluster_id", "clusters_url")
 
@@ -36,7 +39,10 @@ class Links:
         return Relationship(related=self._base + path)
 
     def metadata(self, path: str) -> ResourceMetadata:
-        """Return the metadata of a resource; its name follows from its path (`/topics/a/partitions/0`)."""
+        """Return the URL and the resource name of the resource at `path`.
+
+        The name is made from the path: for `/topics/a/partitions/0` it ends in `/topic=a/partition=0`.
+        """
         steps = path.strip("/").split("/") if path.strip("/") else []
         named = "".join(
             f"/{noun.removesuffix('s')}={name}" for noun, name in zip(steps[::2], steps[1::2], strict=False)
@@ -44,17 +50,17 @@ class Links:
         return ResourceMetadata(self=self._base + path, resource_name=f"crn:///kafka={self.cluster_id}{named}")
 
     def list_of(self, kind: type[L], path: str, data: Sequence[Any], *, following: str | None = None) -> L:
-        """Build a list, or one page of it; `following` is the path of the next page."""
+        """Build a list resource, or one page of it. `following` is the path of the next page, if there is one."""
         metadata = ListMetadata(self=self._base + path, next=None if following is None else self._base + following)
         return kind(metadata=metadata, data=list(data))
 
     async def reply(
         self, kind: type[Listing], path: str, data: Iterable[Any], *, following: str | None = None
     ) -> web.StreamResponse:
-        """Answer with a list that grows with the cluster; `data` is a generator, as `list_reply` takes it."""
+        """Answer with a list resource that may be long. `data` is encoded in steps, and must not raise."""
         return await list_reply(self._request, self.list_of(kind, path, (), following=following), data)
 
 
 def next_path(path: str, request: web.Request, after: str) -> str:
-    """Return the path of the page that begins after this entry, with the same filters."""
+    """Return the path and query of the next page, which begins after the entry `after` and has the same filters."""
     return f"{path}?{urlencode({**request.query, 'after': after}, quote_via=quote, safe='/')}"

@@ -1,7 +1,7 @@
-"""`Route`, the one declaration of a route, and how the application finds it for a request.
+"""Defines `Route`, the single declaration of a route, and lets the application find the `Route` of a request.
 
-The application, the checks of queries and bodies, access rights, the OpenAPI document and the manual's tables are all
-made from it.
+The application's router, the checks of queries and bodies, the access rights, the OpenAPI document and the manual's
+tables are all made from these declarations.
 """
 
 from __future__ import annotations
@@ -21,60 +21,69 @@ if TYPE_CHECKING:
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 Content: TypeAlias = Any
-"""The type of a body in JSON, or a mapping from media types to types.
+"""Describes a body: either the type of a JSON body, or a mapping from media types to types.
 
-`bytes` is anything, and `A | B` is one of several structs. Of lines and events, it is the type of each."""
+`bytes` stands for any content, and `A | B` for one of several structs. For a stream of lines or events, the type is
+that of each line or event.
+"""
 READING_METHODS: Final = ("GET", "HEAD")
 
 
 def by_media_type(content: Content | None) -> Mapping[str, Any]:
-    """Return the type for each media type; none if there is no body."""
+    """Return a `Content` as a mapping from media types to types. The mapping is empty if there is no body."""
     if content is None:
         return {}
     return content if isinstance(content, Mapping) else {JSON: content}
 
 
 class Route(NamedTuple):
+    """The declaration of one route: its method, path and handler, the rights that it needs, and its documentation."""
+
     method: str
     path: str
     handler: Handler
     needs: Needs
-    """What the client must be allowed to do."""
+    """The rights that a client must have to use the route."""
     name: str | None
-    """The operation's name in the OpenAPI document: Confluent's where its REST API has the route. None: the document
-    leaves it out, since it is for browsers."""
+    """The operation's name in the OpenAPI document. It is Confluent's name if Confluent's REST API has the route.
+
+    It is None for a route that is only for browsers, which the document leaves out.
+    """
     summary: str
-    """What it does, in a line that begins with a verb."""
+    """One line that says what the route does, beginning with a verb."""
     answers: Mapping[int, Content | None]
-    """The answers that are no errors, by status; None has no body."""
+    """The body of each successful answer, by HTTP status. None stands for an answer without a body."""
     about: str = ""
-    """What a client has to know besides: limits, units, when to use something else. Markdown."""
+    """Further documentation in Markdown, such as limits, units, and when to use another route instead."""
     query: type[Query] | None = None
-    """The query parameters; without it the route takes none."""
+    """The struct that declares the route's query parameters, or None if the route takes none."""
     headers: Mapping[str, str] = {}
-    """Request headers that mean something here, with what they mean."""
+    """The request headers that the route reads, each with its description."""
     answer_headers: Mapping[str, str] = {}
-    """Headers that a successful answer may have for the client's program, with what they mean."""
+    """The headers of a successful answer that a client's program may want to read, each with its description."""
     body: Content | None = None
     body_is_optional: bool = False
     example: Any = None
-    """A JSON body that works, with the names in `path_templates.PATH_PARTS`; of a route without one, its query."""
+    """An example of a valid JSON body, or of the query if the route takes no JSON body.
+
+    It uses the example names in `path_templates.PATH_PARTS`.
+    """
     errors: Mapping[int, str] = {}
-    """Errors that a client of this route should expect, with their cause. Those of all routes are left out."""
+    """The cause of each error that a client should expect, by HTTP status. Errors common to all routes are left out."""
     path_values: Mapping[str, str | int] = {}
-    """Examples for parts of the path, where those in `PATH_PARTS` do not fit."""
+    """Example values of path parameters, for the parameters whose example in `PATH_PARTS` does not fit this route."""
     quota: QuotaKey | None = None
-    """What the route uses up of the client's quotas."""
+    """The client's quota that requests to this route count against, if any."""
     changes_state: bool = False
-    """Whether a GET changes something, as other methods do."""
+    """Whether the route changes something although its method is GET, so that it is treated as a write."""
     is_stream: bool = False
-    """Whether the answer goes on without an end: the handler itself ends it when the client's rights end."""
+    """Whether the answer is an endless stream. Its handler must itself end the stream when the client's rights end."""
     is_repeatable: bool = False
-    """Whether a POST or a DELETE does no harm if it is sent again after a lost answer."""
+    """Whether this POST or DELETE does no harm if a client sends it again after a lost answer."""
 
     @property
     def may_be_repeated(self) -> bool:
-        """Whether a client may send the request again by itself. That holds for all reads and every PUT."""
+        """Whether a client may retry the request automatically: it is a read, a PUT, or declared `is_repeatable`."""
         return self.is_repeatable or not self.is_write or self.method == "PUT"
 
     @property
@@ -87,7 +96,10 @@ class Route(NamedTuple):
 
     @property
     def is_open(self) -> bool:
-        """Whether the answer reveals nothing about the cluster, so that a load balancer may ask under any host name."""
+        """Whether the route needs no login and no rights, because its answer reveals nothing about the cluster.
+
+        A load balancer may call such a route under any host name.
+        """
         return self.needs == NOTHING
 
 
@@ -95,11 +107,15 @@ ROUTES: Final = web.AppKey("routes", dict[web.AbstractRoute, Route])
 
 
 def new_router(app: web.Application, routes: Iterable[Route]) -> web.UrlDispatcher:
-    """Return a router for these routes, which replace those that the application had; a GET answers HEAD too."""
+    """Return a router for these routes, and make them the application's `ROUTES` in place of the previous routes.
+
+    A GET route answers HEAD too.
+    """
     router, known = web.UrlDispatcher(), app[ROUTES]
     known.clear()
     for route in routes:
-        pattern = re.sub(r"\{(\w+)\}", r"{\1:[^/]+}", route.path)  # aiohttp's own matches no name with a brace
+        # aiohttp's default pattern for a path parameter would not match a name that contains a brace.
+        pattern = re.sub(r"\{(\w+)\}", r"{\1:[^/]+}", route.path)
         resource = router.add_resource(pattern)
         for method in READING_METHODS if route.method == "GET" else (route.method,):
             known[resource.add_route(method, route.handler)] = route
@@ -107,11 +123,14 @@ def new_router(app: web.Application, routes: Iterable[Route]) -> web.UrlDispatch
 
 
 def route_of(request: web.Request) -> Route | None:
-    """Return the request's route; None if there is nothing at its path, or not by its method."""
+    """Return the request's route, or None if no route has the request's path and method."""
     route: Route | None = request.route  # type: ignore[attr-defined]  # all are of `NodeRequest`
     return route
 
 
 def routes_of(app: web.Application) -> list[Route]:
-    """Return the routes that the application has loaded: all of them if the caller's is of the last stage."""
+    """Return the routes that the application has loaded so far.
+
+    These are all routes if the caller is the handler of a route that is loaded in the last stage.
+    """
     return [route for served, route in app[ROUTES].items() if served.method == route.method]

@@ -1,8 +1,9 @@
-"""What a node answers while it has no metadata, or does not know whether its metadata is the latest.
+"""Decides what a node answers while it has no metadata, or does not know whether its metadata is the latest.
 
-A node with an empty disk has the image of a cluster without topics, users and features until the quorum has a leader.
-An answer from that image, such as "this topic does not exist", would be wrong, and clients do not retry it. So they
-get 503 instead. The Kafka listeners need nothing of the kind: they answer no request until the broker is in service.
+Until the quorum has a leader, a node with an empty disk has the image of a cluster without topics, users and features.
+An answer from that image, such as "this topic does not exist", would be wrong, and clients do not retry such an answer.
+So clients get 503 instead. The Kafka listeners need no such rule, because they answer no request until the broker is in
+service.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ ALWAYS_SERVED: Final = frozenset(
         f"{_CLUSTER}/quorum:recover",
     }
 )
-"""With these routes and the open ones, an operator finds out what is wrong and recovers the cluster."""
+"""The routes that a node serves even without metadata, in addition to the routes that need no login.
+
+An operator needs them to find out what is wrong, and to recover the cluster.
+"""
 
 
 def check_metadata(node: Node, route: Route | None) -> None:
@@ -37,14 +41,20 @@ def check_metadata(node: Node, route: Route | None) -> None:
 
 
 def doubt_absence(node: Node, route: Route | None, error: ApiError) -> ApiError:
-    """Return 503 for a 404 of a node that has not registered yet: the thing may have been created while it was down."""
+    """Replace a 404 error with a 503 if this node has not registered yet, and return any other error as it is.
+
+    Such a node's metadata may be outdated, so the missing resource may have been created while the node was down.
+    """
     if error.status == 404 and node.broker_epoch is None and route is not None and _needs_metadata(route):
         return _try_again(node, route, "does not have the latest metadata yet")
     return error
 
 
 def doubt_login(node: Node, route: Route | None, error: ApiError, *, has_password: bool) -> ApiError:
-    """Return 503 for a 401 of a node without metadata: it knows no users yet, so the password may be right."""
+    """Replace a 401 error for a password with a 503 if this node has no metadata, and return other errors as they are.
+
+    Such a node knows no users yet, so the password may be right.
+    """
     if error.status == 401 and has_password and not node.image.brokers and route is not None:
         return _try_again(node, route, "has no metadata yet, so it can't check a password")
     return error
