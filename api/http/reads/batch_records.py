@@ -1,8 +1,8 @@
-"""Take the records of one answer out of the batches of a fetch, and parse no others.
+"""Parses the records for one answer out of the batches of a fetch, and avoids parsing the other records.
 
-Refuses (422) a record with too many headers, and (500) a batch whose records cannot be decoded: it may have been
-appended unread. Both errors have `next_offset`, from which to continue. They are raised only for the first record of an
-answer; an error further on ends the answer before it.
+A record with too many headers is refused with 422. A batch whose records can't be decoded is refused with 500, which
+can happen because a batch may be appended without being decoded. Both errors have `next_offset`, where the reader can
+continue. They are raised only for the first record of an answer. At a later record, the answer just ends before it.
 """
 
 import struct
@@ -28,9 +28,11 @@ from wire.records import RUN_HEADERS_MAX, WHOLE_BYTES_MAX, TooManyHeadersError, 
 
 TimestampType: TypeAlias = Literal["CREATE_TIME", "LOG_APPEND_TIME"]
 ANSWER_WEIGHT_MAX: Final = 10_000
-"""What is converted for one answer, within a few hundredths of a second."""
+"""The most work that one answer may cost, in the units of `Allowance.left`. It takes a few hundredths of a second."""
 VALUE_BYTES_A_WEIGHT: Final = 512
+"""How many bytes of a value cost as much work as one record."""
 BATCH_WEIGHT: Final = 4
+"""The work for each batch, in addition to the work for its records."""
 RECORD_BYTES_MIN: Final = 7
 """The size of an empty record in a batch."""
 _HEADERS: Final = attrgetter("headers")
@@ -38,21 +40,21 @@ _VALUE: Final = attrgetter("value")
 CREATE_TIME: Final = "CREATE_TIME"
 LOG_APPEND_TIME: Final = "LOG_APPEND_TIME"
 SMALL_BATCH_RECORDS: Final = 16
-"""Batches with at most so many records are parsed in place, which has the least cost for each batch."""
+"""A batch with at most this many records is parsed with `parse_in_place`, which has the lowest cost per batch."""
 # base_offset batch_length attributes last_offset_delta base_timestamp record_count
 _HEADER: Final = struct.Struct(">qi9xhiq22xi")
 _HeaderFields = tuple[int, int, int, int, int, int]
 
 RecordRuns: TypeAlias = list[tuple[TimestampType, list[Record]]]
-"""Records with their timestamp type, in the order of their offsets."""
+"""Records in the order of their offsets, divided into lists that each have one timestamp type."""
 
 
 class Allowance:
-    """How much more one answer may have.
+    """Tracks how much more work and how many more bytes one answer may take.
 
-    `left` bounds the work of converting it: a record counts 1, and so do each header and each 512 bytes of a value.
-    `bytes_left` is what remains of the client's `max_bytes`. A fetch returns at least one whole batch, however large,
-    so that limit has to be applied again to single records.
+    `left` limits the work of converting the records. Each record, each header and each 512 bytes of values count 1.
+    `bytes_left` is what remains of the client's `max_bytes`. That limit must be applied again to single records,
+    because a fetch returns at least one whole batch, however large the batch is.
     """
 
     __slots__ = ("bytes_left", "left", "max_bytes")
@@ -62,9 +64,9 @@ class Allowance:
         self.bytes_left = self.max_bytes = max_bytes
 
     def take_fitting(self, records: list[Record]) -> list[Record]:
-        """Return the first records whose keys, values and headers fit `bytes_left`, and subtract their bytes.
+        """Return the first records whose keys, values and headers fit into `bytes_left`, and subtract their size.
 
-        The first record of an answer always fits, or a reader could never get past a large record.
+        The first record of an answer is taken whatever its size, because a reader could otherwise never get past it.
         """
         for index, (_, _, key, value, headers) in enumerate(records):
             size_bytes = RECORD_BYTES_MIN + len(key or b"") + len(value or b"")
@@ -83,9 +85,9 @@ def _weight(records: list[Record]) -> int:
 
 
 def records_in(batches: Batches, *, max_records: int, allowance: Allowance | None = None) -> tuple[RecordRuns, int]:
-    """Return up to `max_records` records from `start_offset` on, and the offset from which to continue.
+    """Parse up to `max_records` records from `batches.start_offset` on. Return them, and the next offset to read.
 
-    Returns fewer once the allowance is used up, which the partitions of one answer share.
+    Fewer records are returned once the `allowance` is used up. The partitions of one answer share one allowance.
     """
     runs: RecordRuns = []
     left, allowance = max_records, allowance or Allowance()
@@ -108,7 +110,11 @@ def records_in(batches: Batches, *, max_records: int, allowance: Allowance | Non
 def _take_small_batches(
     data: bytes, position: int, start: int, left: int, allowance: Allowance
 ) -> tuple[list[Record], int]:
-    """Parse the small, plain batches from `position` on that the answer takes whole; returns their records and end."""
+    """Parse the small, uncompressed batches from byte `position` on, as long as the answer can take them whole.
+
+    Return their records, and the position of the first batch that was not taken. `start` is the reader's offset, and
+    `left` is how many more records it wants. This is the fast path for logs with very few records in each batch.
+    """
     records: list[Record] = []
     unpack, last_position, weight_left = _HEADER.unpack_from, len(data) - HEADER_BYTES, allowance.left
     first_position, end_max = position, min(len(data), position + allowance.bytes_left)
@@ -144,13 +150,20 @@ def _take_small_batches(
 def _take_batch(
     batch: RecordBatch, start: int, left: int, allowance: Allowance, runs: RecordRuns
 ) -> tuple[int, int | None]:
-    """Append records from `start` on to `runs`; returns how many remain to take, and where a full answer ends."""
+    """Append up to `left` records of one batch to `runs`, from the offset `start` on.
+
+    Return how many more records the answer may take. Also return the offset at which the reader must continue if the
+    answer ends here, or None if the answer can go on with the next batch.
+    """
     following = start
-    if left == 0 or allowance.left <= 0:  # not earlier: the reader gets past the markers after its last record
+    # A full answer ends only when another batch follows. If none follows, the reader continues at the end of the
+    # fetch, which is past any transaction markers after its last record.
+    if left == 0 or allowance.left <= 0:
         return left, following
     fits_whole = not batch.attributes & CODEC_MASK and batch.size_bytes <= allowance.bytes_left
     try:
-        for run in batch.record_runs(start, left + 1):  # one more shows that the answer ends inside the batch
+        # One record more is parsed, to find out whether the answer ends inside this batch.
+        for run in batch.record_runs(start, left + 1):
             records = [record for record in run if record.offset >= start] if run and run[0].offset < start else run
             if not records:
                 continue
@@ -167,7 +180,8 @@ def _take_batch(
             if len(taken) < len(records):
                 return left, following
     except (RefusedError, TooManyHeadersError) as refused:
-        if runs:  # the next fetch starts at the damage and reports it
+        if runs:
+            # The answer keeps the records that it has. The next fetch starts at the damage and reports it.
             return left, following
         raise _unreadable_batch_error(batch, refused) from None
     allowance.left -= BATCH_WEIGHT

@@ -1,10 +1,12 @@
-"""`POST .../partitions/-/records:consume`: read many partitions in one request.
+"""`POST .../partitions/-/records:consume`: reads many partitions of a topic in one request.
 
-Reads from the offsets in the body, or from the start or end of every partition, and waits (`?timeout=`) until one has
-records. The first partition changes with each request, so that a busy one does not use up `max_poll_records` every
-time. A client's mistake (unknown partition, offset out of range) fails the request. A partition that cannot be read
-now, or whose next record does not fit `format`, has an error in its place; the request fails only if no partition could
-be read.
+The read starts at the offsets in the body, or at the start or the end of every partition. With `?timeout=` it waits
+until a partition has records. Each request begins with another partition, so that a busy partition does not use up
+`max_poll_records` every time.
+
+A client's mistake, such as an unknown partition or an offset out of range, fails the whole request. If a partition
+can't be read at the moment, or its next record does not fit `format`, the answer has an error for that partition. The
+request then fails only if no partition could be read.
 """
 
 import asyncio
@@ -40,14 +42,15 @@ CountField = Annotated[int, Meta(ge=1, le=MAX_INT32)]
 
 class ConsumeQuery(IsolationQuery):
     timeout: PollTimeoutField = 0
-    """Wait for so many ms until a partition has records."""
+    """How long to wait, in ms, until any of the partitions has records."""
     format: ReadFormat = "auto"
-    """How keys and values are written; `auto` is text if they are UTF-8, else base64.
+    """How keys and values are written in the answer. `auto` gives text for valid UTF-8, and base64 otherwise.
 
-    `schema` is the same, but what names a schema is decoded to JSON; so are records of internal topics with
-    `decoded`."""
+    `schema` is like `auto`, but decodes keys and values that were written with a schema to JSON. `decoded` is like
+    `auto`, but decodes the records of internal topics to JSON.
+    """
     max_value_bytes: ValueBytesField | None = None
-    """Return only so many bytes of each key and value; those that are longer have their `size`."""
+    """Cut each key and value to this many bytes. If one is cut, its full length is given in `size`."""
 
 
 class ConsumePosition(Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -56,33 +59,36 @@ class ConsumePosition(Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 
 class ConsumeRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """Positions by partition; without them, every partition is read from its start, its end or a time."""
+    """Where to read and how much. Without `offsets`, every partition is read from its start, its end or a time."""
 
     offsets: Annotated[list[ConsumePosition], Meta(max_length=MAX_PARTITIONS_PER_TOPIC)] | None = None
     from_beginning: bool = False
     timestamp: TimestampField | None = None
-    """Start at the first records with this time or a later one, in ms since the epoch."""
+    """Start each partition at its first record with this timestamp or a later one, in ms since the epoch."""
     max_poll_records: CountField = 500
-    """Of all partitions together."""
+    """The most records to return, for all partitions together."""
     fetch_max_bytes: CountField = 1024 * 1024
-    """Of all partitions together."""
+    """The most bytes of records to return, for all partitions together. The first record is returned in any case."""
 
 
 class ConsumedPartition(Struct, forbid_unknown_fields=True, kw_only=True):
-    """The records of a partition, or the error why it cannot be read now."""
+    """The records of one partition, or the error that says why the partition can't be read at the moment."""
 
     partition_id: int
     next_offset: int | UnsetType = UNSET
-    """Where to continue; of an error the first offset after what cannot be read, if that helps."""
+    """The offset at which to continue. With an error, it is the first offset after the unreadable records, if any."""
     high_watermark: int | UnsetType = UNSET
     last_stable_offset: int | UnsetType = UNSET
-    """The end for readers of committed records: the start of the oldest open transaction, or the high watermark."""
+    """The offset up to which readers of committed records can read.
+
+    It is the start of the oldest open transaction, or the high watermark if no transaction is open.
+    """
     log_start_offset: int | UnsetType = UNSET
     records: list[FetchedRecord] | UnsetType = UNSET
     error_code: int | UnsetType = UNSET
     message: str | UnsetType = UNSET
     cause: str | UnsetType = UNSET
-    """With error 50002 if the disk is not at fault: the batch is `too_large` to decompress, or `malformed`."""
+    """Why an intact batch can't be read (error 50002): it is `too_large` to decompress, or `malformed`."""
 
 
 class ConsumeResponse(Struct, forbid_unknown_fields=True):
@@ -106,6 +112,8 @@ async def post_consume(request: web.Request) -> web.StreamResponse:
     form = form_for(topic.name, query.format, query.max_value_bytes)
     max_bytes = min(wanted.fetch_max_bytes, context.settings.fetch_bytes_max)
     limits = ReadLimits(max_bytes, wanted.max_poll_records, query.isolation)
+    # The first pass stops fetching once it has `max_records` records. Some of these may fail to convert, and have then
+    # taken the place of other partitions' records. In that case a second pass fetches without that limit.
     for left in RecordsLeft(limits.max_records), RecordsLeft(MAX_INT32):
         with context.interruptions.interruptible(client_rights()):
             fetched = await _fetch_all(context, positions, limits, left, timeout_ms=query.timeout)
@@ -114,7 +122,8 @@ async def post_consume(request: web.Request) -> web.StreamResponse:
         taken = AnswerRecords(limits, RecordDecoder(context.node.schemas) if query.format == "schema" else None)
         listed = await _list_partitions(topic.name, fetched, form, taken)
         if taken.is_full or left.count:
-            break  # else records that cannot be converted have taken the place of those of other partitions
+            # The answer is full, or the limit has kept no partition from being read.
+            break
     answer = ConsumeResponse(context.node.cluster_id, topic.name, [listed[partition] for partition in positions])
     return body_reply(_encode(answer))
 
@@ -122,7 +131,10 @@ async def post_consume(request: web.Request) -> web.StreamResponse:
 async def _list_partitions(
     name: str, fetched: FetchResults, form: Form, taken: AnswerRecords
 ) -> dict[int, ConsumedPartition]:
-    """Make the answer's entry for each partition. Where records are cut off, `next_offset` points to the first."""
+    """Build the answer's entry for each partition. Raises the first error if all partitions have failed.
+
+    If only some of a partition's records fit into the answer, `next_offset` is the offset of the first that does not.
+    """
     listed: dict[int, ConsumedPartition] = {}
     errors: list[ApiError] = []
     for partition, batches in fetched.items():
@@ -180,7 +192,7 @@ def _positions(topic: Topic, wanted: ConsumeRequest, only: int | None) -> dict[i
 async def _fetch_all(
     context: Context, positions: dict[int, Position], limits: ReadLimits, left: RecordsLeft, *, timeout_ms: int
 ) -> FetchResults:
-    """Read all partitions. If none of them has records or an error, wait at their ends for up to the timeout."""
+    """Fetch all partitions. If none has records or an error, wait up to `timeout_ms` for new records in any of them."""
     now_s = asyncio.get_running_loop().time
     until_s = now_s() + timeout_ms / 1000
     answer_by_s = until_s + context.settings.fetch_timeout_s
@@ -193,7 +205,7 @@ async def _fetch_all(
 
 
 def _raise_client_error(found: FetchResults) -> None:
-    """Raise an error that the client must correct, in whichever partition it occurred."""
+    """Raise the first error that is the client's mistake (a status below 500), with its partition in the details."""
     for partition, outcome in found.items():
         if isinstance(outcome, ApiError) and outcome.status < 500:
             outcome.details.setdefault("partition_id", partition)

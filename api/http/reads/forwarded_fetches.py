@@ -1,4 +1,4 @@
-"""Answers the fetches that other nodes send over the record link, as this node answers those of its own clients."""
+"""Answers the fetches that other nodes forward over the record link, in the same way as the fetches of clients."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 
 async def answer_fetch(context: Context, call: FetchRecords) -> FetchedBatches | RelayedError:
+    """Fetch from a partition that this node leads, for another node. An ApiError is returned as a `RelayedError`."""
     topic = check_led_here(context.node, call.topic_id, call.partition, (call.client,), Operation.READ)
     try:
         found = await fetch_batches(context, topic, call.partition, call.wanted, may_forward=False)

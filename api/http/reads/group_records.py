@@ -1,4 +1,4 @@
-"""Records of `__consumer_offsets` as JSON, for `format=decoded`."""
+"""Converts the records of `__consumer_offsets` to JSON, for reads with `format=decoded`."""
 
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ _encode: Final = msgspec.json.Encoder().encode
 
 
 def decode_group_record(record: Record) -> Record:
-    """Return the record with a key and a value in JSON; unchanged if it is of a kind that Kraft does not know."""
+    """Return the record with its key and value converted to JSON, or unchanged if Kraft can't decode it."""
     try:
         known = read_record(record.key, record.value)
         other = read_kind_record(record.key or b"", record.value) if known is None else None
@@ -36,7 +36,10 @@ def decode_group_record(record: Record) -> Record:
 
 
 def _decode_kind(record: Record, known: KindRecord) -> Record:
-    """The fields have Kafka's names, and `type` is that of its schema."""
+    """Convert a record of one of the newer kinds of groups, such as those of KIP-848, to JSON.
+
+    The fields have Kafka's names. The key's `type` is the name of the record's schema.
+    """
     fields = msgspec.structs.asdict(known.key)
     key = {"group": fields.pop("group_id"), "type": type(known.key).__name__.removesuffix("Key"), **fields}
     return record._replace(key=_encode(key), value=None if known.value is None else _encode(known.value))
@@ -57,7 +60,8 @@ def _group(value: GroupMetadataValue) -> dict[str, Any]:
 def _member(member: MemberMetadata, *, is_consumer: bool) -> dict[str, Any]:
     subscription: Any = member.subscription
     assignment: Any = member.assignment
-    if is_consumer:  # else only the members know what the bytes mean
+    # With any other protocol type, only the group's members know what these bytes mean.
+    if is_consumer:
         try:
             subscription = decode_subscription(member.subscription).topics
             assignment = [{"topic": topic, "partition": at} for topic, at in decode_assignment(member.assignment)]
@@ -76,7 +80,11 @@ def _member(member: MemberMetadata, *, is_consumer: bool) -> dict[str, Any]:
 
 
 def _offset(committed: CommittedOffset) -> dict[str, Any]:
-    """The fields of a commit. Those that only a cut log or a mirrored topic has are left out unless they are set."""
+    """Return the fields of a committed offset for JSON.
+
+    `cut_epoch` and `is_own` are left out unless they are set, because they matter only for a log that was cut and for a
+    mirrored topic.
+    """
     fields = committed._asdict()
     if committed.cut_epoch < 0:
         del fields["cut_epoch"]

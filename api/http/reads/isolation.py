@@ -1,6 +1,6 @@
-"""What an HTTP reader sees of transactions (T1): never markers, and by default only committed records.
+"""Decides what an HTTP reader sees of transactions (T1): never their markers, and by default only committed records.
 
-The leader removes the rest, so all formats and all other nodes get plain batches.
+The leader removes everything else from a fetch, so the formats and the other nodes deal only with plain batches.
 """
 
 from typing import Final, Literal, TypeAlias
@@ -18,18 +18,22 @@ READ_UNCOMMITTED: Final = "read_uncommitted"
 
 class IsolationQuery(Query):
     isolation: Isolation = READ_COMMITTED
-    """`read_uncommitted` includes the records of open and of aborted transactions."""
+    """Which records to return. `read_uncommitted` also returns the records of open and of aborted transactions."""
 
 
 def forwarded_isolation(image: Image, isolation: Isolation) -> dict[str, str]:
-    """Return the query parameter for the leader; none while the cluster may have older nodes, which refuse it."""
+    """Return the `isolation` query parameter for a request that is forwarded to a partition's leader.
+
+    The result is empty for the default level, and while the cluster may have older nodes, which refuse the parameter.
+    """
     return {"isolation": isolation} if image.has_transactions and isolation != READ_COMMITTED else {}
 
 
 def visible_slice(fetched: Fetched, *, start_offset: int, max_bytes: int, max_records: int) -> tuple[LogSlice, bool]:
-    """Return the batches for a reader, at least one if there is one, and whether the fetch has more than it takes.
+    """Return a fetch's batches without markers and aborted records, and whether they exceed the reader's limits.
 
-    Those of transactions lose their producer, so that a client can write them to another topic.
+    The batches end at `max_bytes` or `max_records`, but the first visible batch is always included. A transactional
+    batch loses its producer's fields, so that a client can write the batch to another topic.
     """
     kept: list[bytearray | memoryview] = []
     for batch in visible_batches(fetched):

@@ -1,12 +1,13 @@
-"""Fetch record batches from the leader of a partition, on this node or another.
+"""Fetches record batches from the leader of a partition, on this node or on another node.
 
-A long poll ends early when the node drains. Every fetch is answered `fetch_timeout_s` after its own timeout at the
-latest, including all retries, whatever happens to the leader (L1). S12: the replica returns only what lies below the
-high watermark. A fetch reads on past markers and aborted records, and they do not end a long poll.
-One of records that are only in the store may take `STORE_WAIT_MS` longer.
+A fetch returns only records below the high watermark (S12). It reads on past transaction markers and aborted records,
+and these do not end a long poll. A long poll ends early when the node drains.
 
-A fetch of `max_records` reads as many offsets. Where an offset may have no visible record, it reads ever more until it
-has seen the visible record after its last one, since the reader goes on there.
+Whatever happens to the leader, a fetch is answered at most `fetch_timeout_s` after its own timeout, including all
+retries (L1). A fetch of records that are only in the store may take `STORE_WAIT_MS` longer.
+
+A fetch of `max_records` records first reads that many offsets. If some offsets may have no visible record, the fetch
+reads more and more until it has seen the visible record after its last record, because the reader continues there.
 """
 
 from __future__ import annotations
@@ -42,15 +43,15 @@ if TYPE_CHECKING:
     from metadata.image import Broker, Image, Topic
 
 ATTEMPT_S_MIN: Final = 0.25
-"""The least time for one attempt."""
+"""The shortest timeout that one attempt gets, even if the fetch's deadline is nearer."""
 SKIP_S_MAX: Final = 0.25
-"""How long after its timeout a fetch reads on through aborted records; then it returns how far it has come."""
+"""How long after its timeout a fetch may keep skipping aborted records. Then it returns the offset that it reached."""
 SKIP_BYTES: Final = 256 * 1024
-"""It reads at least so much of them at a time."""
+"""The least number of bytes that a fetch reads at a time while it skips aborted records."""
 STORE_MARGIN_S: Final = 0.2
-"""A leader stops waiting for the store so long before the fetch's deadline, so that its error arrives in time."""
+"""How long before a fetch's deadline the leader stops waiting for the store, so that its error arrives in time."""
 GROWTH: Final = 3
-"""A read with too few visible records is repeated with so many times the offsets."""
+"""The factor by which the range of offsets grows when a read is repeated because it had too few visible records."""
 EARLIEST: Final = "earliest"
 LATEST: Final = "latest"
 
@@ -78,15 +79,15 @@ class FetchQuery(NamedTuple):
     """The position (either an offset or a timestamp) and the limits of a fetch."""
 
     offset: int | str | None
-    """An offset, `earliest` or `latest`."""
+    """The offset at which to start, or `earliest` or `latest`. It may be None if `timestamp_ms` is set."""
     timestamp_ms: int | None
     max_bytes: int
-    """0: read no records, only return the offsets of the log."""
+    """The most bytes to fetch. With 0, the fetch reads no records and returns only the offsets of the log."""
     min_bytes: int
     timeout_ms: int
     isolation: Isolation
     max_records: int = MAX_INT32
-    """The read may end with the batch that completes so many visible records from the position on."""
+    """How many visible records the reader wants. The fetch may end with the batch that completes this number."""
 
     @property
     def committed_only(self) -> bool:
@@ -94,7 +95,10 @@ class FetchQuery(NamedTuple):
 
 
 class Batches(Struct, frozen=True, gc=False):
-    """Whole batches; the first may begin before `start_offset`, where the client wants to start."""
+    """The result of a fetch: whole record batches, and the offsets of the partition's log.
+
+    The first batch may begin before `start_offset`, which is the offset that the client asked for.
+    """
 
     data: bytes | memoryview
     start_offset: int
@@ -108,16 +112,16 @@ class Batches(Struct, frozen=True, gc=False):
 
     @property
     def end_offset(self) -> int:
-        """The end of what this reader can read now."""
+        """The offset up to which this reader can read at the moment, given its isolation level."""
         return self.last_stable_offset if self.committed_only else self.high_watermark
 
     @property
     def has_moved(self) -> bool:
-        """Whether the reader gets further, if only past markers or aborted records."""
+        """Whether the fetch moves the reader's offset forward, even if only past markers or aborted records."""
         return self.next_offset > self.start_offset
 
     def headers(self, context: Context, next_offset: int) -> dict[str, str]:
-        """Return the headers of an answer whose reader goes on at `next_offset`."""
+        """Return the HTTP headers that give the leader and the offsets. The reader is to continue at `next_offset`."""
         return {
             **leader_headers(context, self.leader),
             NEXT_OFFSET: str(next_offset),
@@ -131,7 +135,7 @@ class Batches(Struct, frozen=True, gc=False):
 
 
 class RecordsLeft:
-    """How many records an answer of several partitions still lacks; a fetch that starts later asks for fewer."""
+    """Counts how many more records an answer for several partitions can take, so that later fetches ask for fewer."""
 
     __slots__ = ("count",)
 
@@ -146,7 +150,7 @@ class RecordsLeft:
 
 
 class FetchedBatches(Struct, frozen=True, array_like=True, tag=0):
-    """`Batches` on the record link."""
+    """The batches and offsets of a fetch, in the form in which the leader returns them over the record link."""
 
     data: memoryview
     start_offset: int
@@ -175,7 +179,11 @@ async def fetch_batches(
     may_forward: bool,
     answer_by_s: float | None = None,
 ) -> Batches:
-    """Fetch from the leader. `answer_by_s`: a deadline on the loop's clock, by default from the fetch's timeout."""
+    """Fetch batches from the partition's leader, on this node or another. Raises ApiError if that fails.
+
+    `answer_by_s` is a deadline on the event loop's clock. By default it follows from the fetch's timeout. The fetch
+    returns fewer bytes than `wanted.max_bytes` while the node holds many answers in memory.
+    """
     max_bytes = min(wanted.max_bytes, context.in_flight.fetch_bytes_max)
     if max_bytes and (max_bytes < wanted.max_bytes or max_bytes < wanted.min_bytes):
         wanted = wanted._replace(max_bytes=max_bytes, min_bytes=min(wanted.min_bytes, max_bytes))
@@ -189,7 +197,10 @@ async def fetch_batches(
 
 
 def _fetch_plainly(context: Context, topic: Topic, partition: int, wanted: FetchQuery) -> Batches | None:
-    """The short way for the usual fetch: this node leads, the records are there, and each offset has a visible one."""
+    """Serve the usual fetch without any wait or retry, or return None if the fetch needs `_fetch_in_time`.
+
+    In the usual case this node leads, the log has records at the offset, and every offset has a visible record.
+    """
     node, offset = context.node, wanted.offset
     if not isinstance(offset, int) or wanted.timestamp_ms is not None or not wanted.max_bytes or wanted.min_bytes > 1:
         return None
@@ -210,7 +221,10 @@ def _fetch_plainly(context: Context, topic: Topic, partition: int, wanted: Fetch
 async def _fetch_in_time(
     target: Target, wanted: FetchQuery, deadline_s: float | None, failure: RefusedError | None
 ) -> Batches:
-    """Fetch with waits, retries and forwarding. `failure`: how the first attempt ended, if there was one."""
+    """Fetch from the leader within the deadline, with waits, retries and forwarding.
+
+    `failure` is the refusal that `_fetch_plainly` got, if any. It is treated as the result of the first local attempt.
+    """
     context = target.context
     now_s = asyncio.get_running_loop().time
     offset = wanted.offset if wanted.max_bytes else None
@@ -231,7 +245,9 @@ async def _fetch_in_time(
         except TimeoutError:
             raise StoreUnavailableError.of_slow_store(replica.name) from None
         except OffsetOutOfRangeError as refused:
-            if wanted.committed_only:  # a reader that goes on there must not miss a part of an open transaction
+            if wanted.committed_only:
+                # A client may continue at the error's latest offset. If that were the high watermark, the client could
+                # miss a part of an open transaction.
                 refused.latest = replica.last_stable_offset
             raise
 
@@ -240,6 +256,7 @@ async def _fetch_in_time(
         return await _fetch_remotely(target, leader, in_time(), left_s)
 
     def in_time() -> FetchQuery:
+        """Return the fetch with its timeout cut to the time that is left, so that a retry does not wait longer."""
         if not wanted.timeout_ms:
             return wanted
         left_ms = max(int((answer_by_s - grace_s - now_s()) * 1000) + 1, 0)
@@ -251,7 +268,10 @@ async def _fetch_in_time(
 def store_wait_s(
     image: Image, topic: Topic, partition: int, offset: int | str | None, timestamp_ms: int | None
 ) -> float:
-    """How long the leader may wait for the store, for a read at this position; 0 if its disk has the records."""
+    """Return how long the leader may wait for the store to serve a read at this offset or timestamp.
+
+    Return 0 if the records are on the leader's disk.
+    """
     if not image.remote.topics or not (stored := image.remote.partition(topic.topic_id, partition)).is_freed:
         return 0.0
     if timestamp_ms is not None:
@@ -277,10 +297,12 @@ async def _fetch_locally(context: Context, replica: Replica, wanted: FetchQuery,
     start = await _start_of(replica, wanted)
     if wanted.max_bytes == 0 or start >= replica.high_watermark:
         await wait_for_leader_syncs([replica], context.node.purgatory)
+        # The offset is looked up again, because the wait may have moved the end of the readable records.
         start = await _start_of(replica, wanted)
     if wanted.max_bytes == 0:
         if start > replica.log.log_end_offset:
-            await replica.confirm()  # S23: its successor may have this offset
+            # "Offset out of range" is a final answer, and a successor of this leader may have the offset (S23).
+            await replica.confirm()
         fetched = _offsets_only(replica, start)
     else:
         fetched = await _read_visible(context, replica, start, wanted)
@@ -303,16 +325,19 @@ def _as_batches(replica: Replica, fetched: Fetched, start: int, wanted: FetchQue
 
 
 async def _read_visible(context: Context, replica: Replica, offset: int, wanted: FetchQuery) -> Fetched:
+    """Read the batches that the reader may see from `offset` on, skipping markers and aborted records."""
     log, is_limited = replica.log, wanted.max_records != MAX_INT32
     max_offsets = wanted.max_records if is_limited else ALL_OFFSETS
     if is_limited and (log.producers.has_transactions or log.may_have_holes or offset < log.log_start_offset):
-        max_offsets += 2  # a marker, and the next batch
+        # The two further offsets are for a marker and for the batch after it.
+        max_offsets += 2
     now_s = asyncio.get_running_loop().time
     deadline_s = now_s() + wanted.timeout_ms / 1000
     step = wanted
     while True:
         fetched = await _read(context, replica, offset, step, max_offsets)
-        may_have_markers = log.producers.has_transactions or offset < log.log_start_offset  # the store's are unknown
+        # This log does not know whether the records in the store include markers.
+        may_have_markers = log.producers.has_transactions or offset < log.log_start_offset
         if not (fetched.slice.data and (may_have_markers or (is_limited and log.may_have_holes))):
             return fetched
         visible, has_more = visible_slice(
@@ -323,7 +348,8 @@ async def _read_visible(context: Context, replica: Replica, offset: int, wanted:
             max_offsets = min(GROWTH * read_offsets, ALL_OFFSETS)
         else:
             if not visible.data:
-                await asyncio.sleep(0)  # other requests come between
+                # Skipping aborted records can take many reads, so other requests get a turn between them.
+                await asyncio.sleep(0)
             if visible.data or context.is_draining or now_s() > deadline_s + SKIP_S_MAX:
                 return fetched._replace(slice=visible)
             offset, max_bytes = visible.next_offset, max(wanted.max_bytes, SKIP_BYTES)
@@ -331,6 +357,7 @@ async def _read_visible(context: Context, replica: Replica, offset: int, wanted:
 
 
 async def _read(context: Context, replica: Replica, offset: int, wanted: FetchQuery, max_offsets: int) -> Fetched:
+    """Read from the replica once. If it has fewer than `min_bytes`, wait for them until the timeout or a drain."""
     max_bytes, min_bytes, timeout_ms = wanted.max_bytes, wanted.min_bytes, wanted.timeout_ms
     fetch = partial(replica.fetch, offset, committed_only=wanted.committed_only)
     fetched = await fetch(max_bytes=max_bytes, max_offsets=max_offsets)
@@ -339,7 +366,8 @@ async def _read(context: Context, replica: Replica, offset: int, wanted: FetchQu
     if min_bytes == 1 or max_offsets == ALL_OFFSETS:
         waiting = fetch(max_bytes=max_bytes, max_offsets=max_offsets, min_bytes=min_bytes, timeout_ms=timeout_ms)
         return await context.poll(waiting) or fetched
-    # `min_bytes` counts what the log has, however few records the reader takes of it.
+    # `min_bytes` applies to all that the log has, however few records the reader takes. So the wait has no limit on
+    # offsets, and the records are read afterwards.
     if await context.poll(fetch(max_bytes=min(min_bytes, max_bytes), min_bytes=min_bytes, timeout_ms=timeout_ms)):
         return await fetch(max_bytes=max_bytes, max_offsets=max_offsets)
     return fetched
@@ -353,7 +381,7 @@ def _offsets_only(replica: Replica, start: int) -> Fetched:
 
 
 def forwarded_query(image: Image, wanted: FetchQuery) -> dict[str, str]:
-    """Return the query of an HTTP request to the leader, with only parameters that its release takes."""
+    """Return the query parameters that forward this fetch over HTTP, leaving out any that the leader may not know."""
     query = {
         "max_bytes": str(wanted.max_bytes),
         "min_bytes": str(wanted.min_bytes),
@@ -375,7 +403,8 @@ async def _fetch_remotely(target: Target, leader: Broker, wanted: FetchQuery, ti
             return await _fetch_over_link(target, leader, wanted, timeout_s)
         except (RefusedError, OutcomeUnknownError) as error:
             if isinstance(error, OutcomeUnknownError) or not needs_http(error):
-                raise stale_route_error(error.message) from None  # a read can be repeated after any failure
+                # It is safe to repeat a read after any failure.
+                raise stale_route_error(error.message) from None
     return await _fetch_over_http(target, leader, wanted, timeout_s)
 
 
@@ -412,7 +441,8 @@ async def _fetch_over_http(target: Target, leader: Broker, wanted: FetchQuery, t
     answer = await request
     try:
         start, following, high_watermark, earliest, end = [int(answer.headers[name]) for name in _NUMBERS]
-        stable = int(answer.headers.get(LAST_STABLE_OFFSET, high_watermark))  # a release without transactions has none
+        # A leader of a release without transactions does not send this header.
+        stable = int(answer.headers.get(LAST_STABLE_OFFSET, high_watermark))
     except (KeyError, ValueError):
         raise ApiError(503, RETRIABLE, f"the fetch answer of broker {leader.broker_id} cannot be read") from None
     return Batches(answer.body, start, following, high_watermark, earliest, end, leader, stable, wanted.committed_only)

@@ -1,7 +1,7 @@
-"""One read of many partitions, for `records:consume` and for the instances of consumer groups.
+"""Reads many partitions at once, for `records:consume` and for the consumer instances of groups.
 
-The first partition changes with each read, so that a busy partition does not use up the limits every time. A partition
-that cannot be read has its error in place of batches, and does not delay the others.
+Each read begins with another partition, so that a busy partition does not use up the limits every time. A partition
+that can't be read has its error in the place of its batches, and does not delay the others.
 """
 
 import asyncio
@@ -20,14 +20,17 @@ from broker.steps import first_results
 from metadata.image import Topic
 
 AT_ONCE: Final = 8
-"""Partitions read at the same time. With one batch each, this bounds the memory that a read takes beyond its limit."""
+"""How many partitions are fetched at the same time.
+
+Each fetch may exceed its share of the bytes by one batch, so this bounds the memory that a read takes beyond its limit.
+"""
 
 Key = TypeVar("Key")
 _turns: Final = itertools.count()
 
 
 class Position(NamedTuple):
-    """Where a partition is read: at an offset, at `earliest` or `latest`, or else at a time."""
+    """Where to start reading one partition: at an offset, at `earliest` or `latest`, or else at `timestamp_ms`."""
 
     topic: Topic
     partition: int
@@ -52,10 +55,11 @@ async def read_available(
     lists_all: bool,
     answer_by_s: float | None = None,
 ) -> dict[Key, Batches | ApiError]:
-    """Read what the partitions have now, without waiting; returns them in the order of reading.
+    """Fetch the records that the partitions have now, without waiting. Return batches or an error for each.
 
-    Once `left` or the bytes are used up, further partitions are left out. With `lists_all` they are listed without
-    records instead, so that the client learns their offsets. `answer_by_s` is a deadline on the loop's clock.
+    The result is in the order of reading. Once `left` or the bytes are used up, the remaining partitions are left out.
+    With `lists_all` they are included without records, so that the client learns their offsets. `answer_by_s` is a
+    deadline on the event loop's clock.
     """
     results: dict[Key, Batches | ApiError] = {}
     left_bytes = limits.max_bytes
@@ -95,9 +99,9 @@ async def wait_for_any(
     min_bytes: int = 1,
     until: asyncio.Event | None = None,
 ) -> dict[Key, Batches | ApiError]:
-    """Wait until a partition has `min_bytes`, for the timeout, or until the event is set; returns what has arrived.
+    """Wait until any partition has `min_bytes`, the timeout ends, or `until` is set. Return the finished fetches.
 
-    Each fetch has the timeout from its own start, so that thousands of them do not end in the same turn of the loop.
+    Each fetch counts the timeout from its own start, so that thousands of them do not end in the same turn of the loop.
     """
     wanted = max(1, limits.max_bytes // len(positions)), min_bytes, timeout_ms, limits.isolation, limits.max_records
     fetches = (_fetch(context, at, FetchQuery(at.offset, None, *wanted), None) for at in positions.values())
@@ -120,7 +124,7 @@ async def _fetch(context: Context, at: Position, wanted: FetchQuery, answer_by_s
 
 
 class AnswerRecords:
-    """Takes the records of one answer out of the batches of its partitions, until the answer is full."""
+    """Parses and converts the records for one answer, partition by partition, until the answer's limits are reached."""
 
     def __init__(self, limits: ReadLimits, decoder: RecordDecoder | None) -> None:
         self.records_left = limits.max_records
@@ -135,9 +139,9 @@ class AnswerRecords:
     async def take(
         self, where: tuple[str, int], batches: Batches, convert: Callable[[RecordRuns], list[Any]]
     ) -> tuple[list[Any], int]:
-        """Return the converted records of a partition that still fit, and the offset from which to continue.
+        """Convert as many of a partition's records as still fit. Return them, and the next offset to read.
 
-        `where` is the topic's name and the partition. Raises ApiError if the first record cannot be converted.
+        `where` is the topic's name and the partition. Raises ApiError if the first record can't be converted.
         """
         if self.records_left == 0:
             return [], batches.start_offset

@@ -1,4 +1,7 @@
-"""`GET .../partitions/{p}/records`: read by offset or time, as JSON, NDJSON, MessagePack or batches."""
+"""`GET .../partitions/{p}/records`: reads one partition from an offset or a time.
+
+The answer is JSON, NDJSON, MessagePack or Kafka's record batches.
+"""
 
 from typing import Annotated, Final
 
@@ -33,7 +36,7 @@ from metadata.integers import MAX_INT64
 MAX_BYTES_DEFAULT: Final = 1024 * 1024
 MAX_INT32: Final = 2**31 - 1
 POLL_TIMEOUT_MS_MAX: Final = 60_000
-"""The longest long poll: proxies close idle requests after about a minute."""
+"""The longest timeout of a long poll, because proxies close idle requests after about a minute."""
 
 PollTimeoutField = Annotated[int, Meta(ge=0, le=POLL_TIMEOUT_MS_MAX)]
 BytesField = Annotated[int, Meta(ge=0, le=MAX_INT32)]
@@ -45,31 +48,35 @@ _encode_lines: Final = msgspec.json.Encoder().encode_lines
 
 
 class ReadQuery(IsolationQuery):
-    """Where a fetch begins and when it ends."""
+    """The query parameters that say where a fetch starts, how long it waits and how much it returns."""
 
     offset: Annotated[str, Meta(pattern="^(earliest|latest|[0-9]{1,19})$")] | None = None
     """Start at this offset, at `earliest` (the default) or at `latest`."""
     timestamp: TimestampField | None = None
-    """Instead of an offset: start at the first record with this time or a later one, in ms since the epoch."""
+    """Start at the first record with this timestamp or a later one, in ms since the epoch, instead of at an offset."""
     timeout: PollTimeoutField = 0
-    """Wait for so many ms until there are `min_bytes`."""
+    """How long to wait, in ms, until at least `min_bytes` of records are available."""
     min_bytes: BytesField = 1
     max_bytes: BytesField = MAX_BYTES_DEFAULT
-    """End after so many bytes, but not before the first record. 0 returns only the offsets of the log."""
+    """The most bytes of records to return. The first record is returned even if it is larger.
+
+    With 0, the answer has only the offsets of the log.
+    """
     max_records: RecordsField | None = None
     redirect: bool = False
-    """Answer 307 with the leader's address if another node leads the partition."""
+    """If another node leads the partition, answer with a redirect (307) to that node instead of forwarding."""
 
 
 class RecordsQuery(ReadQuery):
     format: ReadFormat = "auto"
-    """How keys and values are written; `auto` is text if they are UTF-8, else base64.
+    """How keys and values are written in the answer. `auto` gives text for valid UTF-8, and base64 otherwise.
 
-    `schema` is the same, but what names a schema is decoded to JSON; so are records of internal topics with
-    `decoded`. An answer ends before a record that does not fit, and a fetch that starts there gets
-    422 with `next_offset`."""
+    `schema` is like `auto`, but decodes keys and values that were written with a schema to JSON. `decoded` is like
+    `auto`, but decodes the records of internal topics to JSON. An answer ends before a record that does not fit the
+    format. A fetch that starts at such a record gets 422 with `next_offset`.
+    """
     max_value_bytes: ValueBytesField | None = None
-    """Return only so many bytes of each key and value; those that are longer have their `size`."""
+    """Cut each key and value to this many bytes. If one is cut, its full length is given in `size`."""
 
 
 async def get_records(request: web.Request) -> web.StreamResponse:
@@ -95,7 +102,10 @@ async def get_records(request: web.Request) -> web.StreamResponse:
 
 
 def _check_whole_batches(request: web.Request, query: RecordsQuery) -> None:
-    """Refuse what only applies to records; another node may name `max_records`, since it cuts the batches itself."""
+    """Raise ApiError (400) if a request for whole batches has a parameter that applies only to single records.
+
+    Another node may send `max_records`, because that node takes the records out of the batches itself.
+    """
     cuts_batches = query.max_records is not None and not is_forwarded(request)
     if cuts_batches or query.max_value_bytes is not None or query.format != "auto":
         raise bad_request(
@@ -105,7 +115,7 @@ def _check_whole_batches(request: web.Request, query: RecordsQuery) -> None:
 
 
 def fetch_query_of(query: ReadQuery, settings: HttpSettings) -> FetchQuery:
-    """Return the position and the limits that the client asks for, within those of the node."""
+    """Convert a client's query parameters to a `FetchQuery`, with the bytes capped at the node's limit."""
     offset, timestamp_ms = parse_offset(query.offset), query.timestamp
     if offset is not None and timestamp_ms is not None:
         raise bad_request("offset and timestamp are both given: leave one out")

@@ -1,4 +1,4 @@
-"""How a reader wants keys and values: their `format`, and how much of them."""
+"""Chooses how keys and values are written for a reader: in which `format`, and cut to which length."""
 
 from functools import partial
 from typing import Annotated, Final, Literal, TypeAlias
@@ -24,7 +24,7 @@ from wire.record_batch import Record
 ReadFormat: TypeAlias = Literal["auto", "string", "json", "binary", "decoded", "schema"]
 ValueBytesField = Annotated[int, Meta(ge=1, le=MAX_INT32)]
 CHARACTER_BYTES_MAX: Final = 4
-"""The longest character in UTF-8."""
+"""The most bytes that one character takes in UTF-8."""
 
 
 def _decode_group_record(record: Record) -> Record:
@@ -37,7 +37,11 @@ _DECODERS: Final = {OFFSETS_TOPIC: _decode_group_record, TRANSACTIONS_TOPIC: dec
 
 
 def form_for(topic: str, name: ReadFormat, value_bytes_max: int | None) -> Form:
-    """Return how to write keys and values of this topic. `decoded` is `auto` where there is nothing to decode."""
+    """Return the function that writes this topic's keys and values in the format `name`.
+
+    The function cuts them to `value_bytes_max`, unless it decodes an internal topic. For a topic that is not such an
+    internal topic, `decoded` means the same as `auto`.
+    """
     if name == "decoded":
         if topic in _DECODERS:
             return DecodedForm(_DECODERS[topic])
@@ -60,10 +64,11 @@ def _cut(form: Form, bytes_max: int, content: bytes, offset: int) -> FetchedData
 
 
 def _whole_characters(text: bytes) -> bytes:
-    """Leave out the first bytes of a character whose last ones are cut off."""
+    """Remove an incomplete UTF-8 character from the end of `text`, so that a text which was cut stays valid."""
     for length in range(1, min(CHARACTER_BYTES_MAX, len(text) + 1)):
         byte = text[-length]
-        if byte & 0xC0 != 0x80:  # it does not continue a character
+        if byte & 0xC0 != 0x80:
+            # This is not a continuation byte, so it begins a character and says how long that character is.
             wanted = 1 if byte < 0x80 else 2 if byte < 0xE0 else 3 if byte < 0xF0 else 4
             return text if wanted <= length else text[:-length]
     return text

@@ -1,9 +1,10 @@
-"""Convert records to JSON or MessagePack.
+"""Converts records to the structs that are sent as JSON or MessagePack.
 
-The formats of keys and values are `auto` (text if the bytes are valid UTF-8, otherwise base64), `string`, `json` and
-`binary`. Refuses (422, naming topic, partition and offset) `json` for a value that is not JSON, and `string` for one
-that is not UTF-8. The error has `next_offset`, from which to continue. It is raised only for the first record of an
-answer; a record further on ends the answer before it.
+Keys and values have one of these formats: `auto`, `string`, `json` or `binary`. `auto` gives text for valid UTF-8, and
+base64 otherwise. `json` is refused for bytes that are not JSON, and `string` for bytes that are not UTF-8.
+
+The refusal is a 422 that names the topic, the partition and the offset, and has the `next_offset` at which to continue.
+It is raised only for the first record of an answer. At a later record, the answer just ends before it.
 """
 
 from collections.abc import Callable, Iterator
@@ -21,32 +22,39 @@ from wire.record_batch import Record
 SchemaDataType: TypeAlias = Literal["AVRO", "JSONSCHEMA", "PROTOBUF"]
 DataType: TypeAlias = Literal["STRING", "JSON", "BINARY", "AVRO", "JSONSCHEMA", "PROTOBUF"]
 DATA_TYPES: Final[dict[SchemaType, SchemaDataType]] = {"AVRO": "AVRO", "JSON": "JSONSCHEMA", "PROTOBUF": "PROTOBUF"}
-"""The names that records have for the registry's types."""
+"""Maps each of the registry's schema types to the `type` that a key or value has in JSON records."""
 
 
 class FramedBytes(bytes):
-    """A key or value that names a schema: its JSON, or with an `error` the stored bytes."""
+    """A key or value that was written with a schema, after `RecordDecoder` has tried to decode it.
+
+    The bytes are the decoded JSON. If decoding has failed, they are the stored bytes, and `error` says why.
+    """
 
     data_type: SchemaDataType | None = None
     schema_id: int | None = None
     error: str | None = None
 
 
-# None of these can be part of a reference cycle, so the garbage collector can skip them: there are thousands.
+# An answer has thousands of the structs below. They can't be part of a reference cycle, so `gc=False` lets the garbage
+# collector skip them.
 
 
 class FetchedData(Struct, gc=False, forbid_unknown_fields=True):
     """A key or value."""
 
     type: DataType
-    """How `data` is written: as text, as the JSON that it is, as bytes in base64, or as JSON decoded by a schema."""
+    """How `data` is written: `STRING` as text, `JSON` as JSON, and `BINARY` as base64.
+
+    With one of the other types, `data` is the JSON that a schema of that type has decoded.
+    """
     data: Any
     size: int | UnsetType = UNSET
-    """Its length in bytes, if `data` is only the beginning (`max_value_bytes`)."""
+    """The full length of the key or value in bytes. It is present only if `max_value_bytes` has cut `data`."""
     schema_id: int | UnsetType = UNSET
-    """With `format=schema`: the id that it names."""
+    """With `format=schema`: the id of the schema with which the key or value was written."""
     error: str | UnsetType = UNSET
-    """With `format=schema`: why it is not decoded, although it names a schema."""
+    """With `format=schema`: why the key or value could not be decoded, although it was written with a schema."""
 
 
 class FetchedHeader(Struct, gc=False, forbid_unknown_fields=True):
@@ -60,9 +68,9 @@ class FetchedRecord(Struct, gc=False, forbid_unknown_fields=True):
     partition_id: int
     offset: int
     timestamp: int
-    """Milliseconds since the epoch."""
+    """The record's time, in milliseconds since the epoch."""
     timestamp_type: TimestampType
-    """Whose time it is: the producer's, or the leader's."""
+    """Who set the timestamp: the producer (`CREATE_TIME`) or the partition's leader (`LOG_APPEND_TIME`)."""
     headers: list[FetchedHeader]
     key: FetchedData | None
     value: FetchedData | None
@@ -74,7 +82,7 @@ class PackedFetchedRecord(Struct, gc=False, forbid_unknown_fields=True):
     partition_id: int
     offset: int
     timestamp: int
-    """Milliseconds since the epoch."""
+    """The record's time, in milliseconds since the epoch."""
     timestamp_type: TimestampType
     headers: list[FetchedHeader]
     key: bytes | None
@@ -82,7 +90,7 @@ class PackedFetchedRecord(Struct, gc=False, forbid_unknown_fields=True):
 
 
 class JsonFetchedRecordV2(Struct, gc=False, forbid_unknown_fields=True):
-    """A record of v2 whose key and value are the JSON that they hold."""
+    """A record of the v2 API whose key and value are returned as JSON."""
 
     topic: str
     key: Any
@@ -92,7 +100,7 @@ class JsonFetchedRecordV2(Struct, gc=False, forbid_unknown_fields=True):
 
 
 class BinaryFetchedRecordV2(Struct, gc=False, forbid_unknown_fields=True):
-    """A record of v2 whose key and value are bytes in base64."""
+    """A record of the v2 API whose key and value are returned as bytes in base64."""
 
     topic: str
     key: bytes | None
@@ -107,11 +115,14 @@ FetchedRecordV2: TypeAlias = JsonFetchedRecordV2 | BinaryFetchedRecordV2
 class FetchedRecords(Struct, gc=False, forbid_unknown_fields=True):
     records: list[FetchedRecord]
     next_offset: int
-    """Where to continue."""
+    """The offset at which to continue reading."""
     high_watermark: int
-    """The end of what all in-sync replicas have."""
+    """The offset below which all in-sync replicas have the records."""
     last_stable_offset: int
-    """The end for readers of committed records: the start of the oldest open transaction, or the high watermark."""
+    """The offset up to which readers of committed records can read.
+
+    It is the start of the oldest open transaction, or the high watermark if no transaction is open.
+    """
     log_start_offset: int
 
 
@@ -124,6 +135,7 @@ class PackedFetchedRecords(Struct, gc=False, forbid_unknown_fields=True):
 
 
 Form: TypeAlias = Callable[[bytes, int], FetchedData]
+"""A function that writes one key or value in a format. It takes the bytes, and the record's offset for errors."""
 Output = TypeVar("Output")
 _raw_decoder: Final = msgspec.json.Decoder(Raw)
 
@@ -147,7 +159,10 @@ def as_string(content: bytes, offset: int) -> FetchedData:
 
 
 def as_json(content: bytes, offset: int) -> FetchedData:
-    """Return the content as JSON. Line breaks become spaces, since they would end a line of NDJSON or an event."""
+    """Return a key or value as embedded JSON. Raises FormatMismatchError if it is not JSON.
+
+    Line breaks become spaces, because they would end a line of NDJSON or a server-sent event.
+    """
     json = json_text(content, offset, fix="format=auto or format=binary")
     if b"\n" in content or b"\r" in content:
         json = Raw(bytes(json).replace(b"\n", b" ").replace(b"\r", b" "))
@@ -155,7 +170,7 @@ def as_json(content: bytes, offset: int) -> FetchedData:
 
 
 def as_schema(content: bytes, offset: int) -> FetchedData:
-    """For records that have been through a `RecordDecoder`."""
+    """Write a key or value that has passed through a `RecordDecoder`: as decoded JSON, or else as with `auto`."""
     if not isinstance(content, FramedBytes):
         return as_auto(content, offset)
     found = (
@@ -172,7 +187,11 @@ def with_schema_of(content: FramedBytes, found: FetchedData) -> FetchedData:
 
 @dataclass(frozen=True, slots=True)
 class DecodedForm:
-    """The form of an internal topic: `decode` changes a record into JSON, and leaves those of unknown kinds."""
+    """The `Form` for reading an internal topic with `format=decoded`.
+
+    `decode` first converts a record's key and value to JSON, and leaves a record of an unknown kind unchanged. The form
+    then writes JSON objects as JSON, and anything else as with `auto`.
+    """
 
     decode: Callable[[Record], Record]
 
@@ -181,9 +200,13 @@ class DecodedForm:
 
 
 def json_text(content: bytes, offset: int, *, fix: str) -> Raw:
-    """Return the bytes as a part of a JSON document; raises NotOfFormError if they are not JSON."""
+    """Return the bytes in a form that can be embedded in a JSON answer.
+
+    Raises FormatMismatchError unless they are JSON. `fix` names a format that would work, for the error's message.
+    """
     try:
         if not content.isascii():
+            # The result is not used. This checks the UTF-8, which the decoder of `Raw` does not do.
             content.decode()
         return _raw_decoder.decode(content)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -191,7 +214,10 @@ def json_text(content: bytes, offset: int, *, fix: str) -> Raw:
 
 
 class FormatMismatchError(Exception):
-    """The record at `offset` does not fit the requested format; `fix` names one that does."""
+    """The record at `offset` does not fit the requested format.
+
+    `form` says what the record should have been, and `fix` names a format with which it can be read.
+    """
 
     def __init__(self, offset: int, form: str, fix: str) -> None:
         super().__init__(offset, form, fix)
@@ -201,10 +227,10 @@ class FormatMismatchError(Exception):
 def convert_records(
     runs: RecordRuns, next_offset: int, where: tuple[str, int], convert: Callable[[RecordRuns], list[Output]]
 ) -> tuple[list[Output], int]:
-    """Convert the records with `convert`; also returns the offset from which to continue.
+    """Convert the records with `convert`. Return them, and the offset at which the reader continues.
 
-    Ends before the first record that does not fit the format; raises 422 if that is the first of all. `where`: topic
-    and partition.
+    The result ends before the first record that does not fit the format. Raises ApiError (422) if that is the very
+    first record. `where` is the topic's name and the partition, for the error's message.
     """
     try:
         return convert(runs), next_offset
@@ -240,11 +266,13 @@ def _headers(record: Record) -> list[FetchedHeader]:
 
 
 def records_v3(runs: RecordRuns, partition: int, form: Form) -> list[FetchedRecord]:
+    """Convert records to the structs of the v3 API, with their keys and values written by `form`."""
     if form is as_auto or form is as_string:
         try:
             return _records_as_text(runs, partition)
         except UnicodeDecodeError:
-            pass  # the form decides for each key and value
+            # Some key or value is not text, so `form` decides for each of them below.
+            pass
     elif isinstance(form, DecodedForm):
         runs = [(kind, [form.decode(record) for record in records]) for kind, records in runs]
     return [
@@ -263,7 +291,10 @@ def records_v3(runs: RecordRuns, partition: int, form: Form) -> list[FetchedReco
 
 
 def _records_as_text(runs: RecordRuns, partition: int) -> list[FetchedRecord]:
-    """The usual case, without a call for each key and value."""
+    """Convert records whose keys and values are all UTF-8, and raise UnicodeDecodeError otherwise.
+
+    This is the fast path of `records_v3`, because it calls no `Form` for each key and value.
+    """
     return [
         FetchedRecord(
             partition,
@@ -311,7 +342,11 @@ def records_v2(runs: RecordRuns, topic: str, partition: int, *, as_base64: bool)
 
 
 def decoded_records_v2(runs: RecordRuns, topic: str, partition: int) -> list[FetchedRecordV2]:
-    """For records that have been through a `RecordDecoder`. A key without a schema is text, if it can be."""
+    """Convert records that have passed through a `RecordDecoder` to the structs of the v2 API.
+
+    A key without a schema is returned as text if it is UTF-8. Any other key or value that was not decoded raises
+    FormatMismatchError.
+    """
     return [
         JsonFetchedRecordV2(
             topic,

@@ -1,7 +1,8 @@
-"""Replaces the keys and values that name a schema by their JSON, which the node's worker process makes.
+"""Decodes keys and values that were written with a schema to JSON, in the node's worker process.
 
-A key or value that cannot be decoded stays as it is, with the reason. A client learns nothing about a schema that it
-may not read. If the registry cannot be asked, the read fails: it would otherwise show other records the next time.
+A key or value that can't be decoded keeps its bytes, and gets the reason. A client learns nothing about a schema that
+it may not read. If the registry can't be asked, the whole read fails, because the same records would otherwise look
+different the next time.
 """
 
 from collections.abc import AsyncGenerator, Sequence
@@ -23,14 +24,14 @@ from wire.records import Record
 
 RECORDS_AT_ONCE: Final = 500
 DECODED_BYTES_MAX: Final = 4 * 1024 * 1024
-"""An answer ends after so much JSON, since a few bytes of a payload can become many."""
+"""How much decoded JSON one answer may have. It needs its own limit, because a small payload can expand a lot."""
 
 _Place = tuple[int, bool]
-"""The index of a record, and whether its key is meant."""
+"""Identifies a key or value in a list of records: the record's index, and True for the key or False for the value."""
 
 
 class RecordDecoder:
-    """Of one request. Its methods raise ApiError."""
+    """Decodes the records of one request with their schemas. Its methods raise ApiError if the registry fails."""
 
     def __init__(self, client: SchemaClient, *, is_v2: bool = False) -> None:
         self._client = client
@@ -42,7 +43,7 @@ class RecordDecoder:
         return self._left_bytes <= 0
 
     async def decode_first(self, topic: str, runs: RecordRuns, next_offset: int) -> tuple[RecordRuns, int]:
-        """Decode as many records as the answer takes; also returns the offset from which to continue."""
+        """Decode the first records, until `DECODED_BYTES_MAX` is used up. Return them, and the next offset to read."""
         decoded: RecordRuns = []
         for timestamp_type, records in runs:
             done: list[Record] = []
@@ -54,7 +55,10 @@ class RecordDecoder:
         return decoded, next_offset
 
     async def decode_all(self, topic: str, runs: RecordRuns) -> AsyncGenerator[RecordRuns]:
-        """Yield all records, in portions of limited size."""
+        """Decode all records, and yield them in portions of limited size.
+
+        A portion counts as bytes in flight only until the caller asks for the next portion.
+        """
         for timestamp_type, records in runs:
             start = 0
             while start < len(records):
@@ -65,7 +69,7 @@ class RecordDecoder:
                 request_bytes().set_answer(held_bytes)
 
     async def _decode(self, topic: str, records: list[Record]) -> list[Record]:
-        """Decode the first records, one at least."""
+        """Decode the records until the byte limit is used up, and return those that are done: at least the first."""
         payloads: dict[SchemaKey, dict[_Place, bytes]] = {}
         for index, (_, _, key, value, headers) in enumerate(records):
             for content, is_key in ((key, True), (value, False)):
@@ -77,6 +81,7 @@ class RecordDecoder:
             raise from_refusal(refused) from None
         except OutcomeUnknownError as unknown:
             raise from_unknown_outcome(unknown) from None
+        # The records are decoded schema by schema, so the result ends at the first record that is not complete.
         left = (index for some in payloads.values() for index, is_key in some if (index, is_key) not in results)
         return [
             Record(offset, time_ms, results.get((index, True), key), results.get((index, False), value), headers)
@@ -111,7 +116,10 @@ class RecordDecoder:
 
 
 async def decode_fetched(client: SchemaClient, fetched: Sequence[FetchedRecord]) -> None:
-    """Change records from `format=binary` to `format=schema`."""
+    """Decode, in place, the keys and values of records that were converted with `format=binary`.
+
+    Afterwards the records look as if they had been read with `format=schema`.
+    """
     records = [
         Record(
             index,

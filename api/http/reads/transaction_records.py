@@ -1,4 +1,4 @@
-"""Records of `__transaction_state` as JSON, for `format=decoded`."""
+"""Converts the records of `__transaction_state` to JSON, for reads with `format=decoded`."""
 
 from typing import Any, Final
 
@@ -14,7 +14,7 @@ _encode: Final = msgspec.json.Encoder().encode
 
 
 def decode_transaction_record(record: Record) -> Record:
-    """Return the record with a key and a value in JSON; unchanged if it is of a kind that Kraft does not know."""
+    """Return the record with its key and value converted to JSON, or unchanged if Kraft can't decode it."""
     if record.key is None:
         return record
     try:

@@ -1,1 +1,1 @@
-"""Records as an endless answer: streams, their events, and the search in them."""
+"""Streams, which send records to an HTTP client as they arrive, and searches that filter the records of a stream."""

@@ -1,8 +1,9 @@
-"""Tests a JSON document against one interpretation (a reading) of a search's expression.
+"""Tests a JSON document against one reading of a search's expression, which is one way to interpret it.
 
-A field whose name has dots matches several steps of the path. A list matches if one of its elements does, and a string
-that holds a JSON object is searched as that object. Numbers are compared by their value, with all digits. Invariant: a
-condition visits each part of a document at most once, so that its cost does not depend on the expression.
+A field whose name has dots matches several steps of the path. A list matches if one of its elements matches. A string
+that holds a JSON object is searched as that object. Numbers are compared by their exact value.
+
+Invariant: a condition visits each part of a document at most once, so that its cost does not depend on the expression.
 """
 
 import json
@@ -15,6 +16,7 @@ from typing import Final
 from api.http.streams.expressions import EQUAL, NUMBER, PRESENT, UNEQUAL, Reading
 
 NO_DOCUMENT: Final = object()
+"""Stands for text that is not JSON. None can't do that, because it is the JSON value null."""
 _ORDERS: Final[dict[str, Callable[[Decimal, Decimal], bool]]] = {
     "<": operator.lt,
     "<=": operator.le,
@@ -23,14 +25,17 @@ _ORDERS: Final[dict[str, Callable[[Decimal, Decimal], bool]]] = {
 }
 _LITERALS: Final = {"true": True, "false": False, "null": None}
 _INDEX: Final = re.compile(r"-?[0-9]{1,9}")
-# Unlike msgspec, this decoder reads all that producers in Python write: NaN, and halves of surrogate pairs.
+# Unlike msgspec, this decoder reads everything that Python producers write, including NaN and lone surrogates.
 _decode: Final = json.JSONDecoder(
     parse_float=str.encode, parse_int=str.encode, parse_constant=str.encode, strict=False
 ).decode
 
 
 def parse_document(text: str) -> object:
-    """Return the JSON with its numbers as the bytes of their text, or `NO_DOCUMENT`."""
+    """Parse JSON text, or return `NO_DOCUMENT` if it is not JSON.
+
+    Each number is returned as the bytes of its text, so that it keeps all its digits and differs from a string.
+    """
     try:
         return _decode(text)
     except (ValueError, RecursionError):
@@ -38,6 +43,8 @@ def parse_document(text: str) -> object:
 
 
 class Condition:
+    """One reading of a search's expression, prepared for testing many documents with `is_met_by`."""
+
     def __init__(self, reading: Reading, *, ignores_case: bool) -> None:
         self._steps, self._operator, value = reading
         self._fold: Callable[[str], str] = str.casefold if ignores_case else str
@@ -46,15 +53,15 @@ class Condition:
         self._text = self._fold(value)
         self._number = _number_of(value)
         self._other = _LITERALS.get(value.lower(), NO_DOCUMENT)
-        """The searched value as true, false, null, a list or an object; `NO_DOCUMENT` if it is none of these."""
+        """The searched value as a boolean, null, a list or an object, or `NO_DOCUMENT` if it is none of these."""
         if value.startswith(("[", "{")):
             self._other = parse_document(value)
         self.texts = [step for step, index in zip(self._steps, self._indexes, strict=True) if step and index is None][
             -1:
         ]
-        """Texts that occur in every document that meets the condition, for a quick test before parsing."""
+        """Texts that every matching document contains. A document that lacks one of them need not be parsed."""
         self.digits = ""
-        """Digits that occur in every such document too, perhaps with a decimal point between them."""
+        """Digits that every matching document contains in this order, perhaps with a decimal point between them."""
         if self._operator == EQUAL and self._number is not None:
             self.digits = "".join(map(str, self._number.as_tuple().digits)).strip("0")
         elif self._operator == EQUAL and self._other is NO_DOCUMENT:
@@ -79,7 +86,10 @@ class Condition:
         return value == self._other
 
     def _names_from(self, at: int) -> dict[str, int]:
-        """Return the names that lead on from this step, and the step after each."""
+        """Return the field names that match the path from step `at` on, each with the index of the step after it.
+
+        There can be several, because a name with dots, such as `a.b`, matches several steps.
+        """
         names, joined = {}, []
         for following, step in enumerate(self._steps[at:], at + 1):
             if step is None:
@@ -89,7 +99,7 @@ class Condition:
         return names
 
     def _values_in(self, document: object) -> Iterator[object]:
-        """Yield what the path leads to; of a list also the elements."""
+        """Yield every value in the document that the path leads to. For a list, also yield its elements."""
         pending, end = [(document, 0)], len(self._steps)
         while pending:
             part, at = pending.pop()
@@ -103,9 +113,11 @@ class Condition:
                 pending.append((parse_document(part), at))
 
     def _elements(self, elements: list[object], at: int) -> list[tuple[object, int]]:
+        """Return the elements of a list that the path leads into at step `at`, each with the index of its next step."""
         if at < len(self._steps):
             if (index := self._indexes[at]) is not None:
                 return [(elements[index], at + 1)] if -len(elements) <= index < len(elements) else []
+            # A wildcard step is used up by the list. A name is not, and is looked for in each element.
             at += self._steps[at] is None
         return [(element, at) for element in elements]
 
@@ -117,6 +129,6 @@ class Condition:
 
 
 def _number_of(value: object) -> Decimal | None:
-    """Return the number that a JSON number or a string holds."""
+    """Return the number that a JSON number or a string holds, or None if the value is no number."""
     text = value.decode() if isinstance(value, bytes) else value
     return Decimal(text) if isinstance(text, str) and NUMBER.fullmatch(text) else None

@@ -1,8 +1,11 @@
-"""The formats of a stream: Server-Sent Events and lines of JSON.
+"""The two formats of a stream: Server-Sent Events, and lines of JSON.
 
-Server-Sent Events: a record is an event without a name, so that `onmessage` gets it; other events have one. Each has
-the offsets after it as its `id`, which browsers send back as `Last-Event-ID`; an event of an id alone only sets that.
-Lines: a record as in a fetch; other events are objects with `event` and `id`. An empty line keeps the connection open.
+In Server-Sent Events a record is an event without a name, so that a browser's `onmessage` gets it. All other events
+have a name. The `id` of an event is the stream's offsets after that event, and a browser sends it back as
+`Last-Event-ID`. An event that has nothing but an id only updates that position.
+
+In lines of JSON a record looks as in a fetch, and every other event is an object with `event` and `id`. An empty line
+keeps the connection open.
 """
 
 from __future__ import annotations
@@ -20,26 +23,29 @@ if TYPE_CHECKING:
 
 _encode: Final = msgspec.json.Encoder().encode
 RETRY_MS: Final = 1000
-"""How long a browser waits before it connects again."""
+"""How long a browser should wait before it reconnects to a stream."""
 LAST_EVENT_ID: Final = "Last-Event-ID"
 HEADERS: Final = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
-"""Of every stream, so that proxies neither keep nor delay it."""
+"""The headers of every stream, which keep proxies from caching or buffering it."""
 
 
 class StreamEvent(Answer):
-    """What a stream says besides records, as the document declares it."""
+    """An event of a stream that is not a record: its start, a gap, the progress of a search, or its end."""
 
     event: Literal["start", "gap", "progress", "end"] | UnsetType = UNSET
-    """In lines. A `gap` is a partition that is not read now or goes on at another offset."""
+    """The kind of event, in a stream of JSON lines.
+
+    A `gap` means that a partition can't be read at the moment, or that it continues at another offset.
+    """
     id: str | UnsetType = UNSET
-    """In lines: the next offset of each partition."""
+    """The next offset of each partition, in a stream of JSON lines."""
     reason: Literal["finished", "node stops", "try again", "error"] | UnsetType = UNSET
-    """Why the stream ends."""
+    """Why the stream ends. Only an `end` event has this field."""
     error_code: int | UnsetType = UNSET
     message: str | UnsetType = UNSET
     partition_id: int | UnsetType = UNSET
     next_offset: int | UnsetType | None = UNSET
-    """Where the partition goes on; null while it cannot be read."""
+    """The offset at which the partition continues after a gap, or null while the partition can't be read."""
     offset: int | UnsetType = UNSET
     earliest_offset: int | UnsetType = UNSET
     latest_offset: int | UnsetType = UNSET
@@ -48,10 +54,16 @@ class StreamEvent(Answer):
 
 
 class EventFormat(Protocol):
+    """Encodes the records and the other events of a stream. A `position` is the text of the stream's offsets."""
+
     def begin(self, position: str) -> bytes: ...
     def heartbeat(self, position: str, /) -> bytes: ...
     def records(self, records: list[FetchedRecord], around: tuple[str, str], /) -> bytes:
-        """`around`: the text of the position before and after the offset of the records' partition."""
+        """Encode records of one partition.
+
+        `around` is the text of the stream's position before and after that partition's offset, so that each record can
+        get the whole position as its id.
+        """
 
     def event(self, name: str, content: dict[str, Any], position: str) -> bytes: ...
 
@@ -91,5 +103,8 @@ FORMATS: Final[dict[str, EventFormat]] = {EVENT_STREAM: ServerSentEvents(), NDJS
 
 
 def try_again_event(error: dict[str, Any], position: str, *, retry_ms: int) -> bytes:
-    """Return a whole stream of Server-Sent Events, after which a browser asks for `position` again."""
+    """Return a complete stream of Server-Sent Events that only reports a temporary error and ends.
+
+    A browser reconnects after `retry_ms`, and then asks for `position` again.
+    """
     return b"retry: %d\n%b" % (retry_ms, ServerSentEvents().event("end", {"reason": "try again", **error}, position))

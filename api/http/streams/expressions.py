@@ -1,8 +1,9 @@
-"""Parse the expression of a search for a field or a header: a path, an operator and a value, as in `items[0].sku: A1`.
+"""Parses the expression of a search for a field or a header: a path, an operator and a value, as in `items[0].sku: A1`.
 
-People type it as they know it from JSON, jq or JSONPath. Where a colon may belong to a name, or quotes and spaces to
-the value, the expression has several readings, and a record matches if one of them does. Refuses (400) the further
-syntax of other query languages, since a search for it as plain text would silently find nothing.
+People type expressions as they know them from JSON, jq or JSONPath. An expression can be ambiguous, because a colon may
+belong to a name, and quotes or spaces may belong to the value. It then has several readings, and a record matches if
+any reading does. Further syntax of other query languages is refused with 400, because a search for it as plain text
+would silently find nothing.
 """
 
 import json
@@ -15,7 +16,7 @@ from api.http.protocol.errors import ApiError, bad_request
 PATH_CHARACTERS_MAX: Final = 500
 STEPS_MAX: Final = 32
 READINGS_MAX: Final = 3
-"""So many of the first colons are tried as the operator."""
+"""How many of an expression's first colons are each tried as its operator."""
 
 EQUAL: Final = "="
 UNEQUAL: Final = "!="
@@ -38,19 +39,25 @@ _PATTERN: Final = re.compile(r"^\*|\*$|[0-9]\.\.[0-9]|^[\[{]\S++ TO ")
 
 
 class Reading(NamedTuple):
+    """One way to interpret an expression: a path, an operator and the value to compare with."""
+
     steps: tuple[str | None, ...]
-    """Names and indexes; None is any element."""
+    """The field names and list indexes of the path. None is a wildcard, which matches any field or element."""
     operator: str
-    """`EQUAL`, `UNEQUAL`, `PRESENT`, or one of `<`, `<=`, `>` and `>=` with a number."""
+    """The comparison: `EQUAL`, `UNEQUAL` or `PRESENT`, or one of `<`, `<=`, `>` and `>=` if the value is a number."""
     value: str
 
 
 class _NotUnderstoodError(Exception):
-    """The argument says why."""
+    """An expression can't be parsed. The exception's argument is the reason, which is shown to the client."""
 
 
 def parse_expression(expression: str, *, parameter: str, example: str, may_be_name: bool = False) -> list[Reading]:
-    """Return the readings. `may_be_name`: a path alone asks whether it is present."""
+    """Return all readings of an expression. Raises ApiError (400) if it has none.
+
+    The error's message names `parameter` and shows `example`. With `may_be_name`, a path without an operator is
+    accepted too, and tests whether the field is present.
+    """
     operators = (found for found in _OPERATOR.finditer(expression, 0, PATH_CHARACTERS_MAX) if found[1])
     readings: list[Reading] = []
     try:
@@ -67,7 +74,8 @@ def parse_expression(expression: str, *, parameter: str, example: str, may_be_na
         raise _refusal(parameter, f"no operator follows within {PATH_CHARACTERS_MAX} characters", example)
     path, colon, value = expression.partition(":")
     if colon and path.count(".") < STEPS_MAX:
-        readings.append(Reading(tuple(path.split(".")), EQUAL, value))  # every character as it stands
+        # The last reading takes every character literally, including quotes and spaces.
+        readings.append(Reading(tuple(path.split(".")), EQUAL, value))
     return list(dict.fromkeys(readings))
 
 
@@ -76,7 +84,8 @@ def _refusal(parameter: str, reason: str, example: str) -> ApiError:
 
 
 def _reading(path: str, operator: str, value: str) -> Reading:
-    steps, value = _steps(path), value.strip().removesuffix(",")  # as in a line of JSON
+    # A line that was copied from formatted JSON may end with a comma.
+    steps, value = _steps(path), value.strip().removesuffix(",")
     if operator == ":" and (compared := _COMPARISON.fullmatch(value)):
         operator, value = compared.groups()
     if operator in ("=>", "=<", "=~"):

@@ -1,7 +1,8 @@
-"""The next offset of each partition of a stream, and its text: `12,0,7` is the id of an event, and resumes after it.
+"""The position of a stream, which is the next offset of each of its partitions, and the text of that position.
 
-The text has the offsets in the order of the partitions. `earliest` or `latest` stands for an offset of a partition that
-could not be asked yet.
+The text lists the offsets in the order of the partitions, as in `12,0,7`. It is the id of an event, with which a client
+can resume after that event. `earliest` or `latest` stands for the offset of a partition whose leader has not answered
+yet.
 """
 
 from __future__ import annotations
@@ -20,12 +21,15 @@ if TYPE_CHECKING:
     from metadata.image import Topic
 
 PARTITIONS_MAX: Final = 500
-"""Browsers send the text back in a header, and a header has at most 8 KiB."""
+"""The most partitions of one stream. Browsers send the position back in a header, which has at most 8 KiB."""
 
 AT_ONCE: Final = 64
-"""Partitions whose leaders are asked at the same time."""
+"""For how many partitions the leaders are asked at the same time."""
 ANSWER_S: Final = 2.0
-"""How long all leaders together have, so that those that are down delay a stream but do not prevent it."""
+"""How long a new stream waits for the offsets from all leaders together.
+
+A leader that is down delays the stream by this time, but does not keep it from starting.
+"""
 
 Offsets = dict[int, int | str]
 
@@ -35,7 +39,7 @@ def text_of(offsets: Offsets) -> str:
 
 
 def text_around(offsets: Offsets, partition: int) -> tuple[str, str]:
-    """Return what stands before and after the offset of one partition."""
+    """Return the two parts of the position's text that come before and after the offset of `partition`."""
     before, after, here = "", "", False
     for at, offset in offsets.items():
         if at == partition:
@@ -48,7 +52,11 @@ def text_around(offsets: Offsets, partition: int) -> tuple[str, str]:
 
 
 def parse_offsets(text: str, partitions: list[int], *, name: str, may_lack: bool) -> Offsets:
-    """Parse `text`, which `name` gave. `may_lack`: partitions without an offset are newer, and start at `earliest`."""
+    """Parse the text of a position, as in `12,0,7`. A single `earliest` or `latest` applies to all partitions.
+
+    `name` is the parameter or header that had the text, for the error (400). With `may_lack`, the text may have too few
+    offsets. The remaining partitions are then taken to be new, and start at `earliest`.
+    """
     parts = text.split(",")
     if len(parts) == 1 and parts[0] in (EARLIEST, LATEST):
         return dict.fromkeys(partitions, parts[0])
@@ -70,10 +78,11 @@ async def find_offsets(
     timestamp_ms: int | None,
     is_resumed: bool,
 ) -> Offsets:
-    """Return the offsets as numbers, where the leaders answer; the others are asked again later.
+    """Ask the leaders for the numeric offsets at which a stream starts, or for the offsets at `timestamp_ms`.
 
-    Raises an error that the client must correct, and the first one if no partition answers. `is_resumed`: offsets that
-    are gone are no mistake of the client.
+    If a leader does not answer, its partition keeps the given value, and the stream asks again later. Raises ApiError
+    for a client's mistake, if no partition answers, and for any failure of a look-up by timestamp. With `is_resumed`,
+    an offset that is out of range is not the client's mistake, and raises nothing.
     """
     found: Offsets = {}
     errors: list[ApiError] = []

@@ -1,7 +1,9 @@
-"""Reads the partitions of one stream in turns, from their leaders, and goes on after failures.
+"""Reads the partitions of one stream in turn from their leaders, and continues after failures.
 
-A partition without more records is watched (`tails.py`), one that cannot be read now is tried again, and a range that
-is gone is left out: the stream gets a `Gap` for it. Invariant: holds the records of one read at a time.
+A partition without more records is watched (`tails.py`), and a partition that can't be read at the moment is retried.
+Records that are gone are skipped, and the stream gets a `Gap` for them.
+
+Invariant: the reader holds the records of only one read at a time.
 """
 
 from __future__ import annotations
@@ -35,12 +37,14 @@ FAILURES_SHOWN: Final = 3
 
 
 class Piece(NamedTuple):
+    """The batches that one read has returned for a partition."""
+
     partition: int
     batches: Batches
 
 
 class Gap(NamedTuple):
-    """A partition that is not read now (`next_offset` is None), or that goes on at another offset."""
+    """A partition can't be read at the moment (`next_offset` is None), or it continues at another offset."""
 
     partition: int
     next_offset: int | None
@@ -48,11 +52,13 @@ class Gap(NamedTuple):
 
 
 class StreamReader:
+    """Reads the records for one stream. With `grows`, it also reads the partitions that are added to the topic."""
+
     def __init__(
         self, context: Context, tails: Tails, topic: Topic, offsets: Offsets, *, isolation: Isolation, grows: bool
     ) -> None:
         self.offsets = offsets
-        """Where to read on; the stream sets them after it has sent the records."""
+        """The next offset to read in each partition. The stream advances it after it has sent the records."""
         self.end_offsets: dict[int, int] = {}
         self._context = context
         self._tails = tails
@@ -60,14 +66,17 @@ class StreamReader:
         self._isolation: Isolation = isolation
         self._grows = grows
         self._unread = dict.fromkeys(offsets)
-        """The partitions that may have records; the first is read next."""
+        """The partitions that may have unread records, as an ordered set. The first partition is read next."""
         self._watched: dict[int, tuple[Tail, Callable[[], None]]] = {}
         self._retries: dict[int, asyncio.TimerHandle] = {}
         self._failures: dict[int, int] = {}
         self._changed = asyncio.Event()
 
     async def read(self, max_bytes: int, max_records: int = MAX_INT32) -> Piece | Gap | None:
-        """Return what comes next; None if there is nothing now. Raises errors that end the stream."""
+        """Return the next batches or gap of any partition, or None if there is nothing to read at the moment.
+
+        Raises ApiError for a failure that ends the stream.
+        """
         self._follow_topic()
         while self._unread:
             at = next(iter(self._unread))
@@ -88,13 +97,17 @@ class StreamReader:
         return None
 
     async def wait(self) -> None:
-        """Wait until a partition may have records."""
+        """Wait until some partition may have records to read."""
         if not self._unread:
             self._changed.clear()
             await self._changed.wait()
 
     def on_error(self, at: int, error: ApiError) -> Gap | None:
-        """Plan how to go on after a failed read; raises the error if that is not possible."""
+        """Handle a failed read of partition `at`, and return the `Gap` to report to the client, if there is one.
+
+        A temporary error is retried after a pause. Records that are gone or unreadable are skipped. Any other error is
+        raised, which ends the stream.
+        """
         if error.status in PASSING_STATUSES:
             self._unread.pop(at, None)
             failures = self._failures[at] = self._failures.get(at, 0) + 1
@@ -114,7 +127,7 @@ class StreamReader:
 
     @property
     def is_unsettled(self) -> bool:
-        """Whether a partition that failed a moment ago may soon be read."""
+        """Whether a partition has just failed and is being retried, without a gap having been reported for it yet."""
         return any(failures < FAILURES_SHOWN for failures in self._failures.values())
 
     def close(self) -> None:
@@ -124,7 +137,10 @@ class StreamReader:
             retry.cancel()
 
     def _follow_topic(self) -> None:
-        """Add new partitions; raises 404 if the topic was deleted, also if there is another one of its name."""
+        """Start reading partitions that were added to the topic, if this stream follows the whole topic.
+
+        Raises ApiError (404) if the topic was deleted, even if a new topic has the same name.
+        """
         topic = self._context.node.image.topics.get(self._topic.topic_id)
         if topic is None:
             raise topic_not_found(self._topic.name)

@@ -1,8 +1,8 @@
-"""Keep a browser's `EventSource` alive while the node cannot serve it.
+"""Keeps a browser's `EventSource` alive while the node can't serve it.
 
-A browser connects again after a stream or its connection has ended, but gives up for good at any status other than 200
-(WHATWG HTML, "Server-sent events"). So a request that names `text/event-stream` gets a temporary error as a stream that
-ends at once. Other clients get the status.
+A browser reconnects after a stream or its connection has ended, but gives up for good at any status other than 200
+(WHATWG HTML, "Server-sent events"). So a request that accepts `text/event-stream` gets a temporary error as a stream
+that ends at once. Other clients get the error's status.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ _POSITION: Final = re.compile(r"[0-9a-z,]*")
 
 
 def try_again_reply(request: web.Request, error: ApiError) -> web.Response | None:
-    """Return the stream that stands for this error; None if the error is to be answered as it is."""
+    """Return a 200 answer that reports a temporary error to an `EventSource`, so that the browser reconnects.
+
+    Return None for any other error or request, which then gets the usual error answer.
+    """
     route = route_of(request)
     is_event_source = request.method == "GET" and request.headers.get("Accept", "").lower().startswith(EVENT_STREAM)
     if error.status not in PASSING_STATUSES or route is None or not route.is_stream or not is_event_source:

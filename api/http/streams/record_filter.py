@@ -1,6 +1,7 @@
-"""What a search looks for: a text, a key, a field of a JSON value, a header. All that is given must match.
+"""Decides which records match a search for a text, a key, a field of a JSON value or a header.
 
-Invariant: `may_match` is true for the bytes of every batch that has a record for which `matches` is.
+A record must meet all criteria that are given. Invariant: if `matches` is true for a record, then `may_match` is true
+for the bytes of that record's batch.
 """
 
 from __future__ import annotations
@@ -20,18 +21,24 @@ if TYPE_CHECKING:
     from wire.records import Record
 
 SCHEMA_ID_BYTES: Final = 5
-"""Serializers for a schema registry write a byte 0 and an id of four bytes before a key or value."""
+"""The length of the prefix that registry serializers write before a key or value: a zero byte and a 4-byte id."""
 
 
 class SearchQuery(IsolationQuery):
     contains: bytes | None = None
-    """Only records with this text in key, value or headers, however JSON has escaped it."""
+    """Return only records that have this text in their key, value or headers, even if JSON has escaped it."""
     key: bytes | None = None
-    """Only records with this key, also if it is a JSON string."""
+    """Return only records with this key. A key that is stored as a JSON string, in quotes, matches too."""
     json: str | None = None
-    """Only records whose JSON value meets this condition, as in `customer.name:Ann`, `items[0].sku:A1`, `total>200`."""
+    """Return only records whose JSON value meets this condition.
+
+    Examples are `customer.name:Ann`, `items[0].sku:A1` and `total>200`.
+    """
     header: str | None = None
-    """Only records with a header that meets this condition, as in `trace:abc123`, `retries>3`, or `trace` for any."""
+    """Return only records with a header that meets this condition, such as `trace:abc123` or `retries>3`.
+
+    A name alone, such as `trace`, matches every record that has this header.
+    """
     ignore_case: bool = False
     """Search without regard to upper and lower case."""
 
@@ -41,12 +48,16 @@ class SearchQuery(IsolationQuery):
 
 
 class RecordFilter:
+    """The criteria of one search. `may_match` rules out batches quickly, and `matches` tests a single record."""
+
     def __init__(
         self, query: SearchQuery, decode: Callable[[Record], Record] | None = None, *, is_stored: bool = True
     ) -> None:
-        """Raises 400 for a search that is not understood. `decode`: how the records are shown, if not as stored.
+        """Parse the search's criteria. Raises ApiError (400) if they are not understood.
 
-        `is_stored`: False if `matches` gets records that are decoded already.
+        `decode` converts a record to the form in which the client sees it, and a record matches in either form. Pass
+        `is_stored=False` if `matches` gets records that a schema has decoded already. In both cases `may_match` can
+        rule out nothing, because the stored bytes are not all that is searched.
         """
         self._decode = decode
         self._is_stored = is_stored and decode is None
@@ -71,7 +82,7 @@ class RecordFilter:
         self._key = None if query.key is None else fold(query.key)
 
     def may_match(self, stored: bytes | memoryview) -> bool:
-        """Whether these bytes of uncompressed records may hold a match."""
+        """Return False if it is certain that no record in these uncompressed bytes matches, without parsing them."""
         if not self._is_stored:
             return True
         spellings = self._spellings.of(bytes(stored))
@@ -93,6 +104,7 @@ class RecordFilter:
         )
 
     def _may_be_met(self, condition: Condition, spellings: list[bytes]) -> bool:
+        """Return False if the bytes lack a text or the digits that every match of the condition must contain."""
         if not all(_has(spellings, text) for text in self._texts[condition]):
             return False
         digits = condition.digits.encode()

@@ -1,9 +1,11 @@
-"""The work of searches: find the records that a `RecordFilter` wants, without parsing all others.
+"""Finds the records that match a `RecordFilter` without parsing all others, and keeps searches from slowing the node.
 
-The stored bytes of uncompressed batches hold keys and values as they are, so one search through many batches decides
-whether any needs a look. Compressed batches are decompressed first, large ones in a thread. Of a node's searches,
-`AT_ONCE` work at a time, in turns of one slice. Each pauses after its slice. While the node has requests to answer,
-slices are smaller and pauses longer. Work on single batches and records is divided further, by its time.
+Uncompressed batches hold keys and values as they are. So one scan of the bytes of many batches shows whether any batch
+needs to be parsed. Compressed batches are decompressed first, and large batches in a thread.
+
+At most `AT_ONCE` of a node's searches work at a time. In each turn a search scans one slice of the log, and then
+pauses. While the node has other requests to answer, the slices are smaller and the pauses longer. Work on single
+batches and records is interrupted by further pauses, according to the time that it takes.
 """
 
 from __future__ import annotations
@@ -33,45 +35,53 @@ AT_ONCE: Final = 2
 SLICE_BYTES: Final = 384 * 1024
 PAUSE_S: Final = 0.001
 BUSY_SLICE_BYTES: Final = 64 * 1024
-"""A request that arrives during a slice waits for its end."""
+"""The size of a slice on a busy node. It is small because a request that arrives during a slice waits for its end."""
 BUSY_PAUSE_S: Final = 0.004
 LONGEST_PAUSE_S: Final = 0.015
 BUSY_SHARE: Final = 0.2
+"""The node counts as busy if work other than searches takes more than this share of the event loop's time."""
 BUSY_WINDOW_S: Final = 0.05
 """The window over which the node measures whether work other than searches keeps it busy."""
 WORK_S: Final = 0.002
-"""After so much work on single batches and records, a search pauses."""
+"""After this much CPU time on single batches and records, a search pauses. A busy node uses `BUSY_WORK_S`."""
 BUSY_WORK_S: Final = 0.00025
 WORK_PAUSE_S: Final = 0.001
 BUSY_FACTOR: Final = 6
-"""On a busy node the pause is so many times the work: to parse a large batch takes milliseconds."""
+"""On a busy node, a pause is this many times as long as the work before it, up to `LONGEST_PAUSE_S`.
+
+The pause grows with the work because parsing a single large batch can take milliseconds.
+"""
 RECORDS_AT_ONCE: Final = 20
 RECORD_BYTES_AT_ONCE: Final = 4096
 THREAD_BYTES_MIN: Final = 16 * 1024
-"""From here on decompression takes longer than the way to a thread and back."""
+"""A compressed batch above this size is scanned in a thread, because that takes longer than the switch of threads."""
 THREAD_RECORD_BYTES_MIN: Final = 64 * 1024
-"""A larger record is searched in a thread: that may take milliseconds, and a thread lets the loop run meanwhile."""
+"""Records of this size are searched in a thread, because that may take milliseconds and would block the loop."""
 HEADER_WORK_BYTES: Final = 16
-"""An empty header is as much work as so many bytes."""
+"""The work of searching an empty header, expressed as the number of bytes that cost as much."""
 # base_offset batch_length last_offset_delta record_count
 _COUNTS: Final = struct.Struct(">qi11xi30xi")
 
 
 class SearchTurns:
-    """The searches of one node. Work is measured as CPU time of the loop's thread."""
+    """Lets the searches of one node take turns and pause, so that they do not delay other requests.
+
+    Work is measured as the CPU time of the event loop's thread.
+    """
 
     def __init__(self) -> None:
         self._turns = asyncio.Semaphore(AT_ONCE)
         self._search_s = 0.0
+        """The total CPU time that searches have used."""
         self._paused_at_s = 0.0
-        """What `_search_s` was at the last pause."""
+        """The value of `_search_s` at the last pause."""
         self._is_busy = False
         self._next_slice_s = 0.0
         self._window_began_s, self._window_others_s = 0.0, 0.0
 
     @property
     def slice_bytes(self) -> int:
-        """How much a search reads for its next turn."""
+        """How many bytes a search should read for its next turn."""
         return BUSY_SLICE_BYTES if self._is_busy else SLICE_BYTES
 
     @contextmanager
@@ -84,9 +94,10 @@ class SearchTurns:
             self._search_s += thread_time() - began_s
 
     async def search(self, data: bytes | memoryview, wanted: RecordFilter) -> list[RecordBatch]:
-        """Return the batches of `data` that may hold a match, when it is this search's turn."""
+        """Wait for this search's turn, then return the batches in `data` that may have a matching record."""
         async with self._turns:
-            await asyncio.sleep(0)  # other requests come between the read and the search
+            # Other requests get a turn between the read and the scan.
+            await asyncio.sleep(0)
             found = await batches_to_parse(data, wanted, self)
             self._paused_at_s = self._search_s
             await asyncio.sleep(self._pause_s())
@@ -94,14 +105,14 @@ class SearchTurns:
             return found
 
     async def matches_in(self, batches: Batches, wanted: RecordFilter) -> tuple[RecordRuns, int]:
-        """As `records_in`, with only the records that match, when it is this search's turn."""
+        """Wait for this search's turn, then parse the batches. Return the matching records and the next offset."""
         async with self._turns:
             with self.counting():
                 runs, following = records_in(batches, max_records=MAX_INT64)
             return [(kind, await self._select(records, wanted)) for kind, records in runs], following
 
     async def select(self, runs: RecordRuns, wanted: RecordFilter) -> RecordRuns:
-        """Return the records that match, when it is this search's turn."""
+        """Wait for this search's turn, then return the records in `runs` that match."""
         async with self._turns:
             return [(kind, await self._select(records, wanted)) for kind, records in runs]
 
@@ -117,16 +128,19 @@ class SearchTurns:
         return found
 
     async def pause_if_due(self) -> None:
-        """Pause after enough work. One turn of the loop is too short: requests take several, and use threads."""
+        """Sleep for a moment if searches have done enough work since the last pause.
+
+        Yielding for one turn of the loop would not be enough, because a request takes several turns and uses threads.
+        """
         worked_s = self._search_s - self._paused_at_s
         if worked_s >= (BUSY_WORK_S if self._is_busy else WORK_S):
             self._paused_at_s = self._search_s
             await asyncio.sleep(min(BUSY_FACTOR * worked_s, LONGEST_PAUSE_S) if self._is_busy else WORK_PAUSE_S)
 
     def _pause_s(self) -> float:
-        """Return the pause after a slice.
+        """Return how long a search must pause after a slice.
 
-        On a busy node searches take turns, so that no request waits for two slices.
+        On a busy node the pauses of all searches end at different times, so that no request waits for two slices.
         """
         if not self._is_busy:
             return PAUSE_S
@@ -135,6 +149,7 @@ class SearchTurns:
         return self._next_slice_s - now_s
 
     def _note_load(self) -> None:
+        """Decide again whether the node is busy with other work, at most once in each `BUSY_WINDOW_S`."""
         now_s, others_s = asyncio.get_running_loop().time(), thread_time() - self._search_s
         if (window_s := now_s - self._window_began_s) >= BUSY_WINDOW_S:
             self._is_busy = others_s - self._window_others_s > BUSY_SHARE * window_s
@@ -145,7 +160,7 @@ SEARCH_TURNS: Final = web.AppKey("search_turns", SearchTurns)
 
 
 def _portions(records: list[Record]) -> Iterator[tuple[list[Record], int]]:
-    """Yield as many records as a search looks at without a pause, and about their bytes."""
+    """Divide the records into portions that a search tests without a pause. Yield each with its approximate size."""
     start = size_bytes = 0
     for end, (_, _, key, value, headers) in enumerate(records, 1):
         size_bytes += len(key or b"") + len(value or b"")
@@ -157,7 +172,10 @@ def _portions(records: list[Record]) -> Iterator[tuple[list[Record], int]]:
 
 
 def count_records(batches: Batches) -> int:
-    """Return how many records a read has; offsets are no measure, since compaction and transactions leave gaps."""
+    """Count the records in the batches from `start_offset` on, using only the batches' headers.
+
+    The difference of two offsets would not do, because compaction and transactions leave offsets without a record.
+    """
     data, count, position = batches.data, 0, 0
     while position < len(data):
         base_offset, length, last_delta, record_count = _COUNTS.unpack_from(data, position)
@@ -202,4 +220,5 @@ def _may_match_compressed(codec: int, data: bytes, wanted: RecordFilter) -> bool
     try:
         return wanted.may_match(decompress_stored(Compression(codec), data))
     except (RefusedError, ValueError):
-        return True  # it is damaged, which the stream reports when it parses the batch
+        # The batch is damaged. It is passed on, so that the stream reports the damage when it parses the batch.
+        return True

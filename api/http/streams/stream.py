@@ -1,9 +1,11 @@
-"""`GET .../records:stream`: the records of a topic or a partition as they come, for browsers and `curl -N`.
+"""`GET .../records:stream`: sends the records of a topic or a partition as they arrive, for browsers and `curl -N`.
 
-An error before the first byte is an HTTP error (but see `reconnection.py`); later, the last event says why the stream
-ends. A leader change does not end it. A client that reads slowly is waited for, and nothing more is read from the log
-meanwhile. Invariant: the position that an event names is the end of what has been sent, so a stream that resumes there
-lacks and repeats nothing.
+An error before the first byte is an HTTP error (but see `reconnection.py`). After the first byte, the last event says
+why the stream ends. A change of leader does not end a stream. The stream waits for a client that reads slowly, and
+reads nothing more from the log meanwhile.
+
+Invariant: the position in an event is the end of what has been sent, so a stream that resumes there neither skips nor
+repeats a record.
 """
 
 import asyncio
@@ -42,7 +44,7 @@ from metadata.integers import MAX_INT32, MAX_INT64
 HEARTBEAT_S: Final = 15.0
 PROGRESS_S: Final = 1.0
 END_S: Final = 1.0
-"""How long the last event may take, to a client that reads slowly."""
+"""How long a stream waits for a slow client to take its last event."""
 QUOTA_LOOK_S: Final = 1.0
 RECORDS_AT_ONCE: Final = 200
 FINISHED: Final = "finished"
@@ -51,19 +53,23 @@ DRAINING: Final = "node stops"
 
 class StreamQuery(SearchQuery):
     offset: Annotated[str, Meta(pattern="^(earliest|latest|[0-9]+)(,(earliest|latest|[0-9]+))*$")] | None = None
-    """Start at `latest` (the default), at `earliest`, or at one offset for each partition, as in `6,0`."""
+    """Where to start: at `latest` (the default), at `earliest`, or at one offset for each partition, as in `6,0`."""
     timestamp: TimestampField | None = None
-    """Instead of an offset: start at the first records with this time or a later one, in ms since the epoch."""
+    """Start at the first records with this timestamp or a later one, in ms since the epoch, instead of at offsets."""
     timeout: Annotated[int, Meta(ge=0)] | None = None
-    """End after so many ms without a new record; 0 ends at the end of the log. By default a stream goes on."""
-    max_records: Annotated[int, Meta(ge=1)] | None = None
-    """End after so many records."""
-    format: ReadFormat = "auto"
-    """How keys and values are written; a record that does not fit is left out, with a `gap`.
+    """End the stream after this many ms without a new record. 0 ends it at the end of the log.
 
-    With `schema` what names a schema is decoded to JSON, and a search looks at that."""
+    By default a stream does not end.
+    """
+    max_records: Annotated[int, Meta(ge=1)] | None = None
+    """End the stream after this many records."""
+    format: ReadFormat = "auto"
+    """How keys and values are written. A record that does not fit the format is skipped, with a `gap` event.
+
+    `schema` decodes keys and values that were written with a schema to JSON, and a search then tests that JSON.
+    """
     max_value_bytes: ValueBytesField | None = None
-    """Return only so many bytes of each key and value; those that are longer have their `size`."""
+    """Cut each key and value to this many bytes. If one is cut, its full length is given in `size`."""
 
 
 class StreamOptions(NamedTuple):
@@ -71,13 +77,14 @@ class StreamOptions(NamedTuple):
     form: Form
     max_records: int
     timeout_s: float | None
-    """End after so long without a new record; None: never."""
+    """The stream ends after this long without a new record, or never if this is None."""
     wanted: RecordFilter | None
+    """The filter of a search, or None if the stream sends all records."""
     decoder: RecordDecoder | None
 
 
 class _EndedError(Exception):
-    """The stream ends as it should; the argument is the reason."""
+    """Ends a stream normally. The exception's argument is the `reason` of the stream's last event."""
 
 
 async def get_stream(request: web.Request) -> web.StreamResponse:
@@ -105,7 +112,8 @@ async def get_stream(request: web.Request) -> web.StreamResponse:
         context, topic, offsets, query.isolation, timestamp_ms=timestamp_ms, is_resumed=is_resumed
     )
     answer = web.StreamResponse(headers={"Content-Type": media_type, **events.HEADERS})
-    answer.force_close()  # whatever interrupts a stream, nothing can follow it on its connection
+    # A stream can be interrupted at any point, so its connection can't be used for another request.
+    answer.force_close()
     await answer.prepare(request)
     if request.method != "HEAD":
         reader = StreamReader(context, request.app[TAILS], topic, offsets, isolation=query.isolation, grows=is_whole)
@@ -115,7 +123,10 @@ async def get_stream(request: web.Request) -> web.StreamResponse:
 
 
 def _parse_start(request: web.Request, query: StreamQuery, partitions: list[int]) -> tuple[Offsets, int | None]:
-    """Return the first offsets, or a time. The `Last-Event-ID` of a browser that reconnects overrides the query."""
+    """Return the offsets at which the stream starts, and the timestamp to start at instead, if the client gave one.
+
+    The `Last-Event-ID` header of a browser that reconnects overrides the query.
+    """
     if query.offset is not None and query.timestamp is not None:
         raise bad_request("offset and timestamp are both given: leave one out")
     if last_id := request.headers.get(LAST_EVENT_ID):
@@ -124,6 +135,8 @@ def _parse_start(request: web.Request, query: StreamQuery, partitions: list[int]
 
 
 class RecordStream:
+    """Sends one stream to its client: the records, the gaps, heartbeats and a last event."""
+
     def __init__(
         self,
         request: web.Request,
@@ -145,10 +158,13 @@ class RecordStream:
         self._left = options.max_records
         self._searched_records = 0
         self._charged_bytes = 0
-        """Bytes that a search has charged to the quota and not sent yet, so that sending them is not charged again."""
+        """The bytes of a search's current slice that were charged to the client's quota and have not been sent.
+
+        Sending uses them up first, so that the client is not charged twice for the same records.
+        """
 
     async def run(self) -> None:
-        """Send records until the stream ends, and then why."""
+        """Send records until the stream ends, and then send an `end` event with the reason."""
         try:
             with self._context.interruptions.interruptible(client_rights()):
                 await self._copy()
@@ -219,7 +235,7 @@ class RecordStream:
                 await self._send_records(at, [(timestamp_type, records[start : start + RECORDS_AT_ONCE])])
 
     async def _send_records(self, at: int, runs: RecordRuns) -> None:
-        """Send records of one batch; one that does not fit the format is left out, with an event."""
+        """Send records of one batch. A record that does not fit the format is skipped, with a `gap` event."""
         [(timestamp_type, records)] = runs
         convert = partial(records_v3, partition=at, form=self._options.form)
         while records:
@@ -253,7 +269,7 @@ class RecordStream:
             return await self._reader.read(self._quota.bound_read(turns.slice_bytes))
 
     async def _search(self, piece: Piece) -> None:
-        """Send what matches; then the position is after all that was searched."""
+        """Send the records of a piece that match the search, and move the position past all that was searched."""
         at, batches = piece
         assert self._options.wanted is not None
         held = request_bytes()
@@ -285,7 +301,7 @@ class RecordStream:
     # -- the connection ---------------------------------------------------------------------------------------------
 
     async def _wait(self) -> None:
-        """Wait for more records; keeps the connection open meanwhile."""
+        """Wait for more records, and send a heartbeat if one is due. Raises `_EndedError` at the timeout or a drain."""
         now_s, timeout_s = self._now_s(), self._options.timeout_s
         wait_s = self._sent_s + HEARTBEAT_S - now_s
         if timeout_s is not None and not self._reader.is_unsettled:
@@ -308,14 +324,15 @@ class RecordStream:
             await self._send(self._format.heartbeat(self._position))
 
     async def _send(self, data: bytes) -> None:
-        """Send data, and wait until the client has read enough of it and is within its quota.
+        """Send data, then wait until the client has read enough of it and is within its quota again.
 
-        The data is on its way in any case, also if the wait is interrupted.
+        The data is handed to the connection even if the wait is interrupted.
         """
         self._sent_s = self._now_s()
         writing = asyncio.ensure_future(self._answer.write(data))
         try:
-            await asyncio.sleep(0)  # begins to write, and lets other requests come between
+            # This starts the write, and gives other requests a turn.
+            await asyncio.sleep(0)
             if not writing.done():
                 await self._context.poll(_finish(writing))
             if writing.done():

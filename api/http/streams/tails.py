@@ -1,8 +1,8 @@
-"""Waits for more records at the end of partitions, once for all streams of a node that wait for the same.
+"""Waits for new records at the ends of partitions. All streams of a node that wait at the same offset share one wait.
 
-Invariants: a partition has one wait at an offset, however many streams watch it; at most `REMOTE_WAITS_MAX` of them use
-connections to other nodes, which writes need too; what they returned is kept for the streams in at most
-`RECENT_BYTES_MAX`.
+Invariants: there is one wait for each partition, offset and isolation level, however many streams watch it. At most
+`REMOTE_WAITS_MAX` waits use connections to other nodes, because writes need those connections too. The batches that the
+waits return are kept for the streams, up to `RECENT_BYTES_MAX` in total.
 """
 
 from __future__ import annotations
@@ -31,19 +31,22 @@ if TYPE_CHECKING:
 REMOTE_WAITS_MAX: Final = 64
 RECENT_BYTES_MAX: Final = 4 * 1024 * 1024
 ENTRY_BYTES: Final = 1024
-"""About what the objects around the records take."""
+"""The approximate memory that a kept result takes in addition to its batches."""
 PIECE_BYTES: Final = 32 * 1024
-"""A stream reads so much at a time: this bounds what a paused one holds, and how long it occupies the loop."""
+"""How much a stream reads at a time.
+
+This limits the memory of a paused stream, and the time that it blocks the loop.
+"""
 WAIT_MS: Final = 10_000
 REMOTE_WAIT_MS: Final = 3000
-"""The length of a long poll at another node. It is limited because other partitions may wait for the connection."""
+"""The timeout of a long poll at another node. It is short because other partitions may be waiting for their turn."""
 FAILED_PAUSE_S: Final = 0.2
 SHORT_WAIT_MS: Final = 100
-"""The length of that poll while all connections are in use."""
+"""The timeout of a long poll at another node while all `REMOTE_WAITS_MAX` turns are taken."""
 
 
 class Tail(NamedTuple):
-    """The place in a partition from which there are no records yet."""
+    """The offset in a partition at which streams wait for records, together with their isolation level."""
 
     topic_id: UUID
     partition: int
@@ -60,6 +63,8 @@ class _Wait:
 
 
 class Tails:
+    """The shared waits of one node's streams, and the batches that these waits have returned recently."""
+
     def __init__(self, context: Context) -> None:
         self._context = context
         self._waits: dict[Tail, _Wait] = {}
@@ -68,7 +73,7 @@ class Tails:
         self._recent_bytes = 0
 
     def watch(self, topic: Topic, tail: Tail, on_change: Callable[[], None]) -> None:
-        """Call `on_change` once, when there are records at `tail` or it cannot be read."""
+        """Call `on_change` once, as soon as there are records at `tail` or the partition can't be read there."""
         wait = self._waits.get(tail)
         if wait is None:
             wait = self._waits[tail] = _Wait()
@@ -86,11 +91,12 @@ class Tails:
             wait.task.cancel()
 
     def recent(self, tail: Tail) -> Batches | None:
-        """Return what a wait has found there a moment ago."""
+        """Return the batches that a recent wait has found at `tail`, or None if they are not kept."""
         return self._recent.get(tail)
 
     async def _wait(self, topic: Topic, tail: Tail, wait: _Wait) -> None:
-        # The node asks for all its streams, and checks the rights of each.
+        # This wait serves the streams of many clients, so it fetches with the node's own identity. Each stream checks
+        # the rights of its own client.
         REQUESTER.set(Identity(node_principal(self._context.node.broker_id), "", is_node=True))
         held = count_request_bytes(self._context.in_flight)
         try:
@@ -100,7 +106,8 @@ class Tails:
                     self._keep(tail, found)
                     break
         except ApiError:
-            # Then each stream reads for itself, and waits here again if it can.
+            # The error is not passed on. After the pause each stream reads for itself, and so gets its own error or
+            # waits here again.
             await self._context.node.leader_changes.sleep(FAILED_PAUSE_S)
         finally:
             held.release()

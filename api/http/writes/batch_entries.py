@@ -1,4 +1,4 @@
-"""One pass over the entries of `records:batch`: their records, and what their receipts say of them."""
+"""Converts the entries of `records:batch` to records in one pass, and collects the data for their receipts."""
 
 import datetime as dt
 from collections.abc import Sequence
@@ -14,17 +14,20 @@ from wire.record_batch import Header, RecordFields
 PREPARED_SIZE_MAX: Final = 4096
 
 _NULL: Final = b"null"
-# Compiled code finds a constant of its own module without a look-up.
+# These names are copied because compiled code finds a constant of its own module without a look-up.
 _UNSET: Final[object] = UNSET
 _STRING: Final[object] = StringData
 _JSON: Final[object] = JsonData
 _ENCODED: Final[object] = EncodedData
 _RECEIPTS: Final[dict[object, dict[int, bytes]]] = {StringData: {}, JsonData: {}, BinaryData: {}, EncodedData: {}}
-"""The encoded receipts of keys and values, by type and size."""
+"""A cache of the JSON that describes a key or value in a receipt, by the type of the data and by its size."""
 
 
 class DataColumn:
-    """The keys of all entries, or their values."""
+    """Converts either the keys or the values of all entries, and collects the encoded receipt of each.
+
+    `quotes_min` counts the quote characters that these keys or values need in the request's JSON.
+    """
 
     __slots__ = ("_kind", "_receipt", "_size", "quotes_min", "receipts")
 
@@ -36,7 +39,12 @@ class DataColumn:
         self._receipt = _NULL
 
     def take(self, index: int, data: Any) -> bytes | None:
-        """Return the bytes to store for the `Data` or null that the entry at `index` has."""
+        """Return the bytes to store for the key or value of entry `index`, and note its receipt.
+
+        `data` is a `Data`, an `EncodedData`, or None for JSON's null.
+        """
+        # Each name and each string needs two quotes. A null has only the name `key` or `value`. An object also has the
+        # names `type` and `data` and the type's text, which makes eight, plus the quotes of its data.
         if data is None:
             self.quotes_min += 2
             return None
@@ -58,7 +66,9 @@ class DataColumn:
             content = given
         size = 0 if content is None else len(content)
         if size != self._size or kind is not self._kind:
-            self._kind, self._size = None if kind is _ENCODED else kind, size  # that receipt also has its schema
+            # The previous receipt is reused for the same type and size, except for encoded data, whose receipt also
+            # names its schema.
+            self._kind, self._size = None if kind is _ENCODED else kind, size
             self._receipt = _RECEIPTS[kind].get(size) or _prepare_receipt(data, size)
         self.receipts[index] = self._receipt
         return content
@@ -72,12 +82,15 @@ def _prepare_receipt(data: Any, size: int) -> bytes:
 
 
 class BatchEntries:
-    """The entries of one request, as lists in their order."""
+    """The entries of one `records:batch` request, as parallel lists in the order of the request."""
 
     __slots__ = ("ids", "keys", "named_partitions", "quotes_min", "records", "timestamps_ms", "values")
 
     def __init__(self, entries: list[Any], now_ms: int) -> None:
-        """`entries` are `EntryV3`; with that type compiled code would check it for each of their fields."""
+        """Convert the `entries`, which are `EntryV3`. An entry without a timestamp gets `now_ms`.
+
+        They are declared as `Any`, because compiled code would otherwise check their type at each access to a field.
+        """
         count = len(entries)
         self.ids: list[str] = []
         self.records: list[RecordFields] = []
@@ -86,7 +99,7 @@ class BatchEntries:
         self.keys = DataColumn(count)
         self.values = DataColumn(count)
         self.quotes_min = 2 + 4 * count
-        """The number of quotes that the entries need in JSON. A body with no more than these repeats no field."""
+        """How many quote characters the entries need in JSON. A body with exactly this many repeats no field."""
         no_headers: Sequence[Header] = ()
         for index, entry in enumerate(entries):
             self.ids.append(entry.id)

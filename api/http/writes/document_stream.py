@@ -1,8 +1,8 @@
-"""Split a byte stream into JSON documents.
+"""Splits a stream of bytes into JSON documents.
 
-The scanner reads every byte once, so the cost of a large document that arrives in small pieces grows with its length.
-It ignores a byte-order mark at the start. Refuses anything but objects, which white space may separate, and documents
-that are too large or too deep.
+The scanner looks at every byte only once, so a large document that arrives in small pieces costs linear time. A
+byte-order mark at the start is ignored. The documents must be objects, which may be separated by white space. Anything
+else is refused, and so is a document that is too large or nested too deeply.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from broker.steps import Pace
 
 STEP_BYTES: Final = 8 * 1024
 DEPTH_MAX: Final = 100_000
-"""Far more than the decoder accepts; the end of a deeper document is not looked for."""
+"""The nesting depth at which the scanner refuses a document. It is far more than the JSON decoder accepts."""
 
 _OUTSIDE: Final = re.compile(rb'["{}\[\]]')
 _INSIDE: Final = re.compile(rb'["\\]')
@@ -26,7 +26,7 @@ _QUOTE, _OPEN, _BACKSLASH = ord('"'), b"{[", ord("\\")
 
 
 class DocumentStream:
-    """Collects pieces of the stream and returns complete documents."""
+    """Collects the pieces of a byte stream, and returns each JSON document as soon as it is complete."""
 
     def __init__(self, *, document_bytes_max: int) -> None:
         self._document_bytes_max = document_bytes_max
@@ -42,7 +42,11 @@ class DocumentStream:
         return len(self._buffer)
 
     def feed(self, piece: bytes) -> list[bytes]:
-        """Return the documents that `piece` completes, in order."""
+        """Add the next piece of the stream, and return the documents that it completes, in order.
+
+        Raises ApiError for invalid input. If complete documents come before that input, they are returned, and the next
+        call raises the error.
+        """
         self._raise_failure()
         self._buffer += piece
         if self._at_start:
@@ -69,7 +73,10 @@ class DocumentStream:
         return documents
 
     async def feed_in_steps(self, piece: bytes, *, count_max: int | None = None) -> list[bytes]:
-        """As `feed`, for a large piece; leaves out its rest once there are more than `count_max` documents."""
+        """Add a large piece like `feed`, but pause regularly so that other requests can run.
+
+        Once there are more than `count_max` documents, the rest of the piece is dropped.
+        """
         documents: list[bytes] = []
         pace = Pace()
         for start in range(0, len(piece), STEP_BYTES):
@@ -78,7 +85,8 @@ class DocumentStream:
             except ApiError:
                 if not documents:
                     raise
-                break  # the next call raises it again
+                # The documents before the error are returned, and the next call raises the error again.
+                break
             if count_max is not None and len(documents) > count_max:
                 break
             await pace.pause_if_due()
@@ -91,11 +99,11 @@ class DocumentStream:
             )
 
     def fail(self, error: ApiError) -> None:
-        """Make the next call raise `error`."""
+        """Make the next call of `feed` or `finish` raise `error`."""
         self._failure = error
 
     def finish(self) -> None:
-        """End the stream; raises 400 inside a document."""
+        """Mark the end of the stream. Raises ApiError if a document is incomplete or an earlier error is pending."""
         self._raise_failure()
         if _CONTENT.search(self._buffer):
             raise bad_request("the stream ends inside a JSON document: send it whole")
@@ -105,7 +113,7 @@ class DocumentStream:
             raise self._failure
 
     def _document_end(self, start: int) -> int | None:
-        """Return the end of the document that begins at or after `start`; None if it is incomplete."""
+        """Return the position after the document that begins at or after `start`, or None if it is incomplete."""
         buffer = self._buffer
         if self._depth == 0:
             content = _CONTENT.search(buffer, max(start, self._scanned))
@@ -132,7 +140,8 @@ class DocumentStream:
                     self._in_string = False
                 elif position < len(buffer):
                     position += 1
-                else:  # the escaped byte has not arrived
+                else:
+                    # The byte after this backslash has not arrived yet, so the next scan starts at the backslash again.
                     self._scanned = position - 1
                     return None
             elif byte == _QUOTE:

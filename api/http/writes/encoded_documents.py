@@ -1,4 +1,4 @@
-"""`POST T/records:encode`: encode JSON by a schema without writing it, for clients that build their own batches."""
+"""`POST T/records:encode`: encodes JSON with a schema without writing it, for clients that build their own batches."""
 
 from typing import Annotated, Final
 
@@ -18,17 +18,17 @@ DOCUMENTS_MAX: Final = 10_000
 
 class EncodeRequest(Struct, forbid_unknown_fields=True, kw_only=True):
     documents: Annotated[list[bytes], Meta(max_length=DOCUMENTS_MAX)]
-    """Each is JSON, in base64."""
+    """The JSON documents to encode, each in base64."""
     subject: str | None = None
-    """The subject whose latest schema encodes them; by default `TOPIC-value`."""
+    """The subject whose latest schema encodes the documents. The default is `TOPIC-value`."""
     schema_id: SchemaIdField | None = None
 
 
 class EncodedDocument(Answer):
     data: bytes | UnsetType = UNSET
-    """The key or value, with the schema's id before the payload."""
+    """The encoded key or value: the schema's id, followed by the payload."""
     error: str | UnsetType = UNSET
-    """Instead of `data`: the place that does not fit the schema, and why."""
+    """Why the document does not fit the schema, and at which place. It is present instead of `data`."""
 
 
 class EncodeResponse(Answer):

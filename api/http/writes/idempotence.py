@@ -1,8 +1,9 @@
-"""Idempotent produce: the headers `Producer-Id`, `Producer-Epoch` and `Producer-Seq`.
+"""Parses the headers of an idempotent produce request: `Producer-Id`, `Producer-Epoch` and `Producer-Seq`.
 
-Such a request must name one partition and fit into one batch: a sequence counts the records of one producer in one
-partition, and the log detects repeated batches, not requests. The batch carries the ids, so every replica has them
-(S13). Refuses (400) incomplete headers, values out of range, and other requests.
+Such a request must name one partition and fit into one batch. That is because a sequence counts the records of one
+producer in one partition, and because the log detects repeated batches, not repeated requests. The batch carries the
+three numbers, so every replica has them (S13). Missing headers, values out of range, and requests that are not one
+batch are refused with 400.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ ABOUT_HEADERS: Final = {
 
 
 class ProducerStamp(NamedTuple):
-    """The producer's fields in an idempotent batch; `base_sequence` is that of its first record."""
+    """The producer's fields in an idempotent batch. `base_sequence` is the sequence of the batch's first record."""
 
     producer_id: int
     producer_epoch: int
@@ -39,6 +40,7 @@ class ProducerStamp(NamedTuple):
 
 
 def producer_stamp(request: web.Request) -> ProducerStamp | None:
+    """Return the producer's fields from the request's headers, or None if the request is not idempotent."""
     headers = request.headers
     if not (PRODUCER_ID in headers or PRODUCER_EPOCH in headers or PRODUCER_SEQ in headers):
         return None
@@ -59,7 +61,10 @@ def _number(name: str, values: Sequence[str], bound: int) -> int:
 
 
 def one_named_partition(named: Sequence[int | None]) -> int:
-    """Return the partition that all records of an idempotent produce name; refuses several, or none."""
+    """Return the one partition that all records of an idempotent request name.
+
+    Raises ApiError (400) if the records name several partitions, or if any record names none.
+    """
     wanted = set(named)
     if len(wanted) != 1:
         raise bad_request(
@@ -75,6 +80,7 @@ def one_named_partition(named: Sequence[int | None]) -> int:
 
 
 def not_as_stream() -> Exception:
+    """Return the error for an idempotent request whose body has several JSON documents."""
     return bad_request(
         f"with {PRODUCER_SEQ} a request must become one batch: send one document, or many as records:batch"
     )

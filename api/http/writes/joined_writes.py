@@ -1,12 +1,13 @@
 """Joins the small writes that arrive together for one partition, so that they become one batch.
 
-A lone write waits for nothing. But keys spread the writes of a busy node over many partitions, where each would be a
-batch and a sync of its own. So while many writes with acks=all are in flight to several partitions, new ones are held
-until those are answered. Their clients' next writes then join them, and all share one round of replication.
+A lone write is not delayed. On a busy node, however, keys spread the writes over many partitions, where each write
+would be a batch and a sync of its own. So while many writes with acks=all are in flight to several partitions, new
+writes are held until those in flight are answered. The next writes of the answered clients then join the held writes,
+and all share one round of replication.
 
-Invariants: offsets follow the order of arrival (S14). Each write gets what it would get alone (S15): if the joined
-records are refused for what they contain, the writes that may be the cause are appended one by one, and the others
-together again.
+Invariants: offsets follow the order of arrival (S14). Each write gets the answer that it would get alone (S15). If the
+joined records are refused for their content, the writes that may be the cause are appended one by one, and the other
+writes are appended together again.
 """
 
 from __future__ import annotations
@@ -43,59 +44,72 @@ if TYPE_CHECKING:
     from wire.record_batch import RecordFields
 
 WRITE_BYTES_MAX: Final = 32 * 1024
-"""A larger write is a batch of its own, which costs little beside its records."""
+"""The largest write that is joined with others. For a larger write, a batch of its own adds little cost."""
 JOINED_BYTES_MAX: Final = 512 * 1024
 JOINED_RECORDS_MAX: Final = 2_000
 QUIET_TURNS: Final = 3
-"""aiohttp takes so many turns of the loop from a request's bytes to its handler. While other appends are in flight,
-batches stay open until so many have brought no write: then no request that has arrived is still on its way."""
+"""How many turns of the event loop without a new write end the collecting, while other appends are in flight.
+
+aiohttp needs this many turns to get from a request's bytes to its handler. So after them, no request that has arrived
+is still on its way.
+"""
 TURNS_MAX: Final = 12
+"""The most turns of the event loop for which writes are collected, even if new writes keep arriving."""
 BUSY_WRITES: Final = 8
-"""With fewer writes in flight, too few would be joined to be worth a hold."""
+"""How many writes must be in flight before new writes are held. With fewer, a hold would join too few writes."""
 HOLD_S_MAX: Final = 0.03
-"""Batches in flight that take longer are no longer waited for, so a stalled partition does not stall the others."""
+"""The longest time for which new writes are held, so that a stalled partition does not stall the others."""
 HELD_TIMEOUT_MS_MIN: Final = 1_000
-"""A write's `timeout` begins with its append, so a hold would be a large part of a shorter one."""
+"""The shortest `timeout` with which a write may be held.
+
+The timeout begins only with the append, so a hold would add a large part to a shorter timeout.
+"""
 
 _Key = tuple[int, int, ProduceOptions, bool]
+"""What joined writes must share: topic id, partition, options, and whether their time is near this node's clock."""
 
 
 class _Write(Struct, frozen=True):
     records: Sequence[RecordFields]
     client: Identity
     outcome: asyncio.Future[AppendedRecords | Exception | None]
-    """None: the request must append its records alone."""
+    """Gets the write's result or error. It gets None if the request must append its records alone instead."""
 
 
 class _Joined:
+    """The writes for one partition that will be appended together."""
+
     __slots__ = ("first_request", "options", "partition", "record_count", "size_bytes", "topic", "writes")
 
     def __init__(self, topic: Topic, partition: int, options: ProduceOptions) -> None:
         self.topic, self.partition, self.options = topic, partition, options
         self.first_request = copy_context()
-        """The append runs with the context variables of this request, which name its client."""
+        """The context variables of the first write's request, which name its client. The append runs with them."""
         self.writes: list[_Write] = []
         self.size_bytes = self.record_count = 0
 
 
 class JoinedWrites:
+    """Collects the small writes of one node's HTTP requests, and appends those for one partition together."""
+
     def __init__(self, context: Context) -> None:
         self._context = context
         self._open: dict[_Key, _Joined] = {}
         self._waiting: list[_Joined] = []
-        """The open batches and the full ones, in the order of their first writes."""
+        """All batches whose append has not started, whether open or full, in the order of their first writes."""
         self._has_new_write = False
         self._awaited: set[_Joined] = set()
-        """The batches with acks=all in flight, for which the open ones may be held."""
+        """The batches with acks=all that are in flight. New writes may be held until these are answered."""
         self._hold: asyncio.TimerHandle | None = None
         self._unkeyed: dict[str, int] = {}
-        """By topic: the partition where writes without keys wait."""
+        """The partition in which small writes without keys are being collected, by the name of the topic."""
         self._tasks = context.node.tasks.child()
 
     def unkeyed_partition(self, topic: Topic, options: ProduceOptions, size_bytes: int) -> int:
-        """Return the partition for records without keys, which the caller appends at once.
+        """Choose the partition for records without keys. The caller must call `append` for them at once.
 
-        A small write goes where earlier ones still wait to be appended, and any other to the next partition.
+        A small write gets the partition in which earlier writes are waiting, so that it can join them. Any other write
+        gets the topic's next partition.
         """
         if len(topic.partitions) == 1:
             return 0
@@ -110,9 +124,10 @@ class JoinedWrites:
     async def append(
         self, topic: Topic, partition: int, records: Sequence[RecordFields], options: ProduceOptions, size_bytes: int
     ) -> AppendedRecords:
-        """Append all records of a request without a producer id, or none; raises ApiError.
+        """Append the records of a request without a producer id, joined with other writes if possible.
 
-        `size_bytes` is at least the size of their keys, values and headers.
+        Either all of the records are appended or none, and a failure raises ApiError. `size_bytes` must be at least the
+        size of their keys, values and headers.
         """
         if _may_join(options, size_bytes):
             outcome = await self._join(topic, partition, records, options, size_bytes)
@@ -126,7 +141,8 @@ class JoinedWrites:
     def _join(
         self, topic: Topic, partition: int, records: Sequence[RecordFields], options: ProduceOptions, size_bytes: int
     ) -> asyncio.Future[AppendedRecords | Exception | None]:
-        # A batch with this node's time is shifted as a whole if the clock is wrong, so other times get another batch.
+        # If this node's clock is wrong, the timestamps of a batch that it has dated are corrected as a whole
+        # (`clock_skew.py`). So records with other timestamps go into another batch.
         newest_ms = records[0][3] if len(records) == 1 else max(record[3] for record in records)
         key = topic.topic_id.int, partition, options, abs(now_ms() - newest_ms) <= UNDER_WAY_MS_MAX
         joined = self._open.get(key)
@@ -145,6 +161,7 @@ class JoinedWrites:
         return outcome
 
     def _hold_or_gather(self) -> None:
+        """Hold the waiting writes if the node is busy with writes to several partitions, or else append them soon."""
         awaited = self._awaited
         if (
             sum(len(joined.writes) for joined in awaited) >= BUSY_WRITES
@@ -160,10 +177,15 @@ class JoinedWrites:
             self._hold.cancel()
             self._hold = None
             self._awaited.clear()
-            self._on_turn(1, QUIET_TURNS + 1, 0)  # the answers take a turn to leave, before their clients write again
+            # One more quiet turn is needed, because the answers take a turn to leave before their clients can write
+            # again.
+            self._on_turn(1, QUIET_TURNS + 1, 0)
 
     def _on_turn(self, turns: int, quiet_turns_wanted: int, quiet_turns: int) -> None:
-        """Start the appends of all open batches together, so that they also share the writes to other nodes."""
+        """Start the appends of all waiting batches, or wait another turn of the loop if writes are still arriving.
+
+        The appends start together, so that those for the same other node also share one write to the record link.
+        """
         quiet_turns = 0 if self._has_new_write else quiet_turns + 1
         self._has_new_write = False
         if quiet_turns < quiet_turns_wanted and turns < TURNS_MAX:
@@ -194,20 +216,22 @@ class JoinedWrites:
                 self._end_hold()
 
     async def _append(self, joined: _Joined, writes: list[_Write]) -> list[_Write]:
-        """Append the writes as one; returns those that must be tried again."""
+        """Append the writes together and give each its result. Return the writes that must be tried again."""
         context, topic = self._context, joined.topic
         records = [record for write in writes for record in write.records]
         clients = tuple({write.client for write in writes})
         try:
             batches = await build_batches(context, topic, records, records_bytes_max=joined.size_bytes)
             appended = await append_batches(context, topic, joined.partition, batches, joined.options, clients=clients)
-        except (SeveralClientsError, RefusedError):  # the latter: no batch can hold one of the records
+        except (SeveralClientsError, RefusedError):
+            # These writes can't go together. A RefusedError here means that one of the records fits into no batch.
             return _without_suspects(writes, None)
         except ApiError as error:
             is_final = error.status not in PASSING_STATUSES and error.outcome in (None, Outcome.NOT_WRITTEN)
             if is_final and len(writes) > 1:
                 return _without_suspects(writes, set(invalid_records(error)) or None)
             for write in writes:
+                # Each request gets its own copy, because it may change the error.
                 _settle(write, copy.copy(error))
             return []
         offset = appended.base_offset
@@ -235,7 +259,11 @@ def _may_hold(options: ProduceOptions) -> bool:
 
 
 def _without_suspects(writes: list[_Write], invalid: set[int] | None) -> list[_Write]:
-    """Let the writes with an invalid record go on alone, all if that is None; returns the others."""
+    """Make the writes that have an invalid record append alone, and return the other writes.
+
+    `invalid` has the indexes of the invalid records among the records of all `writes`. If it is None, the cause is
+    unknown, and every write must append alone.
+    """
     others, start = [], 0
     for write in writes:
         end = start + len(write.records)
@@ -248,5 +276,6 @@ def _without_suspects(writes: list[_Write], invalid: set[int] | None) -> list[_W
 
 
 def _settle(write: _Write, outcome: AppendedRecords | Exception | None) -> None:
-    if not write.outcome.done():  # else its request was cancelled
+    # The future is done already if the write's request was cancelled.
+    if not write.outcome.done():
         write.outcome.set_result(outcome)

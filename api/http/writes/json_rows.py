@@ -1,7 +1,7 @@
-"""A JSON array of objects that are much alike, such as receipts, joined from prepared pieces.
+"""Builds a JSON array of similar objects, such as receipts, quickly from pieces of text.
 
-The text of the objects is given in columns. No step takes a row at a time in Python, and what all rows share is encoded
-once.
+Each object is a row, and the text of the rows is given in columns. No Python loop runs over the rows, and the text that
+all rows share is encoded only once.
 """
 
 from collections.abc import Sequence
@@ -10,22 +10,23 @@ from typing import Final, TypeAlias
 import msgspec
 
 Column: TypeAlias = bytes | list[bytes]
-"""The text of all rows, or that of each."""
+"""One part of every row's text: `bytes` if all rows have the same text, or else a list with the text of each row."""
 
 _encoder: Final = msgspec.json.Encoder()
 
 
 def json_column(values: Sequence[int | str | None]) -> Column:
-    """Encode one or more values."""
+    """Encode each of the values as JSON, and return them as a column. `values` must not be empty."""
     if _are_equal(values):
         return _encoder.encode(values[0])
-    texts = _encoder.encode_lines(values).split(b"\n")  # inside a string a line break is escaped
+    # Splitting is safe, because a line break inside a JSON string is escaped.
+    texts = _encoder.encode_lines(values).split(b"\n")
     texts.pop()
     return texts
 
 
 def text_column(texts: list[bytes]) -> Column:
-    """The column of one or more encoded values."""
+    """Return a column of values that are encoded already. `texts` must not be empty."""
     return texts[0] if _are_equal(texts) else texts
 
 
@@ -34,7 +35,10 @@ def _are_equal(values: Sequence[object]) -> bool:
 
 
 def join_rows(columns: Sequence[Column], count: int, *, before: bytes, after: bytes) -> bytes:
-    """Return `count` rows, at least one, with commas between them; a row is its text of each column."""
+    """Return `before`, then `count` rows with commas between them, then `after`. `count` must be at least 1.
+
+    The text of a row is its text from each column, in the order of the columns.
+    """
     shared, varying = [b""], []
     for column in columns:
         if isinstance(column, bytes):
@@ -45,6 +49,8 @@ def join_rows(columns: Sequence[Column], count: int, *, before: bytes, after: by
     if not varying:
         return before + b",".join(shared * count) + after
     first, *inner, last = shared
+    # The pieces alternate between shared text and a row's own text. The first shared piece of a row also ends the row
+    # before it.
     width = 2 * len(varying)
     row = [b""] * width
     row[::2] = [last + b"," + first, *inner]

@@ -1,9 +1,10 @@
-"""Build record batches, and append them at the partition's leader, on this node or another.
+"""Builds record batches, and appends them at the partition's leader, on this node or on another node.
 
-Cuts the records into batches of at most `max.message.bytes`. Refuses a record that fits into no batch (413), and an
-idempotent request that does not fit into one (400). Invariants: `not_written` (S15) means that the records were refused
-before the append. Batches that may have reached a leader are sent again only if they carry a producer id, by which the
-log detects duplicates (S13).
+Records are divided into batches of at most `max.message.bytes`. A record that is too large for any batch is refused
+with 413, and an idempotent request that does not fit into one batch with 400.
+
+Invariants: the outcome `not_written` means that the records were refused before the append (S15). Batches that may have
+reached a leader are sent again only if they carry a producer id, by which the log detects duplicates (S13).
 """
 
 from __future__ import annotations
@@ -42,12 +43,14 @@ if TYPE_CHECKING:
 
 ACKS: Final = {"all": -1, "-1": -1, "0": 0, "1": 1}
 ASK_NEXT_LEADER_S: Final = 0.25
+"""How long an idempotent write still waits for a replaced leader, before it is sent to the next leader."""
 RECORD_OVERHEAD_BYTES: Final = 40
 """The most that a record without headers adds to its key and value: seven varints and an attribute byte, rounded up."""
 
 LOOP_BYTES_MAX: Final = 2 * 1024 * 1024
+"""The largest uncompressed batch that is built on the event loop. A larger batch is built in a thread."""
 LOOP_PACKED_BYTES_MAX: Final = 64 * 1024
-"""Larger batches are built in a thread: plain ones, and compressed ones."""
+"""The most bytes of records that are compressed on the event loop. More are compressed in a thread."""
 
 _COMPRESSION: Final = {
     "gzip": Compression.GZIP,
@@ -60,30 +63,33 @@ GZIP_LEVEL_UNSET: Final = -1
 
 
 class ProduceOptions(msgspec.Struct, frozen=True, gc=False):
-    """The options of a produce, from its query and headers."""
+    """The options of a produce request, taken from its query and its headers."""
 
     acks: int
     timeout_ms: int
     expected_offset: int | None
     may_forward: bool
-    """False for a request that another node forwarded."""
+    """Whether this node may forward the write to the leader. False if another node has forwarded it already."""
     producer: ProducerStamp | None = None
-    """For an idempotent produce: the producer and sequence of its batch."""
+    """The producer id, epoch and sequence of an idempotent request, or None for any other request."""
 
 
 class AppendedRecords(msgspec.Struct, frozen=True, gc=False):
-    """The offsets of appended records; `timestamp_ms` is -1 if each record kept its own."""
+    """Where records were appended. `timestamp_ms` is the leader's append time, or -1 if each record kept its own."""
 
     base_offset: int
     last_offset: int
     timestamp_ms: int
     leader: Broker
     is_duplicate: bool
-    """They had been appended earlier, at these offsets (S13)."""
+    """Whether an earlier attempt had already appended these records, at these offsets (S13)."""
 
 
 class SeveralClientsError(Exception):
-    """The records would go to the leader as an HTTP request, which names one client only; nothing was written."""
+    """Joined records of several clients can't be forwarded, because an HTTP request can name only one client.
+
+    This is raised when the record link can't be used. Nothing was written.
+    """
 
 
 class ForwardedReceipt(msgspec.Struct):
@@ -101,10 +107,11 @@ def message_bytes_max(context: Context, topic: Topic) -> int:
 
 
 def record_bytes(record: RecordFields) -> int:
-    """Return the size of the record in a batch, rounded up."""
+    """Return an upper bound for the size that the record takes in an uncompressed batch."""
     key, value, headers, _ = record
     size = RECORD_OVERHEAD_BYTES + (len(key) if key else 0) + (len(value) if value else 0)
     for name, content in headers:
+        # The two lengths take at most 10 bytes, and each character of the name at most 4.
         size += 10 + 4 * len(name) + (len(content) if content else 0)
     return size
 
@@ -112,7 +119,10 @@ def record_bytes(record: RecordFields) -> int:
 def split_for_batches(
     records: Sequence[RecordFields], limit_bytes: int
 ) -> Iterator[tuple[Sequence[RecordFields], int]]:
-    """Yield runs that fit into one batch each, with their sizes; a single record may still be too large."""
+    """Divide the records into runs that each fit into a batch of `limit_bytes`. Yield each run with its size.
+
+    A record that is too large by itself is yielded as a run of its own.
+    """
     start, size = 0, HEADER_BYTES
     for index, record in enumerate(records):
         added = record_bytes(record)
@@ -126,7 +136,11 @@ def split_for_batches(
 async def build_batches(
     context: Context, topic: Topic, records: Sequence[RecordFields], *, records_bytes_max: int
 ) -> bytearray:
-    """Build one or more batches; `records_bytes_max` is at least the size of all keys and values."""
+    """Encode the records as one or more batches, with the topic's compression and within its size limit.
+
+    `records_bytes_max` must be at least the size of all keys and values. If it is small enough, the records need not be
+    measured. Raises ApiError (413) if one record is too large for a batch.
+    """
     limit_bytes = message_bytes_max(context, topic)
     packing = _packing(context, topic)
     bound = records_bytes_max + HEADER_BYTES + RECORD_OVERHEAD_BYTES * len(records)
@@ -152,7 +166,10 @@ def _is_long(size_bytes: int, packing: _Packing) -> bool:
 async def build_idempotent_batch(
     context: Context, topic: Topic, records: Sequence[RecordFields], producer: ProducerStamp, *, records_bytes_max: int
 ) -> bytearray:
-    """Build the one batch that carries the producer's id, epoch and sequence."""
+    """Encode the records as one batch that carries the producer's id, epoch and sequence.
+
+    Raises ApiError if they do not fit into one batch: 413 for a single record, and 400 for several.
+    """
     limit_bytes, packing = message_bytes_max(context, topic), _packing(context, topic)
     is_long = _is_long(records_bytes_max + RECORD_OVERHEAD_BYTES * len(records), packing)
     batch = await in_thread_if(is_long, partial(build_batch, records, **packing, **producer._asdict()))
@@ -203,9 +220,10 @@ async def append_batches(
     *,
     clients: tuple[Identity, ...] = (),
 ) -> AppendedRecords:
-    """Append at the leader within `options.timeout_ms`, also after a change of leader.
+    """Append batches at the partition's leader within `options.timeout_ms`, even if the leader changes meanwhile.
 
-    `clients`: those whose records these are; by default the client of the current request.
+    `clients` are the clients that sent the records. The default is the client of the current request. A failure raises
+    an ApiError whose outcome says whether the records may have been written.
     """
     clients = clients or (current_client(),)
     clock = asyncio.get_running_loop().time
@@ -219,6 +237,7 @@ async def append_batches(
         return max(1, int((deadline - clock()) * 1000))
 
     def correct_times() -> int:
+        """Correct the timestamps that this node gave the records if its clock was set back. Return the wall time."""
         wall_ms = now_ms()
         expected_ms = started_ms + int((clock() - started) * 1000)
         correct_after_clock_change(batches, wall_ms=wall_ms, expected_ms=expected_ms)
@@ -226,7 +245,7 @@ async def append_batches(
 
     async def locally(replica: Replica, leader: Broker) -> AppendedRecords:
         wall_ms = correct_times()
-        # An append writes offsets into the bytes, but a retry must send the original ones.
+        # An append writes offsets into the buffer. An idempotent batch may be retried, so it keeps its original bytes.
         buffer = bytearray(batches) if is_idempotent else batches
         appended = await replica.append(
             buffer,
@@ -247,7 +266,8 @@ async def append_batches(
         return await _append_remotely(target, leader, call, is_idempotent=is_idempotent)
 
     held = request_bytes()
-    held.change_body(len(batches))  # in addition to the request's body, which is still in memory
+    # The batches count in addition to the request's body, which is still in memory.
+    held.change_body(len(batches))
     try:
         return await at_leader(
             target,
@@ -263,7 +283,8 @@ async def append_batches(
 async def _append_remotely(
     target: Target, leader: Broker, call: AppendRecords, *, is_idempotent: bool
 ) -> AppendedRecords:
-    # The next leader knows the outcome of an idempotent write, but only the former one that of a plain write.
+    # The next leader can find out whether an idempotent write is in the log. Only the former leader knows that about a
+    # plain write, so a plain write waits longer for its answer.
     longer_s = ASK_NEXT_LEADER_S if is_idempotent else target.context.settings.former_leader_wait_s
     try:
         async with while_it_leads(target, leader, longer_s=longer_s):
@@ -274,6 +295,7 @@ async def _append_remotely(
 
 
 async def _forward(context: Context, leader: Broker, topic: Topic, call: AppendRecords) -> AppendedRecords:
+    """Send an append to the leader over the record link, or as an HTTP request if the link can't be used."""
     if may_use_link(context):
         try:
             done = await append_at(context.node, leader, call)

@@ -1,4 +1,4 @@
-"""Write a single record, and answer with its receipt or with the status of its failure."""
+"""Writes a single record, and answers with its receipt or with the HTTP status of its failure."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 def named_partition(of_path: int | None, of_record: int | None) -> int | None:
-    """Return the explicit partition of a record, from path or record; refuses a contradiction."""
+    """Return the partition that the path or the record names, or None. Raises ApiError (400) if the two differ."""
     if of_path is not None and of_record not in (None, of_path):
         raise bad_request(f"partition_id is {of_record}, but the path says {of_path}: leave it out of the record")
     return of_record if of_path is None else of_path
@@ -49,9 +49,10 @@ async def _encode_and_write(produce: Produce, partition: int | None, record: Rec
 async def write_fields(
     produce: Produce, partition: int | None, fields: RecordFields, *, body_bytes: int, record: RecordV3 | None = None
 ) -> web.Response:
-    """Write one record; `record` is its JSON form, if it has one.
+    """Write one record and answer with its receipt. `record` is the parsed JSON record, or None for a raw body.
 
-    The most frequent request of all goes straight to its partition; `write` handles what needs more than that.
+    This is the most frequent request, so the usual case goes straight to its partition. Idempotent writes, redirects,
+    large bodies and unknown partitions are left to `write`.
     """
     context, topic, options = produce.context, produce.topic, produce.options
     is_plain = options.producer is None and not produce.wants_redirect and body_bytes <= LOOP_KEY_BYTES_MAX

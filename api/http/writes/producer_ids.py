@@ -1,7 +1,7 @@
-"""`POST C/producers`: allocate the id and epoch of an idempotent producer (KIP-98, KIP-360).
+"""`POST C/producers`: gives an idempotent producer its id and epoch (KIP-98, KIP-360).
 
-A producer that has an id can raise its epoch: its sequences start at 0 again, and records of older epochs are refused
-wherever the new one has written.
+A producer that has an id can raise its epoch. Its sequences then start at 0 again, and records with an older epoch are
+refused in every partition to which the new epoch has written.
 """
 
 from typing import Annotated
@@ -21,7 +21,7 @@ from metadata.integers import MAX_INT64
 
 
 class KnownProducer(Struct, forbid_unknown_fields=True):
-    """The producer whose epoch is to be raised; both fields or none."""
+    """The existing producer whose epoch is to be raised. Give both fields, or neither to get a new producer id."""
 
     producer_id: Annotated[int, Meta(ge=0, le=MAX_INT64)] | None = None
     producer_epoch: Annotated[int, Meta(ge=0, le=MAX_EPOCH)] | None = None

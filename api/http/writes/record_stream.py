@@ -1,8 +1,9 @@
-"""A stream of v3 records: the node sends receipts, in the order of the records, while the request is still open.
+"""Writes a stream of v3 records, and sends their receipts in order while the request is still open.
 
-While the first document may be the only one, its outcome decides the HTTP status; after that each failure is a receipt
-with a code. Records that arrive together are appended together. Memory is limited to one document and one read, and
-counts as bytes in flight. The stream ends when the client's login or right to write ends.
+If the first document turns out to be the only document, its outcome decides the HTTP status. Otherwise the status is
+200, and each failure is a receipt with an error code. Records that arrive together are appended together. The stream
+holds at most one document and one read in memory, and these count as bytes in flight. The stream ends when the client's
+login or its right to write ends.
 """
 
 from __future__ import annotations
@@ -40,9 +41,9 @@ _encode_lines = msgspec.json.Encoder().encode_lines
 
 
 async def split_documents(body: bytes, *, count_max: int) -> list[bytes]:
-    """Split a whole body into documents; returns none if it is not a sequence of JSON objects.
+    """Split a complete body into JSON documents. Return an empty list if it is not a sequence of JSON objects.
 
-    Stops soon after `count_max` of them.
+    The splitting stops soon after `count_max` documents, so the caller must refuse a longer result.
     """
     if json_guard.is_one_document(body):
         return [body]
@@ -57,7 +58,7 @@ async def split_documents(body: bytes, *, count_max: int) -> list[bytes]:
 
 
 async def receipts_of(produce: Produce, partition: int | None, documents: Sequence[bytes]) -> bytes:
-    """Write the records of `documents`; returns a line of JSON for each."""
+    """Write one record for each JSON document. Return one line of JSON for each, with its receipt or its error."""
     outcomes: list[Any] = [None] * len(documents)
     good: list[tuple[int, RecordV3]] = []
     named: list[int | None] = []
@@ -88,6 +89,7 @@ async def receipts_of(produce: Produce, partition: int | None, documents: Sequen
 
 
 async def _encode_by_schemas(produce: Produce, records: list[RecordV3]) -> dict[int, ApiError]:
+    """Encode the records with their schemas, and return the errors by index. A general failure counts for all."""
     try:
         return await encode_records(produce.context.node.schemas, records, [produce.topic.name] * len(records))
     except ApiError as error:
@@ -103,6 +105,7 @@ async def _write_good(
     body_bytes: int,
     has_schemas: bool,
 ) -> None:
+    """Write the valid records, and store the receipt or error of each in `outcomes` at its document's index."""
     convert = partial(fields_of, now_ms=now_ms())
     records = await convert_in_runs(convert, [record for _, record in good], count=RECORDS_AT_ONCE)
     body_bytes += stored_bytes(records) if has_schemas else 0
@@ -122,6 +125,7 @@ async def _write_good(
 
 
 async def post_stream(produce: Produce, partition: int | None) -> web.StreamResponse:
+    """Write the records of a chunked JSON body as they arrive, and stream their receipts back."""
     request, settings = produce.request, produce.context.settings
     documents = DocumentStream(document_bytes_max=settings.body_bytes_max)
     held = request_bytes()
@@ -148,7 +152,8 @@ async def post_stream(produce: Produce, partition: int | None) -> web.StreamResp
                 break
             found = await documents.feed_in_steps(piece)
             held.set_body(documents.pending_bytes)
-    except ApiError as error:  # after a broken document, the start of the next one is unknown
+    except ApiError as error:
+        # The error ends the stream, because after a broken document it is unknown where the next one starts.
         await answer.write(_encode(error.with_outcome(Outcome.NOT_WRITTEN).body()) + b"\n")
     except TimeoutError:
         raise ConnectionResetError("the client does not read its receipts") from None
@@ -169,7 +174,10 @@ async def _first_documents(documents: DocumentStream, pieces: AsyncIterator[byte
 async def _ends_with(
     request: web.Request, first: list[bytes], documents: DocumentStream, pieces: AsyncIterator[bytes], wait_s: float
 ) -> bool:
-    """Return whether the first document is the only one; adds those that arrive meanwhile to `first`."""
+    """Return whether the body ends after its first document, waiting up to `wait_s` for that end.
+
+    Further documents that are read meanwhile are appended to `first`.
+    """
     try:
         async with asyncio.timeout(wait_s):
             await request.content.wait_eof()
@@ -181,7 +189,8 @@ async def _ends_with(
             if len(first) > 1:
                 return False
         documents.finish()
-    except ApiError as error:  # the first document is still valid, and the error is reported after it
+    except ApiError as error:
+        # The first document is still valid, so the error is kept and reported after that document's receipt.
         documents.fail(error)
         return False
     return True

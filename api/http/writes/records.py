@@ -1,7 +1,7 @@
-"""`POST .../records`: write records to a topic or partition, in the format that Content-Type names.
+"""`POST .../records`: writes records to a topic or a partition, in the format that Content-Type names.
 
-A single JSON document gets its own HTTP status; a stream of documents (`record_stream`) gets 200 and a receipt for
-each.
+A single JSON document gets the HTTP status of its outcome. A stream of documents (`record_stream`) gets 200, and a
+receipt for each document.
 """
 
 from collections.abc import Awaitable, Callable
@@ -47,19 +47,19 @@ BATCHES_MAX: Final = 2_000
 
 class PartitionProduceQuery(ProduceQuery):
     key: bytes | None = None
-    """The key of the record that an `application/octet-stream` body is."""
+    """The record's key, if the body is `application/octet-stream`. Such a body is the value of one record."""
 
 
 class TopicProduceQuery(PartitionProduceQuery):
     partition_id: PartitionField | None = None
-    """The partition of all records; in JSON, name it in the record."""
+    """The partition to which all records are written. It is refused with a JSON body, whose records name their own."""
 
 
 class RecordBatchResponse(Struct, gc=False, forbid_unknown_fields=True, kw_only=True):
-    """The receipt of Kafka's record batches."""
+    """The receipt for a body of Kafka's record batches."""
 
     error_code: int
-    """200."""
+    """Always 200."""
     cluster_id: str
     topic_name: str
     partition_id: int
@@ -68,9 +68,9 @@ class RecordBatchResponse(Struct, gc=False, forbid_unknown_fields=True, kw_only=
     last_offset: int
     record_count: int
     timestamp: int
-    """When the leader appended them, in ms since the epoch; -1 if each record keeps its own time."""
+    """When the leader appended the records, in ms since the epoch, or -1 if each record keeps its own timestamp."""
     duplicate: bool | UnsetType = UNSET
-    """True if the batch had been appended earlier, at these offsets; otherwise left out."""
+    """True if an earlier request had already appended the batch, at these offsets. Otherwise the field is left out."""
 
 
 @produce_route
@@ -98,7 +98,10 @@ async def post_to_topic(request: web.Request) -> web.StreamResponse:
 
 
 def _post(produce: Produce, media_type: str, partition: int | None, key: bytes | None) -> Awaitable[web.StreamResponse]:
-    """Write a body of this type; `partition` is that of all its records."""
+    """Write the request's body with the handler for its media type.
+
+    `partition` is the partition of all records, or None if the request does not name one.
+    """
     if produce.wants_redirect and partition is not None:
         redirect_to_leader(produce.context, produce.request, produce.topic, partition)
     if media_type == OCTET_STREAM:
@@ -125,6 +128,7 @@ async def _post_json(produce: Produce, partition: int | None) -> web.StreamRespo
     try:
         record = await decode_record(body)
     except ApiError as error:
+        # The body may be several documents in a row. If it is not, the error for a single document is the right one.
         documents = await split_documents(body, count_max=context.settings.batch_records_max)
         if len(documents) < 2:
             raise error from None
@@ -142,7 +146,7 @@ async def _post_octets(produce: Produce, partition: int | None, key: bytes | Non
 
 
 async def _post_lines(produce: Produce, partition: int | None) -> web.Response:
-    """Write every line of NDJSON as a value, stored as its JSON text."""
+    """Write each line of an NDJSON body as the value of one record, with its JSON text unchanged."""
     body = await read_body(produce.request, produce.context.settings)
     lines = await json_guard.decode_lines(body, count_max=produce.context.settings.batch_records_max)
     check_count(produce, len(lines), "the body")
@@ -155,7 +159,7 @@ async def _post_lines(produce: Produce, partition: int | None) -> web.Response:
 
 
 def _check_no_arrays(contents: list[bytes | None]) -> None:
-    """Refuse arrays: a list of records on one line would silently become one record."""
+    """Raise ApiError (400) if a line is a JSON array, because a list of records would silently become one record."""
     for index, content in enumerate(contents):
         if content is not None and content.startswith(b"["):
             raise bad_request(
@@ -175,13 +179,19 @@ async def _post_packed(produce: Produce, partition: int | None) -> web.Response:
 
 
 def _is_due(request: web.Request, batches: list[RecordBatch]) -> bool:
-    """Return whether to decode the batches before the append. The node that forwards batches has checked them."""
+    """Return whether the records of these batches are to be decoded as a check before the append.
+
+    Only a sample of each connection's batches is checked. Forwarded batches are checked by the node that forwards them.
+    """
     sample: BatchSample = getattr(request.protocol, "batch_sample")  # noqa: B009 - the listener's own connection
     return any(sample.is_due(batch.buffer) for batch in batches)
 
 
 async def _batches_in(produce: Produce, body: bytearray) -> list[RecordBatch]:
-    """Return the body's batches, and refuse too many. A forwarded body may have a batch for each record."""
+    """Split the body into its record batches. Raises ApiError (422) if there are too many.
+
+    A forwarded body has a higher limit, because it may have one batch for each record.
+    """
     limit = produce.context.settings.batch_records_max if is_forwarded(produce.request) else BATCHES_MAX
     batches = await collect(islice(iterate_batches(body), limit + 1))
     if len(batches) > limit:
@@ -190,7 +200,7 @@ async def _batches_in(produce: Produce, body: bytearray) -> list[RecordBatch]:
 
 
 async def _post_batches(produce: Produce, partition: int | None) -> web.Response:
-    """Append the client's record batches unchanged; the leader checks them."""
+    """Append a body of Kafka's record batches as the client has built them. The leader validates them."""
     context, topic = produce.context, produce.topic
     if partition is None:
         raise bad_request("record batches need a partition: POST to .../partitions/{p}/records, or name partition_id")
@@ -234,4 +244,4 @@ _POSTS: Final[dict[str, Callable[[Produce, int | None], Awaitable[web.StreamResp
     NDJSON: _post_lines,
     RECORD_BATCH: _post_batches,
 }
-"""The handlers by media type. `application/octet-stream` is handled apart, since it may have a key in the query."""
+"""The handler for each media type. `application/octet-stream` is handled apart, because it takes a `key` parameter."""

@@ -1,4 +1,7 @@
-"""`POST .../records:batch`: write up to 10,000 entries, each with the client's own id and its own outcome (207)."""
+"""`POST .../records:batch`: writes up to 10,000 entries, and answers with 207 and the outcome of each entry.
+
+The client gives each entry an id, by which the answer names the entry.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,8 @@ async def post_records_batch(request: web.Request) -> web.StreamResponse:
         batch = await json_guard.decode_unchecked(batch_decoder, body)
     except SchemaDataError:
         return await _write_with_schemas(produce, body)
-    entries = BatchEntries(batch.entries[: context.settings.batch_entries_max], now_ms())  # more are refused below
+    # Entries beyond the limit are not converted, because the request is refused below if it has any.
+    entries = BatchEntries(batch.entries[: context.settings.batch_entries_max], now_ms())
     await json_guard.check_no_repeats(batch, body, stored=STORED, quotes_min=entries.quotes_min)
     _check_count(produce, len(batch.entries))
     _check_ids(entries.ids)
@@ -59,7 +63,11 @@ async def post_records_batch(request: web.Request) -> web.StreamResponse:
 
 
 async def _write_with_schemas(produce: Produce, body: bytes) -> web.Response:
-    """An entry that does not fit its schema fails alone, unless a producer's sequence makes them all one batch."""
+    """Write a batch request in which some keys or values must be encoded with a schema.
+
+    An entry that does not fit its schema fails alone. But if the request is idempotent or has an expected offset, that
+    entry fails the whole request.
+    """
     given = (await json_guard.decode_records(schema_batch_decoder, body, stored=STORED)).entries
     _check_count(produce, len(given))
     _check_ids([entry.id for entry in given])
@@ -97,7 +105,7 @@ def _receipts(
     written: WriteResult,
     mismatches: Sequence[ProduceBatchResponseFailureEntry] = (),
 ) -> bytes:
-    """Return the encoded `ProduceBatchResponse`."""
+    """Return the JSON of a `ProduceBatchResponse`. `mismatches` are the entries that did not fit their schemas."""
     errors, count = written.errors, len(entries.ids)
     failures = [*mismatches, *(failure(entries.ids[index], error) for index, error in sorted(errors.items()))]
     if len(errors) == count:
@@ -121,6 +129,7 @@ def _receipts(
 
 
 def _times(produce: Produce, times_ms: list[int], append_times_ms: Sequence[int]) -> Sequence[ReceiptTime]:
+    """Return the timestamp for each receipt: the leader's append time if there is one, or else the record's own."""
     if append_times_ms.count(-1) < len(times_ms):
         times_ms = [own if appended < 0 else appended for own, appended in zip(times_ms, append_times_ms, strict=True)]
     if not produce.context.settings.receipts_have_date_times:

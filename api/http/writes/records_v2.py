@@ -1,7 +1,7 @@
-"""The v2 record, `{"records":[{"key","value","partition"}]}`, in JSON (stored as its text), base64 or MessagePack.
+"""The records of the v2 API, `{"records":[{"key","value","partition"}]}`, and the answer to writing them.
 
-Also defines the answer, `{"offsets":[{"partition","offset",...}]}`. Records may have headers and timestamps, which the
-original v2 lacks. Refuses unknown fields.
+Keys and values are JSON, base64 or MessagePack. JSON is stored as its text. Unlike in Confluent's v2, a record may have
+headers and a timestamp. Unknown fields are refused. The answer is `{"offsets":[{"partition","offset",...}]}`.
 """
 
 import datetime as dt
@@ -19,7 +19,7 @@ from broker.steps import convert_in_runs
 from wire.record_batch import RecordFields
 
 STORED: Final = frozenset({"key", "value"})
-"""Fields of JSON records whose text is stored unchanged."""
+"""The fields of a JSON record whose JSON text is stored unchanged."""
 _NULL: Final = b"null"
 
 
@@ -48,10 +48,13 @@ class JsonRecords(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=Tr
 
 
 class SchemaRecords(JsonRecords, gc=False, forbid_unknown_fields=True, omit_defaults=True):
-    """Records in JSON that schemas encode; by default the latest of the topic's subjects."""
+    """JSON records that the node encodes with schemas.
+
+    By default it uses the latest schemas of the topic's subjects.
+    """
 
     key_schema: str | UnsetType | None = UNSET
-    """The text of a schema, which is registered if the subject lacks it."""
+    """The text of the schema for the keys. It is registered if the subject does not have it yet."""
     key_schema_id: SchemaIdField | UnsetType | None = UNSET
     value_schema: str | UnsetType | None = UNSET
     value_schema_id: SchemaIdField | UnsetType | None = UNSET
@@ -62,7 +65,7 @@ class BinaryRecords(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=
 
 
 class PackedRecord(_Record, gc=False, forbid_unknown_fields=True, kw_only=True):
-    """A record in MessagePack: bytes are stored unchanged, text as UTF-8. Keys and values have no other types."""
+    """A record in MessagePack. A key or value is bytes, which are stored unchanged, text, stored as UTF-8, or nil."""
 
     key: Any = None
     value: Any = None
@@ -70,7 +73,7 @@ class PackedRecord(_Record, gc=False, forbid_unknown_fields=True, kw_only=True):
 
     @property
     def named_partition(self) -> int | None:
-        """The partition, under v3's name or v2's."""
+        """The partition that the record names in v3's `partition_id` or else in v2's `partition`, or None."""
         return self.partition if self.partition_id is None and self.partition is not UNSET else self.partition_id
 
 
@@ -79,15 +82,15 @@ class PackedRecords(Struct, gc=False, forbid_unknown_fields=True):
 
 
 class OffsetV2(Struct, gc=False, forbid_unknown_fields=True):
-    """Where a record is, or why it was not written."""
+    """The partition and offset of a written record, or the error that says why the write has failed."""
 
     partition: int
     offset: int | None
     error_code: int | None = None
-    """null if the record was written."""
+    """The code of the error, or null if the record was written."""
     error: str | None = None
     outcome: str | None = None
-    """Of a failure: `not_written`, or `unknown` (it may be in the log)."""
+    """What became of a record that failed: `not_written`, or `unknown` if it may be in the log."""
 
 
 class OffsetsV2(Struct, gc=False, forbid_unknown_fields=True):
@@ -95,10 +98,10 @@ class OffsetsV2(Struct, gc=False, forbid_unknown_fields=True):
 
     offsets: Sequence[OffsetV2]
     key_schema_id: int | None = None
-    """Of the schema by which the keys are encoded; null without one."""
+    """The id of the schema with which the keys were encoded, or null if no schema was used."""
     value_schema_id: int | None = None
     duplicate: bool | UnsetType = UNSET
-    """True if all records had been appended earlier, at these offsets; otherwise left out."""
+    """True if an earlier request had already appended all records, at these offsets. Otherwise it is left out."""
 
 
 json_decoder: Final = msgspec.json.Decoder(JsonRecords)
@@ -128,14 +131,17 @@ def packed_content(data: Any) -> bytes | None:
 
 
 def named_partitions(records: Sequence[JsonRecord | BinaryRecord | PackedRecord]) -> list[int | None]:
-    """The `partition` that each names."""
+    """Return the partition that each record names, with None for a record that names none."""
     return [None if (named := record.partition) is UNSET else named for record in records]
 
 
 async def fields_in_steps(
     records: Sequence[JsonRecord | BinaryRecord | PackedRecord], content: Callable[[Any], bytes | None], now_ms: int
 ) -> list[RecordFields]:
-    """Convert records to the fields of a record batch: key, value, headers and timestamp."""
+    """Convert v2 records to (key, value, headers, timestamp) tuples, with pauses for other requests.
+
+    `content` converts one key or value to its bytes. A record without a timestamp gets `now_ms`.
+    """
     return await convert_in_runs(lambda some: _fields_of(some, content, now_ms), records, count=RECORDS_AT_ONCE)
 
 

@@ -1,11 +1,12 @@
-"""The v3 record `{"partition_id","headers","key":{"type","data"},"value":{...},"timestamp"}`, and its receipts.
+"""The types of the records that clients write with the v3 API, and of their receipts.
 
-The decoder converts base64, text and raw JSON directly to the bytes of a log record. A value of type JSON is stored as
-its text, byte for byte; `data: null` is a null key or value. Refuses unknown fields: a misspelt `value` must not become
-an empty record.
+A record is `{"partition_id","headers","key":{"type","data"},"value":{...},"timestamp"}`. The decoder converts base64,
+text and raw JSON directly to the bytes of a log record. A value of type JSON is stored as its text, byte for byte.
+`data: null` gives a null key or value. Unknown fields are refused, because a misspelt `value` must not become an empty
+record.
 
-The names of the declared types are those of Confluent's document. `ProduceRequest` and `ProduceBatchRequest` declare
-what `RecordV3` and `BatchV3` parse.
+Requests are parsed into `RecordV3` and `BatchV3`. `ProduceRequest` and `ProduceBatchRequest` describe the same bodies
+for the OpenAPI document, under the names that Confluent's document uses.
 """
 
 import datetime as dt
@@ -26,19 +27,19 @@ from wire.record_batch import RecordFields
 
 SHARED_RECEIPT_SIZE_MAX: Final = 4096
 STORED: Final = frozenset({"data"})
-"""Fields whose JSON text is stored unchanged."""
+"""The fields of a v3 record whose JSON text is stored unchanged."""
 
 _NULL: Final = b"null"
 SchemaIdField = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
 VersionField = Annotated[int, Meta(ge=1, le=NUMBER_MAX)]
 
 
-# These omit their defaults, which no client can send explicitly, so that `json_guard.py` can quickly check for repeated
-# fields.
+# The structs that requests are parsed into omit their defaults, and no client can send such a default explicitly. That
+# lets `json_guard.py` check quickly for repeated fields.
 
 
 class ProduceRequestHeader(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=True):
-    """A record header; its value is base64."""
+    """A header of a record. Its value is given in base64."""
 
     name: str
     value: bytes | UnsetType | None = UNSET
@@ -53,13 +54,16 @@ class ProduceResponseData(Struct, gc=False, frozen=True, forbid_unknown_fields=T
     type: DataType
     size: int
     schema_id: int | UnsetType = UNSET
-    """Of the schema by which it is encoded."""
+    """The id of the schema with which the key or value was encoded, if a schema was used."""
     subject: str | UnsetType = UNSET
     schema_version: int | UnsetType = UNSET
 
 
 class DataReceipts(dict[int, ProduceResponseData]):
-    """The receipts of one type, by size. Small sizes recur, so their receipts are shared."""
+    """Maps a size to the receipt for a key or value of one type, and creates missing receipts.
+
+    Receipts for small sizes are cached, because those sizes recur.
+    """
 
     def __init__(self, kind: Literal["STRING", "JSON", "BINARY"]) -> None:
         super().__init__()
@@ -105,7 +109,10 @@ Data: TypeAlias = BinaryData | StringData | JsonData
 
 
 class SchemaData(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=True):
-    """Any key or value of a request in which some are to be encoded by a schema; `schema_encoding.py` replaces it."""
+    """A key or value as parsed from a request that uses schemas, whether or not this one needs a schema.
+
+    `schema_encoding.py` replaces it with an `EncodedData` or a plain `Data` before the record is written.
+    """
 
     data: Raw
     type: DataType | UnsetType | None = UNSET
@@ -117,7 +124,7 @@ class SchemaData(Struct, gc=False, forbid_unknown_fields=True, omit_defaults=Tru
 
 
 class EncodedData(Struct, gc=False):
-    """A key or value that the node has encoded by its schema."""
+    """A key or value that the node has encoded with its schema, together with its receipt."""
 
     data: bytes | None
     receipt: ProduceResponseData
@@ -146,7 +153,7 @@ EntryId = Annotated[str, Meta(min_length=1, max_length=80)]
 
 
 class EntryV3(RecordV3, gc=False, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
-    """One record of a batch, with the client's own id for it."""
+    """One record of a `records:batch` request, with the id that the client gave it."""
 
     id: EntryId
 
@@ -172,35 +179,37 @@ class ProduceRequestData(Struct, forbid_unknown_fields=True, kw_only=True):
     """A key or value."""
 
     type: DataType | UnsetType = UNSET
-    """How `data` is written: as text, as any JSON, as bytes in base64, or as JSON that a schema encodes.
+    """How `data` is given: `STRING` as text, `JSON` as any JSON, and `BINARY` as base64.
 
-    Without it a schema does: by default the latest of the subject `TOPIC-key` or `TOPIC-value`."""
+    With one of the other types, `data` is JSON that the node encodes with a schema of that type. A schema is also used
+    if `type` is left out. The default is the latest schema of the subject `TOPIC-key` or `TOPIC-value`.
+    """
     data: Any
-    """The content; null is a null key or value."""
+    """The content of the key or value. With null, the record has a null key or value."""
     schema_id: SchemaIdField | None = None
     subject: str | None = None
-    """The subject that has the schema, instead of the topic's."""
+    """The subject from which to take the schema, instead of `TOPIC-key` or `TOPIC-value`."""
     schema_version: VersionField | None = None
-    """The version of the subject, instead of the latest."""
+    """The version of the subject to use, instead of the latest version."""
     schema: str | None = None
-    """With `type`: the text of a schema, which is registered if the subject lacks it."""
+    """The text of the schema to use, which is registered if the subject does not have it yet. It needs `type`."""
 
 
 class ProduceRequest(Struct, forbid_unknown_fields=True, kw_only=True):
-    """A record."""
+    """A record to write."""
 
     partition_id: PartitionField | None = None
-    """Without it the key chooses the partition, as in Kafka's clients."""
+    """The partition to write to. If it is left out, the key chooses the partition, as in Kafka's clients."""
     headers: Headers | None = None
     key: ProduceRequestData | None = None
     value: ProduceRequestData | None = None
     timestamp: TimestampField | dt.datetime | None = None
-    """Milliseconds since the epoch, or RFC 3339; by default the time of the request."""
+    """The record's time, in ms since the epoch or as RFC 3339 text. The default is the time of the request."""
 
 
 class ProduceBatchRequestEntry(ProduceRequest, forbid_unknown_fields=True, kw_only=True):
     id: EntryId
-    """The client's own name for the record, unique in the request."""
+    """An id that the client chooses for the record, by which the answer names it. It must be unique in the request."""
 
 
 class ProduceBatchRequest(Struct, forbid_unknown_fields=True):
@@ -208,14 +217,14 @@ class ProduceBatchRequest(Struct, forbid_unknown_fields=True):
 
 
 ReceiptTime: TypeAlias = int | str | None
-"""Milliseconds since the epoch, or RFC 3339 (`http.receipt.timestamp.format`)."""
+"""A receipt's timestamp: ms since the epoch or RFC 3339 text, as `http.receipt.timestamp.format` says."""
 
 
 class ProduceResponse(Struct, gc=False, forbid_unknown_fields=True):
-    """The receipt of a record: where it is."""
+    """The receipt of a written record, with its partition and offset."""
 
     error_code: int
-    """200."""
+    """Always 200."""
     cluster_id: str
     topic_name: str
     partition_id: int
@@ -224,15 +233,15 @@ class ProduceResponse(Struct, gc=False, forbid_unknown_fields=True):
     key: ProduceResponseData | None
     value: ProduceResponseData | None
     duplicate: bool | UnsetType = UNSET
-    """True if the record had been appended earlier, at this offset; otherwise left out."""
+    """True if an earlier request had already appended the record, at this offset. Otherwise the field is left out."""
 
 
 class ProduceBatchResponseSuccessEntry(Struct, gc=False, forbid_unknown_fields=True):
-    """The receipt of an entry."""
+    """The receipt of an entry that was written, with its partition and offset."""
 
     id: str
     error_code: int
-    """200."""
+    """Always 200."""
     cluster_id: str
     topic_name: str
     partition_id: int
@@ -250,7 +259,7 @@ schema_batch_decoder: Final = msgspec.json.Decoder(SchemaBatchV3)
 
 
 async def decode_record(body: bytes) -> RecordV3:
-    """The result is a `SchemaRecordV3` if it has still to be encoded."""
+    """Parse one v3 record from JSON. The result is a `SchemaRecordV3` if it must still be encoded with a schema."""
     try:
         return await json_guard.decode_records(record_decoder, body, stored=STORED)
     except SchemaDataError:
@@ -258,12 +267,12 @@ async def decode_record(body: bytes) -> RecordV3:
 
 
 def named_partitions(records: Sequence[RecordV3]) -> list[int | None]:
-    """The partition that each names."""
+    """Return the partition that each record names, with None for a record that names none."""
     return [None if (named := record.partition_id) is UNSET else named for record in records]
 
 
 def fields_of(records: Sequence[RecordV3], now_ms: int) -> list[RecordFields]:
-    """Convert records to the fields of a record batch: key, value, headers and timestamp."""
+    """Convert v3 records to (key, value, headers, timestamp) tuples. A record without a timestamp gets `now_ms`."""
     return [
         (
             record.key.content() if record.key else None,
@@ -286,7 +295,10 @@ def data_receipt(data: Data | UnsetType | None, content: bytes | None) -> Produc
 def receipt_of(
     produce: Produce, written: WriteResult, index: int, record: RecordV3 | None, fields: RecordFields
 ) -> ProduceResponse:
-    """Return the receipt of the record at `index`; `record` is None if its key and value came as bytes."""
+    """Return the receipt of the record at `index` in `written`.
+
+    `record` is the parsed JSON record, or None if the key and value came as raw bytes.
+    """
     key, value, _, timestamp = fields
     appended_ms = written.append_times_ms[index]
     written_ms = timestamp if appended_ms < 0 else appended_ms
@@ -314,7 +326,7 @@ class ProduceBatchResponseFailureEntry(Struct, forbid_unknown_fields=True):
     error_code: int
     message: str
     outcome: str | UnsetType = UNSET
-    """`not_written`, or `unknown`: it may be in the log."""
+    """What became of the entry: `not_written`, or `unknown` if it may be in the log."""
 
 
 class ProduceBatchResponse(Struct, forbid_unknown_fields=True):

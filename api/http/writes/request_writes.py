@@ -1,7 +1,8 @@
-"""Write the records of one request to their partitions; all produce routes use this.
+"""Writes the records of one request to their partitions, for all produce routes.
 
-Every record has its own outcome. Partitions are appended at the same time, the records of one partition in the order of
-the request (S14). Refuses an expected offset for several partitions, and a producer's sequence for more than one batch.
+Every record has its own outcome. Different partitions are appended to at the same time, and the records of one
+partition keep the order of the request (S14). An expected offset is refused if the records go to several partitions,
+and a producer's sequence is refused if they need more than one batch.
 """
 
 import asyncio
@@ -46,28 +47,30 @@ from wire.partitioner import partitions_for_keys
 from wire.record_batch import RecordFields
 
 TIMEOUT_MS_MAX: Final = 120_000
-"""Kafka's delivery.timeout.ms."""
+"""The longest `timeout` of a write, which is the default of Kafka's `delivery.timeout.ms`."""
 
 
 RECORDS_AT_ONCE: Final = 2_000
-"""What one step converts."""
+"""How many records are converted between two chances for other requests to run."""
 LOOP_KEY_BYTES_MAX: Final = 256 * 1024
-"""More bytes of keys are hashed in a thread."""
+"""The most bytes of keys that are hashed on the event loop to choose partitions. More are hashed in a thread."""
 
 
 class ProduceQuery(Query):
     """The parameters of all produce routes."""
 
     acks: Literal["all", "-1", "0", "1"] = "all"
-    """When to answer.
+    """When the write is acknowledged.
 
-    `all` or `-1`: when every in-sync replica has the records on disk; `1` or `0`: when the leader has appended them."""
+    With `all` or `-1`, the answer comes when every in-sync replica has the records on disk. With `1` or `0`, it comes
+    when the leader has appended them.
+    """
     timeout: Annotated[int, Meta(ge=1, le=TIMEOUT_MS_MAX)] = 30_000
-    """How long to wait for that, in ms."""
+    """How long to wait for the acknowledgement, in ms."""
     expected_offset: OffsetField | None = None
-    """Write only if this is the partition's next offset; otherwise the answer is 412."""
+    """Write the records only if this is the partition's next offset. Otherwise the answer is 412."""
     redirect: bool = False
-    """Answer 307 with the leader's address if another node leads the partition."""
+    """If another node leads the partition, answer with a redirect (307) to that node instead of forwarding."""
 
 
 class WriteResult(Struct, frozen=True):
@@ -75,21 +78,24 @@ class WriteResult(Struct, frozen=True):
 
     partitions: Sequence[int]
     offsets: Sequence[int]
-    """-1 if the record was not written, or its outcome is unknown."""
+    """The offset of each record, or -1 if the record was not written or its outcome is unknown."""
     append_times_ms: Sequence[int]
-    """-1 if the record kept its own timestamp."""
+    """The timestamp that the leader gave each record, or -1 if the record kept its own timestamp."""
     errors: dict[int, ApiError]
     leaders: dict[int, Broker]
     is_duplicate: bool = False
-    """All records had been appended earlier, at these offsets (S13)."""
+    """Whether an earlier attempt had already appended all records, at these offsets (S13)."""
 
     def headers(self, context: Context) -> dict[str, str]:
-        """Return `X-Leader-*` if one broker has appended all records."""
+        """Return the `X-Leader-*` headers if one broker has appended all written records, and otherwise none."""
         return leader_headers(context, *self.leaders.values()) if len(self.leaders) == 1 else {}
 
 
 class Produce(Struct, frozen=True):
-    """One request to write; `wants_redirect`: the client prefers a redirect to the leader."""
+    """One produce request with its topic and options.
+
+    With `wants_redirect`, the client wants a redirect to the leader instead of having its request forwarded.
+    """
 
     context: Context
     request: web.Request
@@ -100,10 +106,10 @@ class Produce(Struct, frozen=True):
 
 
 def open_produce(context: Context, request: web.Request, topic: Topic, query: ProduceQuery) -> Produce:
-    """Parse what all produce routes share; call it before the body is read.
+    """Check that the topic is writable, and parse the options that all produce routes share.
 
-    Raises RefusedError(INVALID_TOPIC_EXCEPTION) for an internal topic: only coordinators may write there.
-    Raises ApiError (409) for a topic that is being restored.
+    Call it before the body is read. Raises RefusedError(INVALID_TOPIC_EXCEPTION) for an internal topic, because only
+    coordinators may write there. Raises ApiError (409) for a topic that is a mirror or is being restored.
     """
     check_not_internal(topic.name, "write to", topic.topic_id)
     if MIRROR_SOURCE in topic.configs:
@@ -130,7 +136,12 @@ async def write(
     *,
     body_bytes: int,
 ) -> WriteResult:
-    """Append all records. `named`: the partition that each names; `body_bytes`: the size of the request's body."""
+    """Append the records of a request to their partitions, and return the outcome of each record.
+
+    `named` has the partition that the client named for each record, or None. `body_bytes` is the size of the request's
+    body, which serves as an upper bound for the size of the records. A failure of the request as a whole raises
+    ApiError.
+    """
     context, topic = produce.context, produce.topic
     if produce.options.producer is not None:
         return await _write_idempotent(produce, records, one_named_partition(named), body_bytes)
@@ -153,7 +164,10 @@ async def write(
 async def _with_partitions_of_keys(
     records: Sequence[RecordFields], named: Sequence[int | None], partitions_count: int
 ) -> list[int | None]:
-    """Return `named` with a partition for each record that has a key, without blocking the event loop."""
+    """Return a copy of `named` in which the records that have a key and no partition get their key's partition.
+
+    Many bytes of keys are hashed in a thread, so that the event loop is not blocked.
+    """
     keys = {index: key for index, record in enumerate(records) if (key := record[0]) and named[index] is None}
     is_long = sum(map(len, keys.values())) > LOOP_KEY_BYTES_MAX
     await asyncio.sleep(0)
@@ -166,6 +180,7 @@ async def _with_partitions_of_keys(
 
 
 async def _write_one(produce: Produce, partition: int, records: Sequence[RecordFields], body_bytes: int) -> WriteResult:
+    """Append all records to one partition. If only some are refused, write the others without them."""
     count = len(records)
     try:
         appended = await produce.writes.append(produce.topic, partition, records, produce.options, body_bytes)
@@ -177,14 +192,18 @@ async def _write_one(produce: Produce, partition: int, records: Sequence[RecordF
 
 
 def _concerns_single_records(error: ApiError) -> bool:
-    """Return whether a record fits into no batch, which shows before the append, or the leader has named records."""
+    """Return whether the error is caused by single records, so that the other records may still be written.
+
+    An error without an outcome comes from before the append, and means that a record is too large for a batch.
+    Otherwise the leader must have listed the invalid records.
+    """
     return error.outcome is None or RECORD_ERRORS in error.details
 
 
 async def _write_idempotent(
     produce: Produce, records: Sequence[RecordFields], partition: int, body_bytes: int
 ) -> WriteResult:
-    """Append the records as one batch, so all or none."""
+    """Append the records of an idempotent request as one batch, so that either all are written or none."""
     context, topic = produce.context, produce.topic
     check_partition(topic, partition)
     if produce.wants_redirect:
@@ -207,7 +226,7 @@ def _all_written(partition: int, appended: AppendedRecords, count: int) -> Write
 async def _write_many(
     produce: Produce, assigned: list[int], records: Sequence[RecordFields], body_bytes: int
 ) -> WriteResult:
-    """Append the records by partition; a record that cannot be written does not affect the others."""
+    """Append each record to its partition in `assigned`. A record that is refused does not affect the others."""
     errors: dict[int, ApiError] = {}
     groups = indexes_by_partition(assigned)
     written = WriteResult(assigned, [-1] * len(records), [-1] * len(records), errors, {})
@@ -222,6 +241,10 @@ async def _write_group(
     body_bytes: int,
     written: WriteResult,
 ) -> None:
+    """Append the records of one partition, whose indexes are in `group`, and store their outcomes in `written`.
+
+    If single records are refused, the append is repeated without them.
+    """
     context, topic = produce.context, produce.topic
     partition = written.partitions[group[0]]
     try:
@@ -231,7 +254,8 @@ async def _write_group(
             own = [records[index] for index in group]
             appended = await produce.writes.append(topic, partition, own, produce.options, body_bytes)
         except ApiError as error:
-            if error.outcome is None:  # a record fits into no batch
+            if error.outcome is None:
+                # An error without an outcome comes from before the append: a record is too large for a batch.
                 group, batches = await _without_too_large(produce, group, records, written.errors)
             else:
                 group, batches = await _without_invalid(produce, group, records, written.errors, error)
@@ -253,12 +277,13 @@ async def _write_group(
 async def _without_too_large(
     produce: Produce, group: list[int], records: Sequence[RecordFields], errors: dict[int, ApiError]
 ) -> tuple[list[int], bytearray]:
-    """Drop the records that fit into no batch."""
+    """Give each record that is too large for a batch its error. Return the indexes and the batches of the others."""
     kept: list[int] = []
     pace = Pace()
     for index in group:
         await pace.pause_if_due()
         try:
+            # The huge bound makes `build_batches` measure the record, instead of assuming that it fits.
             await build_batches(produce.context, produce.topic, [records[index]], records_bytes_max=2**62)
         except ApiError as error:
             errors[index] = error.with_outcome(Outcome.NOT_WRITTEN)
@@ -270,7 +295,10 @@ async def _without_too_large(
 async def _without_invalid(
     produce: Produce, group: list[int], records: Sequence[RecordFields], errors: dict[int, ApiError], refused: ApiError
 ) -> tuple[list[int], bytearray]:
-    """Drop the records that the leader refused individually; raises `refused` if there are none."""
+    """Give each record that the leader has listed as invalid its error. Return the indexes and batches of the others.
+
+    Raises `refused` if it lists no single records.
+    """
     invalid = invalid_records(refused)
     if not invalid:
         raise refused
@@ -302,7 +330,7 @@ def _store_result(written: WriteResult, group: list[int], appended: AppendedReco
 def produce_route(
     handler: Callable[[web.Request], Awaitable[web.StreamResponse]],
 ) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
-    """Wrap a handler that writes: its errors have the outcome `not_written`, unless the append has set another."""
+    """Wrap a produce handler so that its errors get the outcome `not_written`, unless they have an outcome already."""
 
     async def route(request: web.Request) -> web.StreamResponse:
         try:

@@ -1,6 +1,7 @@
-"""Encodes the keys and values that a client writes as JSON by their schemas, in the node's worker process.
+"""Encodes keys and values that a client sends as JSON with their schemas, in the node's worker process.
 
-The refusals have the node's codes, as all of a produce do; `schema_error_code` has the registry's.
+A refusal has one of the node's error codes, like every error of a produce request. The registry's own code is in
+`schema_error_code`.
 """
 
 from collections.abc import Sequence
@@ -32,14 +33,17 @@ from wire.errors import RefusedError
 from wire.record_batch import RecordFields
 
 SCHEMAS_MAX: Final = 100
-"""Different ways to name a schema in one request."""
+"""The most different `SchemaChoice` values that one request may have."""
 _NULL: Final = b"null"
 _SCHEMA_TYPES: Final = {data_type: schema_type for schema_type, data_type in DATA_TYPES.items()}
 _plain_data: Final[msgspec.json.Decoder[Data]] = msgspec.json.Decoder(Data)
 
 
 class SchemaChoice(NamedTuple):
-    """How a client names the schema of a key or value; without any of it, the latest of the topic's subject."""
+    """What a client has said about the schema of a key or value.
+
+    If it has said nothing, the latest schema of the topic's subject is used.
+    """
 
     topic: str
     is_key: bool
@@ -55,6 +59,8 @@ class SchemaChoice(NamedTuple):
 
 
 class Chosen(NamedTuple):
+    """The schema that was found for a `SchemaChoice`. `subject` and `version` are None if it was named by its id."""
+
     known: KnownSchema
     subject: str | None
     version: int | None
@@ -65,7 +71,7 @@ def serialization_error(message: str, code: Code | None = None) -> ApiError:
 
 
 async def choose_schema(client: SchemaClient, choice: SchemaChoice) -> Chosen:
-    """Find the schema, or register it if the client has sent its text. Raises ApiError."""
+    """Find the schema that `choice` names, or register it if the client has sent its text. Raises ApiError."""
     if (choice.schema_id is not None) + (choice.version is not None) + (choice.text is not None) > 1:
         raise bad_request(
             f"the {choice.part} may have one of schema_id, schema_version and schema: leave out the others"
@@ -73,13 +79,15 @@ async def choose_schema(client: SchemaClient, choice: SchemaChoice) -> Chosen:
     try:
         chosen = await _find(client, choice)
     except RegistryError as error:
+        # The client has said nothing about a schema and the topic has none, so the error names both ways to fix it.
         if choice[2:] == SchemaChoice(*choice[:2])[2:] and error.code is Code.SUBJECT_NOT_FOUND:
             subject = subject_of(choice.topic, is_key=choice.is_key)
             raise bad_request(
                 f"{choice.part}.type is missing: name BINARY, JSON or STRING, or register a schema for {subject!r}"
             ) from None
         raise serialization_error(f"the schema of the {choice.part}: {error.message}", error.code) from None
-    except (RefusedError, OutcomeUnknownError) as error:  # no record is in doubt
+    except (RefusedError, OutcomeUnknownError) as error:
+        # Even if a registration's outcome is unknown, no record was written, so this counts as a refusal.
         raise from_refusal(RefusedError(error.code, error.message)) from None
     found_type = DATA_TYPES[chosen.known.schema.source.schema_type]
     if choice.data_type not in (None, found_type):
@@ -115,7 +123,10 @@ async def _find(client: SchemaClient, choice: SchemaChoice) -> Chosen:
 async def encode_documents(
     client: SchemaClient, known: KnownSchema, documents: Sequence[bytes], *, is_v2: bool = False
 ) -> list[bytes | str]:
-    """Return each document as a framed payload, or why it does not fit."""
+    """Encode JSON documents with a schema. Return for each its bytes, or a text that says why it does not fit.
+
+    The bytes begin with the prefix that has the schema's id.
+    """
     prefix, results = prefix_of(known.schema.schema_id), list[bytes | str]()
     while len(results) < len(documents):
         try:
@@ -124,13 +135,17 @@ async def encode_documents(
             )
         except RefusedError as refused:
             raise from_refusal(refused) from None
-        request_bytes().reserve_body(sum(map(len, some)))  # defaults can make a payload far larger than its JSON
+        # The results count as bytes in flight, because a schema's defaults can make them far larger than the JSON.
+        request_bytes().reserve_body(sum(map(len, some)))
         results += [one if isinstance(one, str) else prefix + one for one in some]
     return results
 
 
 async def encode_records(client: SchemaClient, records: Sequence[Any], topics: Sequence[str]) -> dict[int, ApiError]:
-    """Replace each `SchemaData` in the records by what is stored; returns the errors by the index of their record."""
+    """Replace each `SchemaData` key or value in the records, in place, with the data that is to be stored.
+
+    `topics` has the topic of each record. Return the errors of the records that failed, by their index.
+    """
     errors: dict[int, ApiError] = {}
     waiting: dict[SchemaChoice, dict[int, bytes]] = {}
     pace = Pace()
@@ -161,7 +176,8 @@ async def _encode_some(
     try:
         known, subject, version = await choose_schema(client, choice)
     except ApiError as error:
-        if error.status not in (400, 422):  # rights and availability concern the request
+        if error.status not in (400, 422):
+            # Missing rights or an unavailable registry fail the whole request, not single records.
             raise
         return dict.fromkeys(documents, error)
     schema_id, data_type = known.schema.schema_id, DATA_TYPES[known.schema.source.schema_type]
@@ -179,7 +195,7 @@ async def _encode_some(
 
 
 def _choice_of(data: SchemaData, topic: str, part: str) -> SchemaChoice | None:
-    """None if the data is stored as it is."""
+    """Return how a key or value names its schema, or None if its type is BINARY, JSON or STRING and needs none."""
     names = [None if one is UNSET else one for one in (data.schema_id, data.subject, data.schema_version, data.schema)]
     if data.type in ("BINARY", "JSON", "STRING"):
         if any(one is not None for one in names):
@@ -198,14 +214,17 @@ def _plain(data: SchemaData, part: str) -> Data:
 
 
 def stored_bytes(records: Sequence[RecordFields]) -> int:
-    """The size of the keys and values, which may exceed that of the body from which they were encoded."""
+    """Return the total size of the keys and values. After encoding with a schema, it may exceed the body's size."""
     return sum(len(key or b"") + len(value or b"") for key, value, _, _ in records)
 
 
 async def encode_v2(
     client: SchemaClient, choice: SchemaChoice, documents: list[bytes | None]
 ) -> tuple[list[bytes | None], int | None]:
-    """Encode the keys or the values of a v2 request, all or none; also returns the id of their schema."""
+    """Encode all keys or all values of a v2 request. Return them, and the id of their schema.
+
+    Raises ApiError if any of them does not fit. Null stays None, and the id is None if all are null.
+    """
     if not (given := [one for one in documents if one is not None]):
         return documents, None
     known = (await choose_schema(client, choice)).known

@@ -1,6 +1,7 @@
-"""The v2 answer to a produce: the offset or the error of every record, in order.
+"""Builds the answer to a produce request of the v2 API, which has the offset or the error of every record, in order.
 
-If all records failed, the status is that of the first error; otherwise it is 200, and each failure has a code.
+If all records have failed, the status is that of the first record's error. Otherwise it is 200, and each failed record
+has an error code.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from api.http.writes.request_writes import Produce, WriteResult
 
 SchemaIds = tuple[int | None, int | None]
-"""Of the keys and of the values."""
+"""The ids of the schemas with which the keys and the values were encoded. An id is None without a schema."""
 
 
 async def offsets_reply(produce: Produce, written: WriteResult, schema_ids: SchemaIds = (None, None)) -> web.Response:
@@ -42,7 +43,7 @@ async def offsets_reply(produce: Produce, written: WriteResult, schema_ids: Sche
 
 
 def _all_written(written: WriteResult, schema_ids: SchemaIds) -> bytes:
-    """Return the encoded `OffsetsV2`."""
+    """Return the JSON of an `OffsetsV2` for a request whose records were all written."""
     columns = (
         *(b'{"partition":', json_column(written.partitions)),
         *(b',"offset":', json_column(written.offsets)),

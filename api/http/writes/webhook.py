@@ -1,11 +1,11 @@
-"""`POST T/webhook`: store any request as one record, for senders that know nothing of Kraft.
+"""`POST T/webhook`: stores any request as one record, for senders that know nothing about Kraft.
 
-The value is the body exactly as it came, because a sender's signature covers those bytes. So the body is not parsed,
-and not inflated either: a compressed one is stored with its `content-encoding`.
+The value is the body exactly as it came, because a sender's signature covers those bytes. So the body is neither parsed
+nor decompressed. A compressed body is stored together with its `content-encoding` header.
 
-Refuses (400) a URL that asks for a header with credentials, which every reader of the topic would get. The query has
-no parameter for a secret, because URLs end up in logs, and none for `acks`, because a sender never repeats a delivery
-that was answered with 200.
+A URL that asks to store a header with credentials is refused with 400, because every reader of the topic would get
+them. The query has no parameter for a secret, because URLs end up in logs. It has no parameter for `acks`, because a
+sender never repeats a delivery that was answered with 200.
 """
 
 import re
@@ -23,16 +23,16 @@ from api.http.writes.one_record import write_fields
 from api.http.writes.request_writes import ProduceQuery, open_produce, produce_route
 
 ALWAYS_STORED: Final = frozenset({b"content-type", b"content-encoding"})
-"""A consumer can't read the value without them."""
+"""The request headers that are always stored with the record, because a consumer can't read the value without them."""
 NEVER_STORED: Final = frozenset({"authorization", "proxy-authorization", "cookie", "cookie2", "set-cookie"})
 HEADER_OVERHEAD_BYTES: Final = 10
-"""The most that the lengths of a header's name and value take in a record."""
+"""The most bytes that a record needs for the two length fields of one header."""
 _HEADER_NAME: Final = re.compile(r"[a-z0-9_.-]+")
 
 
 class WebhookQuery(Query):
     headers: str = ""
-    """The request headers to store with the record, such as that of a signature, with commas between them."""
+    """The names of the request headers to store with the record, separated by commas, such as a signature's header."""
     key_header: str | None = None
     """The request header whose value becomes the record's key. A request without that header gets no key."""
 
@@ -56,7 +56,7 @@ async def post_webhook(request: web.Request) -> web.Response:
 
 
 def _header_name(parameter: str, text: str) -> bytes:
-    """Return the name in lower case; raises 400 if it is no name, or that of a header with credentials."""
+    """Return a header's name in lower case. Raises ApiError (400) if it is invalid or the header has credentials."""
     name = text.strip().lower()
     if name in NEVER_STORED:
         raise bad_request(f"{parameter} names {name}, which has credentials and is never stored: leave it out")
