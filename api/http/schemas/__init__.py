@@ -1,1 +1,1 @@
-"""The schema registry over HTTP: Confluent's routes, and records that are written and read as JSON."""
+"""The HTTP routes of the schema registry, which follow Confluent's API, and the client of an external registry."""

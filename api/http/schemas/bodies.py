@@ -1,7 +1,7 @@
-"""The bodies, answers and queries of the registry's routes, with the names that Confluent's API has.
+"""The bodies, answers and query parameters of the schema registry's routes, with the names of Confluent's API.
 
-Clients of many versions send fields and parameters that mean nothing here, and these are ignored. Those that would have
-an effect there, such as rules, are refused.
+Clients of many versions send fields and parameters that mean nothing to Kraft, and these are ignored. Fields that would
+have an effect in Confluent's registry, such as rules, are refused.
 """
 
 import base64
@@ -37,19 +37,19 @@ OptionalNumber = Annotated[int, Meta(ge=-1, le=NUMBER_MAX)]
 
 class SchemaQuery(LenientQuery):
     format: str = ""
-    """`serialized`: a Protobuf schema as its descriptor in base64."""
+    """With `serialized`, a Protobuf schema is returned as its descriptor in base64, instead of as text."""
 
 
 class VersionQuery(SchemaQuery):
     deleted: bool = False
-    """Find a soft-deleted version too."""
+    """Also find a version that is soft-deleted."""
 
 
 class PageQuery(LenientQuery):
     offset: Annotated[int, Meta(le=NUMBER_MAX)] = 0
-    """Leave out so many of the first items."""
+    """How many items to skip at the start of the list."""
     limit: OptionalNumber = -1
-    """Return at most so many; -1: all."""
+    """The most items to return, or -1 for all."""
 
     def page_of(self, items: list[Any]) -> list[Any]:
         return items[self.offset : self.offset + self.limit if self.limit > 0 else None]
@@ -57,25 +57,25 @@ class PageQuery(LenientQuery):
 
 class DeletedQuery(PageQuery):
     deleted: bool = False
-    """List what is soft-deleted too."""
+    """Also list the items that are soft-deleted."""
 
 
 class RegisterSchemaRequest(Struct, rename="camel", kw_only=True):
-    """A schema."""
+    """A schema to register or to look up."""
 
     schema: str = ""
-    """Its text; of Protobuf also a `FileDescriptorProto` in base64."""
+    """The text of the schema. A Protobuf schema may also be given as a `FileDescriptorProto` in base64."""
     schema_type: str | None = None
-    """`AVRO` (the default), `JSON` or `PROTOBUF`."""
+    """The type of the schema: `AVRO` (the default), `JSON` or `PROTOBUF`."""
     references: References | None = None
     metadata: SchemaMetadata | None = None
-    """Without it, a new version has that of the last one; `{}` gives it none."""
+    """The schema's metadata. If it is left out, a new version inherits the last version's metadata. `{}` means none."""
     version: OptionalNumber | None = None
-    """The number that the new version must get."""
+    """The version number that the new version must get."""
     id: OptionalNumber | None = None
-    """Only in the mode IMPORT."""
+    """The id that the schema must get. It is allowed only in the mode IMPORT."""
     guid: UUID | None = None
-    """Only with `id`."""
+    """The GUID that the schema must get. It is used only together with `id`."""
 
     def source(self) -> SchemaSource:
         kind = (self.schema_type or "AVRO").upper()
@@ -89,11 +89,12 @@ class RegisterSchemaRequest(Struct, rename="camel", kw_only=True):
 
     @property
     def has_empty_metadata(self) -> bool:
+        """Whether the client has sent empty metadata, so that a new version must not inherit any."""
         return self.metadata is not None and in_one_spelling(self.metadata) is None
 
 
 class DraftSchema(Struct, kw_only=True):
-    """A schema that would be registered before the one that is checked, and that has the same type."""
+    """An unregistered schema that the checked schema may refer to. It has the same type as the checked schema."""
 
     subject: str
     schema: str
@@ -101,10 +102,13 @@ class DraftSchema(Struct, kw_only=True):
 
 
 class CheckSchemaRequest(RegisterSchemaRequest, rename="camel", kw_only=True):
-    """A schema to check."""
+    """A schema whose compatibility is to be checked."""
 
     drafts: Annotated[tuple[DraftSchema, ...], Meta(max_length=REFERENCES_MAX)] = ()
-    """Only in Kraft: a reference to the version -1 of a draft's subject means that draft."""
+    """Schemas that are not registered yet. A reference to version -1 of a draft's subject means that draft.
+
+    This field is an extension of Kraft.
+    """
 
     def draft_sources(self) -> dict[str, SchemaSource]:
         return {
@@ -116,7 +120,7 @@ class CheckSchemaRequest(RegisterSchemaRequest, rename="camel", kw_only=True):
 
 
 class Unsupported(Struct, rename="camel"):
-    """The fields of schemas whose effect this registry does not have."""
+    """The fields of a schema in Confluent's API that this registry does not implement, and refuses if they are set."""
 
     rule_set: Any = None
     schema_tags_to_add: Any = None
@@ -131,13 +135,13 @@ class Unsupported(Struct, rename="camel"):
 
 
 class SchemaString(Answer, rename="camel", kw_only=True):
-    """A schema."""
+    """A registered schema with its id."""
 
     id: int
     guid: UUID | None
     schema_type: SchemaType
     schema: str
-    """As it was registered first; a Protobuf descriptor as the text of its file."""
+    """The schema's text as it was first registered. A Protobuf descriptor is shown as the text of a `.proto` file."""
     references: tuple[SchemaReference, ...] | UnsetType = UNSET
     metadata: SchemaMetadata | UnsetType = UNSET
 
@@ -148,7 +152,7 @@ class RegisteredSchema(SchemaString, rename="camel", kw_only=True):
     subject: str
     version: int
     ts: int
-    """When it was registered, in ms since the epoch."""
+    """When the version was registered, in ms since the epoch."""
     deleted: bool
 
 
@@ -191,16 +195,16 @@ def registered_schema(version: StoredVersion, schema: StoredSchema, form: str) -
 class CompatibilityCheck(Answer):
     is_compatible: bool
     messages: list[str]
-    """With `verbose`: each place that is not compatible, and why."""
+    """Each place at which the schema is not compatible, with the reason. The list is empty without `verbose`."""
 
 
 class LevelUpdate(Struct, rename="camel"):
     compatibility: str | None = None
-    """`NONE`, `BACKWARD`, `FORWARD` or `FULL`; the last three also with `_TRANSITIVE`."""
+    """The level: `NONE`, `BACKWARD`, `FORWARD` or `FULL`. The last three may also have the suffix `_TRANSITIVE`."""
     compatibility_level: str | None = None
-    """The same, as the answers name it."""
+    """Another name for `compatibility`. It is the name that the answer to a GET uses."""
     normalize: bool | None = None
-    """It is only stored: all spellings of a schema are the same one, whatever it says."""
+    """This setting is stored but has no effect, because all spellings of a schema always count as the same schema."""
 
 
 class UpdatedLevel(Answer):
@@ -210,13 +214,13 @@ class UpdatedLevel(Answer):
 
 class CurrentLevel(Answer, rename="camel"):
     compatibility_level: Level | UnsetType = UNSET
-    """Missing only for a subject that has set nothing but `normalize`."""
+    """The compatibility level. It is missing only for a subject that has no setting of its own except `normalize`."""
     normalize: bool | UnsetType = UNSET
 
 
 class ModeUpdate(Struct):
     mode: str | None = None
-    """`READWRITE`, `READONLY` or `IMPORT`."""
+    """The mode to set: `READWRITE`, `READONLY` or `IMPORT`."""
 
 
 class CurrentMode(Answer):

@@ -1,6 +1,6 @@
-"""A client of the registry that `schema.registry.url` names, for the schemas of records.
+"""A client of the external schema registry that `schema.registry.url` names, for looking up the schemas of records.
 
-It follows no redirect, and no error repeats the registry's address or its answer.
+The client follows no redirect, and its errors never repeat the registry's address or its answer.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ from schemas.registry import definition_of
 from wire.errors import ErrorCode, RefusedError
 
 ANSWER_S: Final = 5.0
-"""For a schema with all that it refers to."""
+"""How long the external registry has to return a schema together with all schemas that it refers to."""
 CONNECTIONS_MAX: Final = 4
 
 T = TypeVar("T")
@@ -55,7 +55,7 @@ class _Registered(Struct, rename="camel"):
 
 
 class RegistryOverHttp:
-    """`url` may have a user and a password."""
+    """Looks up schemas in an external registry over HTTP. The registry's `url` may include a user and a password."""
 
     def __init__(self, url: str) -> None:
         parts = urlsplit(url.rstrip("/"))
@@ -65,7 +65,11 @@ class RegistryOverHttp:
         self._session: aiohttp.ClientSession | None = None
 
     async def find(self, key: SchemaKey, *, subject: str | None = None) -> KnownSchema | None:
-        """None if the registry lacks the schema, or one that it refers to. Only with `subject` it has subjects."""
+        """Return the schema with this id or GUID, or None if the registry lacks it or a schema that it refers to.
+
+        The result's `subjects` are looked up only if `subject` is given. Raises ForeignRegistryError if the registry
+        fails.
+        """
         path = f"/schemas/ids/{key}" if isinstance(key, int) else f"/schemas/guids/{key}"
         async with _explained_failures():
             if (first := await self._get(path, _Registered)) is None:
@@ -81,7 +85,11 @@ class RegistryOverHttp:
         return KnownSchema(StoredSchema(schema_id=schema_id, source=first.source()), definition, frozenset(subjects))
 
     async def _subjects(self, schema: _Registered, schema_id: int, subject: str) -> list[str]:
-        """A schema that was found by its GUID may come without an id: then only the subject can say if it has it."""
+        """Return the subjects that have this schema.
+
+        A schema that was found by its GUID may come without an id, and the subjects can be listed only by id. In that
+        case only `subject` is asked whether it has the schema.
+        """
         if schema_id:
             return await self._get(f"/schemas/ids/{schema_id}/subjects?deleted=true", list[str]) or []
         body = {"schema": schema.schema, "schemaType": schema.schema_type, "references": schema.references or ()}
@@ -89,6 +97,7 @@ class RegistryOverHttp:
         return [] if found is None else [subject]
 
     async def find_version(self, subject: str, version: int) -> tuple[int, int] | None:
+        """Return the schema id and the version number of a subject's version, or None if there is no such version."""
         async with _explained_failures():
             found = await self._get(_path_of(subject, version), _Registered)
         return None if found is None else (found.id, found.version)
@@ -116,9 +125,12 @@ class RegistryOverHttp:
     async def _get(
         self, path: str, kind: type[T], *, bytes_max: int = SCHEMA_BYTES_MAX, body: object = None
     ) -> T | None:
-        """None for a 404. A look-up has a `body`."""
+        """Send a request to the registry and return its decoded answer, or None for a 404.
+
+        The request is a GET, or a POST if it has a `body`, as the look-up of a schema in a subject does.
+        """
         if self._session is None:
-            # aiohttp's own context trusts no authority here (`api/http_imports.py`).
+            # aiohttp's default TLS context trusts no authority in this process (`api/http_imports.py`).
             is_encrypted = self._url.lower().startswith("https:")
             tls = RenewedContext("schema registry", public_client_context) if is_encrypted else True
             connector = aiohttp.TCPConnector(limit=CONNECTIONS_MAX, ssl=tls)
@@ -145,6 +157,7 @@ def _path_of(subject: str, version: int) -> str:
 
 @asynccontextmanager
 async def _explained_failures() -> AsyncIterator[None]:
+    """Limit the block to `ANSWER_S`, and turn its failures into ForeignRegistryErrors that reveal no details."""
     try:
         async with asyncio.timeout(ANSWER_S):
             yield
@@ -159,6 +172,9 @@ async def _explained_failures() -> AsyncIterator[None]:
 
 
 def _basic_login(login: str) -> str:
-    """The header for a percent-encoded `user:password`: in Latin-1, as Confluent's registry reads it, if that fits."""
+    """Return the value of a Basic Authorization header for a percent-encoded `user:password`.
+
+    The text is encoded in Latin-1 if possible, because Confluent's registry reads it that way, and otherwise in UTF-8.
+    """
     text = unquote(login if ":" in login else f"{login}:")
     return "Basic " + base64.b64encode(text.encode("latin-1" if max(text) <= "\xff" else "utf-8")).decode()

@@ -1,4 +1,4 @@
-"""A registry with all its ids, for backups and migrations: its export, its import, and its highest id."""
+"""The routes for backups and migrations, which export and import the registry with its ids and get its highest id."""
 
 from aiohttp import web
 
@@ -15,28 +15,28 @@ from schemas.copies import RegistryPart
 
 class ExportQuery(Query):
     page: str | None = None
-    """The `next_page` of the answer before."""
+    """The page to return: the `next_page` of the previous answer. Leave it out for the first page."""
 
 
 class ImportQuery(Query):
     validate_only: bool = False
-    """Only check that the part can be imported."""
+    """Only check whether this part of a registry can be imported, and change nothing."""
 
 
 class RegistryPage(Answer):
     part: RegistryPart
     next_page: str | None
-    """null on the last page."""
+    """The value of the parameter `page` for the next page, or null on the last page."""
 
 
 class RegistryImport(Answer):
     added_versions: int
-    """Those that the registry did not have yet."""
+    """How many of the imported versions the registry did not have yet."""
 
 
 class HighestSchemaId(Answer):
     highest_id: int
-    """A new schema gets the next one; 0 in a new registry."""
+    """The highest id that the registry has used, or 0 in a new registry. A new schema gets the next id."""
 
 
 async def get_highest_id(request: web.Request) -> web.Response:

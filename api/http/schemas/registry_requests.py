@@ -1,6 +1,7 @@
-"""What the registry's routes share: their table of errors, the parts of their paths, and the audit of their changes.
+"""What the schema registry's routes share: translating errors, parsing paths and bodies, and auditing changes.
 
-The node's other routes use some of the same codes with other meanings.
+These routes answer with the registry's error codes. The node's other routes use some of the same codes with other
+meanings.
 """
 
 from collections.abc import Awaitable, Callable, Iterator
@@ -35,7 +36,7 @@ _any_object: Final = msgspec.json.Decoder(dict[str, Any])
 
 
 def registry_route(handler: Callable[[web.Request], Awaitable[web.StreamResponse]]) -> Handler:
-    """Wrap a handler, so that a refusal of the registry is answered with the registry's code."""
+    """Wrap a handler so that a RegistryError is answered with the registry's own status and error code."""
 
     @wraps(handler)
     async def route(request: web.Request) -> web.StreamResponse:
@@ -71,7 +72,7 @@ def version_in(request: web.Request) -> int:
 
 
 async def body_of(request: web.Request, kind: type[T]) -> T:
-    """Parse the body that the route declares, and refuse fields whose effect this registry lacks."""
+    """Parse the route's JSON body. Raises RegistryError if it sets a field that this registry does not implement."""
     body = await read_body(request, context_of(request).settings)
     parsed = await parse_json_body(request, kind, body)
     (await json_guard.decode(_unsupported, body)).refuse()
@@ -90,7 +91,11 @@ async def config_of(request: web.Request) -> LevelUpdate:
 
 @contextmanager
 def audited_change(change: str, **fields: Any) -> Iterator[Fields]:
-    """Log a change with its outcome. The block may add fields, or clear them if it has changed nothing."""
+    """Write a change of the registry to the audit log when the block ends, with its outcome.
+
+    The block gets the fields of the entry and may add to them. If it clears them, for example because nothing has
+    changed, no entry is written.
+    """
     logged, outcome = {"change": change, **fields}, "unknown"
     try:
         yield logged

@@ -1,6 +1,6 @@
-"""`/config` and `/mode`: the level of compatibility and the mode, of all subjects and of each.
+"""`/config` and `/mode`: the compatibility level and the mode, for the whole registry and for single subjects.
 
-Also what clients ask about the registry as a whole.
+This module also has the routes with which clients ask about the registry itself, such as its id and version.
 """
 
 from enum import StrEnum
@@ -26,19 +26,19 @@ from schemas.model import GLOBAL, Level, Mode, SubjectSettings
 from schemas.registry import subject_not_found
 
 API_VERSION: Final = "8.1.0"
-"""Clients choose features by the release of Confluent's registry whose API they find."""
+"""The release of Confluent's registry that this API reports. Clients choose the features that they use by it."""
 
 Choice = TypeVar("Choice", bound=StrEnum)
 
 
 class SettingQuery(LenientQuery):
     default_to_global: bool = field(default=False, name="defaultToGlobal")
-    """If the subject has none of its own, return that of all subjects instead of an error."""
+    """If the subject has no setting of its own, return the registry's global setting instead of an error."""
 
 
 class ModeQuery(LenientQuery):
     force: bool = False
-    """Allow IMPORT although there are schemas."""
+    """Allow the mode IMPORT even if schemas are registered already."""
 
 
 class RegistryClusters(Answer, rename="kebab"):
@@ -57,7 +57,7 @@ class RegistryId(Answer):
 
 class RegistryVersion(Answer, rename="camel"):
     version: str
-    """The release of Confluent's registry whose API this one follows."""
+    """The release of Confluent's registry whose API Kraft follows."""
     commit_id: str
 
 
@@ -99,7 +99,7 @@ async def get_mode(request: web.Request) -> web.Response:
 
 
 async def put_level(request: web.Request) -> web.Response:
-    """Changes the settings that the body names, and answers with them."""
+    """Set the compatibility level, `normalize` or both, as the body names them, and answer with the new values."""
     subject, body, updated = _subject(request), await config_of(request), UpdatedLevel()
     if (text := body.compatibility or body.compatibility_level) or body.normalize is None:
         level = _choice(Level, text, Code.INVALID_LEVEL, "compatibility level")
@@ -113,7 +113,10 @@ async def put_level(request: web.Request) -> web.Response:
 
 
 async def _set_normalize(request: web.Request, subject: str, *, normalize: bool | None) -> None:
-    """A coordinator of an older release can't store the setting. It has no effect, so the request need not fail."""
+    """Store the setting `normalize`, or do nothing while the cluster may have nodes of an older release.
+
+    An older coordinator can't store the setting. The request need not fail for that, because the setting has no effect.
+    """
     if context_of(request).node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION:
         with audited_change("set schema normalization", subject=subject, normalize=normalize):
             await ask(request, calls.SetSubjectNormalize(subject, normalize))
@@ -130,7 +133,7 @@ async def put_mode(request: web.Request) -> web.Response:
 
 
 async def delete_level(request: web.Request) -> web.Response:
-    """Removes the level and `normalize`, and answers with their former values."""
+    """Remove the compatibility level and `normalize`, and answer with the values that applied before."""
     subject = _subject(request)
     own, in_force = await ask(request, calls.GetSubjectSettings(subject))
     if own.level is not None:
@@ -144,7 +147,7 @@ async def delete_level(request: web.Request) -> web.Response:
 
 
 async def delete_mode(request: web.Request) -> web.Response:
-    """Answers with the former mode."""
+    """Remove the mode of a subject or of the registry, and answer with the mode that applied before."""
     subject = _subject(request)
     own, in_force = await ask(request, calls.GetSubjectSettings(subject))
     if own.mode is not None:

@@ -1,4 +1,7 @@
-"""Who may read a schema: a client that may describe the topic of a subject that has it, or that refers to it."""
+"""Decides which schemas a client may read.
+
+A client may read a schema if it may describe the topic of a subject that has the schema or refers to it.
+"""
 
 from collections.abc import Iterable
 
@@ -13,6 +16,7 @@ from schemas.subjects import topic_of
 
 
 async def visible_subjects(subjects: list[str]) -> list[str]:
+    """Return those of the subjects whose topics the client may describe."""
     rights = client_rights()
     if rights.is_unlimited:
         return subjects
@@ -29,13 +33,17 @@ async def _allowed_topic(subjects: Iterable[str]) -> str | None:
 
 
 async def may_read(client: SchemaClient, known: KnownSchema, *, likely: str = "") -> bool:
-    """`likely`: the subject to try first. The schemas of a foreign registry have no rights here."""
+    """Return whether the client may read this schema. Every client may read the schemas of an external registry.
+
+    `likely` is the subject to try first, which only makes the check faster.
+    """
     if client.is_foreign or client_rights().is_unlimited:
         return True
     return await _topic_for(client, known, likely) is not None
 
 
 async def _topic_for(client: SchemaClient, known: KnownSchema, likely: str) -> str | None:
+    """Return a topic that the client may describe and whose subject has or refers to the schema, or None."""
     return (
         await _allowed_topic({likely} & known.subjects)
         or await _allowed_topic(known.subjects)
@@ -44,14 +52,20 @@ async def _topic_for(client: SchemaClient, known: KnownSchema, likely: str) -> s
 
 
 async def check_schema(client: SchemaClient, known: KnownSchema, *, likely: str = "") -> None:
-    """Refuse a schema of our registry to a client that may not read it, without naming its subjects."""
+    """Raise ApiError if the client may not read this schema of Kraft's own registry.
+
+    The error does not name the schema's subjects. `likely` is the subject to try first.
+    """
     if not (rights := client_rights()).is_unlimited:
         topic = await _topic_for(client, known, likely) or topic_of(min(known.subjects))
         rights.require(DESCRIBE_SCHEMA[0], topic, is_named=False)
 
 
 async def check_version(client: SchemaClient, subject: str, version: int) -> None:
-    """The refusal is the same whether the version exists or not."""
+    """Raise ApiError if the client may not read this version of a subject.
+
+    The error is the same whether or not the version exists, so that it reveals nothing.
+    """
     if not (rights := client_rights()).is_unlimited:
         topic = await _allowed_topic([subject]) or await _allowed_topic(
             await client.ask(ListSchemaUsers((subject, version)))

@@ -1,4 +1,4 @@
-"""`/schemas` and `T/schemas/{schema_id}`: schemas by id or GUID, and the list of all."""
+"""`/schemas` and `T/schemas/{schema_id}`: the routes that get a schema by its id or GUID, and that list all schemas."""
 
 from typing import Final
 from uuid import UUID
@@ -42,24 +42,24 @@ SCHEMAS_AT_ONCE: Final = 20
 
 
 class RecordSchema(Answer):
-    """A schema as the registry has it."""
+    """The schema with which a record was written, as the registry has it."""
 
     schema_id: int
     schema_type: str
-    """`AVRO`, `JSON` or `PROTOBUF`."""
+    """The type of the schema: `AVRO`, `JSON` or `PROTOBUF`."""
     schema: str
     references: list[str]
-    """The schemas that it refers to, also through others."""
+    """The texts of all schemas that this schema refers to, directly or indirectly."""
 
 
 class IdQuery(SchemaQuery):
     subject: str = ""
-    """A subject that has the schema; it only makes the check of rights quicker."""
+    """A subject that has the schema. It does not change the answer, and only speeds up the check of access rights."""
 
 
 class SchemasQuery(SubjectsQuery):
     latest_only: bool = field(default=False, name="latestOnly")
-    """Only the last version of each subject."""
+    """List only the latest version of each subject."""
 
 
 def _key_in(request: web.Request) -> SchemaKey:
@@ -74,7 +74,10 @@ def _key_in(request: web.Request) -> SchemaKey:
 
 
 async def _find(request: web.Request, likely: str = "") -> KnownSchema:
-    """A schema of our registry, also while the node decodes with a foreign one."""
+    """Return the schema whose id or GUID is in the path, after checking that the client may read it.
+
+    The schema comes from Kraft's own registry, even if the node decodes records with an external registry.
+    """
     client, key = registry_of(request), _key_in(request)
     known = (await client.load_own([key]))[key] if client.is_foreign else await client.find(key)
     if known is None:
@@ -135,7 +138,10 @@ async def list_types(_request: web.Request) -> web.Response:
 
 
 async def get_record_schema(request: web.Request) -> web.Response:
-    """Answers with the node's codes, and from the foreign registry if there is one."""
+    """Answer with the schema that a topic's records name by this id, from the external registry if there is one.
+
+    Unlike the registry's own routes, this route uses the node's error codes.
+    """
     topic, client = await find_topic(context_of(request), request), registry_of(request)
     text = request.match_info["schema_id"]
     schema_id = parse_integer(text)

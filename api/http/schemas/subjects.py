@@ -38,7 +38,7 @@ PLAIN_TEXT = "text/plain"
 
 class VersionsQuery(DeletedQuery):
     deleted_only: bool = field(default=False, name="deletedOnly")
-    """List only what is soft-deleted."""
+    """List only the items that are soft-deleted."""
 
     @property
     def selection(self) -> Deleted:
@@ -47,7 +47,7 @@ class VersionsQuery(DeletedQuery):
 
 class SubjectsQuery(VersionsQuery):
     subject_prefix: str = field(default="", name="subjectPrefix")
-    """Only subjects that begin with this."""
+    """List only the subjects whose names begin with this prefix."""
 
     @property
     def prefix(self) -> str:
@@ -56,18 +56,21 @@ class SubjectsQuery(VersionsQuery):
 
 class MetadataQuery(VersionQuery):
     key: str = ""
-    """The name of a property in the metadata. `key` and `value` may be repeated."""
+    """The name of a metadata property that the version must have, with `value` as its value. Both may be repeated."""
     value: str = ""
 
 
 class DeletionQuery(LenientQuery):
     permanent: bool = False
-    """Remove what is soft-deleted already. Records of a schema that loses its last version cannot be read any more."""
+    """Delete for good what is soft-deleted already.
+
+    If a schema loses its last version in this way, the records that were written with it can no longer be decoded.
+    """
 
 
 class CheckQuery(LenientQuery):
     verbose: bool = False
-    """Say why a schema is not compatible."""
+    """Include the reasons in the answer if the schema is not compatible."""
 
 
 async def list_subjects(request: web.Request) -> web.StreamResponse:
@@ -103,7 +106,7 @@ async def get_version_text(request: web.Request) -> web.Response:
 
 
 def text_reply(text: str) -> web.Response:
-    """A client's text, which no browser may take for a page."""
+    """Answer with text that a client has supplied, such as a schema. Headers keep browsers from taking it for HTML."""
     headers = {"X-Content-Type-Options": "nosniff"}
     return body_reply(text.encode(), content_type=f"{PLAIN_TEXT}; charset=utf-8", headers=headers)
 
@@ -125,6 +128,7 @@ async def list_referring_ids(request: web.Request) -> web.Response:
 
 
 async def _check_given(request: web.Request, source: SchemaSource) -> SchemaSource:
+    """Check a schema that the client has sent, and the client's right to read its references. Return the schema."""
     check_source(source)
     await check_references(registry_of(request), source)
     return source
@@ -149,6 +153,7 @@ async def register(request: web.Request) -> web.Response:
 
 
 async def register_audited(client: SchemaClient, call: calls.RegisterSchema) -> Registered:
+    """Register a schema, and write the change to the audit log unless the version existed already."""
     with audited_change("register schema", subject=call.subject) as change:
         try:
             registered = await client.ask(call)

@@ -1,6 +1,7 @@
-"""`POST Q/records:acknowledge`: accept, release or reject acquired records, or renew their locks, at any node.
+"""`POST Q/records:acknowledge`: accepts, releases or rejects acquired records, or renews their locks, at any node.
 
-Each receipt has its own outcome. A success is stored on all in-sync replicas of the group's coordinator (Q1).
+Each receipt has its own outcome. A success is reported only when all in-sync replicas of the group's coordinator have
+stored it (Q1).
 """
 
 import asyncio
@@ -38,39 +39,49 @@ _FINAL: Final = {
     ErrorCode.GROUP_ID_NOT_FOUND: LOCK_ENDED,
     ErrorCode.UNKNOWN_TOPIC_ID: TOPIC_NOT_FOUND,
 }
-"""A repetition changes nothing about these."""
+"""Maps the leader's codes that a retry would not change to the error codes that the client gets."""
 
 
 class AcknowledgeRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """Receipts by what to do with their records."""
+    """The receipts of acquired records, in one list for each thing that can be done with a record."""
 
     accept: Receipts = []
-    """The job is done."""
+    """The receipts of the jobs that are done."""
     release: Receipts = []
-    """Give it out again after a delay."""
+    """The receipts of the jobs that are to be delivered again after a delay."""
     reject: Receipts = []
-    """No worker can do it: it goes to the dead letters."""
+    """The receipts of the jobs that no worker can do. These jobs go to the dead letters."""
     renew: Receipts = []
-    """Begin the lock again; from now on it outlives the partition's leader."""
+    """The receipts of the jobs whose lock time is to start again.
+
+    After a renewal, a lock also survives a change of the partition's leader.
+    """
     delay_ms: Annotated[int, Meta(ge=0, le=WAIT_MS_MAX)] | None = None
-    """For `release`, instead of the group's delay."""
+    """How long the released jobs wait before their next delivery. The default is the group's delay."""
     reason: str | None = None
-    """For `release` and `reject`: why the jobs have failed. A dead letter has the last one, cut to 500 characters."""
+    """Why the released and rejected jobs have failed.
+
+    A dead letter gets the job's last reason, cut to 500 characters.
+    """
 
 
 class AcknowledgeSuccess(Struct, gc=False, forbid_unknown_fields=True):
     receipt: str
     error_code: int
-    """200."""
+    """Always 200."""
 
 
 class AcknowledgeFailure(Struct, gc=False, forbid_unknown_fields=True):
     receipt: str
     error_code: int
-    """40004: no receipt of this group. 40909: its lock has ended. 40401: its topic is deleted. 50003: try again."""
+    """Why the receipt has failed.
+
+    40004: it is not a receipt of this group. 40909: its lock has ended. 40401: its topic was deleted. 50003: the
+    failure is temporary, so try again.
+    """
     message: str
     outcome: str | UnsetType = UNSET
-    """`unknown` with 50003: it may have taken effect."""
+    """With the error 50003 this is `unknown`, because the acknowledgement may have taken effect."""
 
 
 class AcknowledgeResponse(Struct, forbid_unknown_fields=True):
@@ -79,7 +90,7 @@ class AcknowledgeResponse(Struct, forbid_unknown_fields=True):
 
 
 Failures = dict[tuple[ReceiptLock, int], tuple[int, str]]
-"""Code and message, by lock and offset."""
+"""The error code and the message for each receipt that has failed, keyed by the receipt's lock and offset."""
 
 
 async def post_acknowledge(request: web.Request) -> web.StreamResponse:
@@ -115,7 +126,11 @@ async def post_acknowledge(request: web.Request) -> web.StreamResponse:
 async def _read(
     group_id: str, wanted: AcknowledgeRequest
 ) -> tuple[list[tuple[str, ReceiptLock | None, int]], list[Settlement]]:
-    """Return each receipt with its lock and offset, and the verdicts on consecutive offsets."""
+    """Parse the receipts. Return each with its lock and offset, and the settlements to send to the leaders.
+
+    The lock is None for a receipt that is invalid for this group. A settlement is one verdict on consecutive offsets of
+    one lock. Raises ApiError (400) if a receipt is in two lists.
+    """
     lists = wanted.accept, wanted.release, wanted.reject, wanted.renew
     unique = [dict.fromkeys(one) for one in lists]
     if sum(map(len, unique)) > len(set().union(*unique)):
@@ -128,7 +143,8 @@ async def _read(
         prefix, offset, lock, own = "", 0, None, list[int]()
         for receipt in listed:
             offset += 1
-            if receipt != f"{prefix}{offset}":  # most follow the one before
+            # Most receipts have the same lock as the receipt before and the next offset, and need no parsing.
+            if receipt != f"{prefix}{offset}":
                 prefix, offset = split_receipt(receipt)
                 if prefix not in locks:
                     locks[prefix] = read_lock(group_id, prefix)
@@ -144,6 +160,7 @@ async def _read(
 
 
 def _spans(offsets: list[int]) -> list[tuple[int, int]]:
+    """Merge offsets into ranges of consecutive offsets, each as (first offset, offset after the last)."""
     offsets = sorted(set(offsets))
     if offsets[-1] - offsets[0] == len(offsets) - 1:
         return [(offsets[0], offsets[-1] + 1)]
@@ -159,7 +176,10 @@ def _fail(failures: Failures, settlement: Settlement, span: tuple[int, int], fai
 
 
 async def _settle(context: Context, call: SettleJobs, failures: Failures) -> None:
-    """Bring each verdict to its leader; for a while also to the next one."""
+    """Send each settlement to its partition's leader, and add those that fail to `failures`.
+
+    A temporary failure is retried for up to `leader_wait_s`, at the new leader if the leader has changed.
+    """
     loop, node, left = asyncio.get_running_loop(), context.node, call.settlements
     backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S, alarm=node.leader_changes)
     give_up_s = loop.time() + context.settings.leader_wait_s
@@ -183,6 +203,7 @@ async def _settle(context: Context, call: SettleJobs, failures: Failures) -> Non
 
 
 async def _ask(context: Context, broker_id: int | None, call: SettleJobs) -> list[Unsettled]:
+    """Send settlements to one leader, and return those that failed. If the call itself fails, all have failed."""
     code, message = ErrorCode.LEADER_NOT_AVAILABLE, "its partition has no leader now: try again"
     if not context.node.groups.has_topic:
         code, message = ErrorCode.GROUP_ID_NOT_FOUND, "there is no such share group"

@@ -1,8 +1,8 @@
-"""`POST Q/records:acquire`: lock records of a share group for an HTTP worker, at any node.
+"""`POST Q/records:acquire`: locks records of a share group for an HTTP worker, at any node.
 
-The node asks all leaders whether they have records, and waits at all of them if none has. Only then it acquires, from
-one leader after another, so that no record is locked that the answer has no place for. Records that the client can't
-get any more, because it has disconnected, are given back and are no deliveries.
+The node asks all leaders whether they have records, and waits at all of them if none has. Only then does it acquire
+records, from one leader after another, so that it locks no record for which the answer has no space. If the client has
+disconnected, its records are given back, which does not count as a delivery.
 """
 
 import asyncio
@@ -48,15 +48,21 @@ AGENT_LENGTH_MAX: Final = 100
 RECORDS_MAX: Final = 10_000
 ANSWER_BYTES_MAX: Final = 4 * 2**20
 PROBE_S: Final = 0.1
-"""How long leaders that have records wait for one that has not said yet whether it has any."""
+"""How long a request waits for all leaders to say whether they have records, before it uses those that have."""
 WAIT_S: Final = 10.0
-"""After so long the leaders are looked up again; sooner if one is missing."""
+"""The longest wait for records before the leaders are looked up again.
+
+`MISSING_WAIT_S` applies instead if a partition has no leader or a leader has failed.
+"""
 MISSING_WAIT_S: Final = 0.5
 GRACE_S: Final = 1.0
 ENLISTING_S: Final = 10.0
-"""Time for the first acquire of a cluster, which creates the offsets topic."""
+"""How long a request may take to set up a share group. The first acquire in a cluster creates the offsets topic."""
 GOLDEN_RATIO: Final = (5**0.5 - 1) / 2
-"""The fractions of its multiples cover 0 to 1 evenly, also for a worker that sends every second or third request."""
+"""The step by which the partition that comes first moves on with each round, as a fraction of all partitions.
+
+The fractional parts of its multiples cover 0 to 1 evenly, even for a worker that gets only every second or third turn.
+"""
 _turns: Final = itertools.count()
 
 Failure = RefusedError | OutcomeUnknownError
@@ -64,24 +70,29 @@ Failure = RefusedError | OutcomeUnknownError
 
 class AcquireQuery(Query):
     format: FormatName = "auto"
-    """How keys and values are written. `auto`, also for one that does not fit: text if it is UTF-8, else base64.
+    """How keys and values are written in the answer. `auto` gives text for valid UTF-8, and base64 otherwise.
 
-    With `schema` what names a schema is decoded to JSON."""
+    A key or value that does not fit the chosen format is written as with `auto`. `schema` decodes keys and values that
+    were written with a schema to JSON.
+    """
 
 
 class AcquireRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     topics: Annotated[list[str], Meta(min_length=1, max_length=TOPICS_MAX)]
     max_records: Annotated[int, Meta(ge=1, le=RECORDS_MAX)] = 1
     timeout: PollTimeoutField = 0
-    """Wait for so many ms until there is a record."""
+    """How long to wait, in ms, until a record is available."""
     lock_ms: Annotated[int, Meta(ge=TIME_MS_MIN, le=WAIT_MS_MAX)] | None = None
-    """For how long the records are locked, from now and from each renewal; by default as the group's setting says."""
+    """How long the records stay locked, from now and from each renewal. The default is the group's setting."""
     is_busy: bool = False
-    """The worker runs other jobs, and so takes no record at its last delivery."""
+    """Set this if the worker is running other jobs. It then gets no job at its last delivery, which must run alone."""
 
 
 def worker_name(request: web.Request) -> WorkerName:
-    """What operators see of a worker. A header may have bytes that are no UTF-8, which no call can carry."""
+    """Return the address and the User-Agent by which operators see this worker.
+
+    Bytes of the header that are not UTF-8 are replaced, because a call between brokers can't carry them.
+    """
     agent = request.headers.get("User-Agent", "")[:AGENT_LENGTH_MAX]
     return client_rights().identity.host, agent if agent.isascii() else agent.encode(errors="replace").decode()
 
@@ -106,6 +117,7 @@ async def post_acquire(request: web.Request) -> web.StreamResponse:
         if name == "schema":
             await decode_fetched(context.node.schemas, records)
     except BaseException:
+        # The worker will not get these records, so their locks end at once without counting as a delivery.
         acquisition.give_back()
         raise
     lock_ms = min((one.lock_ms for one in jobs), default=None)
@@ -113,7 +125,11 @@ async def post_acquire(request: web.Request) -> web.StreamResponse:
 
 
 def _leaders_in_turn(ready_counts: Mapping[int, int], turn: float) -> list[int]:
-    """Order the leaders so that each comes first in proportion to its partitions with records."""
+    """Return the ids of the leaders in the order in which to acquire from them.
+
+    `ready_counts` has each leader's number of partitions with records. `turn`, from 0 to 1, chooses the first leader,
+    so that over many requests each leader comes first in proportion to that number.
+    """
     leaders = sorted(ready_counts)
     ends = list(itertools.accumulate(ready_counts[broker_id] for broker_id in leaders))
     first = bisect_right(ends, turn * sum(ready_counts.values()))
@@ -121,7 +137,7 @@ def _leaders_in_turn(ready_counts: Mapping[int, int], turn: float) -> list[int]:
 
 
 class _Acquisition:
-    """One request."""
+    """The work of one acquire request: finds the leaders that have records, and locks records at them."""
 
     def __init__(self, request: web.Request, wanted: AcquireRequest) -> None:
         self.group_id = group_of(request)
@@ -139,14 +155,17 @@ class _Acquisition:
         self._presets: Presets | None = None
         self._probe_s = PROBE_S
         self._turn = 0.0
-        """From 0 to 1: which of the partitions comes first in this round."""
+        """A number from 0 to 1 that chooses which partition and which leader come first in this round."""
         self._holders: list[int] = []
-        """The leader of each of `jobs`."""
+        """The id of the broker that holds the lock, for each entry of `jobs`."""
         self._failures: dict[int, Failure] = {}
-        """Of this round, by leader."""
+        """The failures of the current round, keyed by the leader's broker id."""
 
     async def run(self) -> None:
-        """Acquire, or wait until the timeout; raises ApiError if no leader has answered by then."""
+        """Acquire records into `jobs`, waiting for them until the request's timeout.
+
+        Raises ApiError (503) if no leader has answered by the time that the retries end.
+        """
         backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S, alarm=self._node.leader_changes)
         must_enlist = not self._node.groups.has_topic
         while True:
@@ -168,9 +187,10 @@ class _Acquisition:
                 await backoff.pause()
 
     async def _enlist(self) -> Failure | None:
-        """Returns the failure, if a repetition may help."""
+        """Set up the group for these topics and get its presets. Return None, or the failure if a retry may help."""
         if self._probe_s == PROBE_S:
-            self._probe_s = OPEN_WAIT_S  # all leaders open their states now
+            # All leaders must first open the group's queues, so they get longer to say whether they have records.
+            self._probe_s = OPEN_WAIT_S
             self._give_up_s = max(self._give_up_s, self._loop.time() + ENLISTING_S)
         try:
             self._presets = await enlist(self._context, self.group_id, self.topics)
@@ -183,11 +203,15 @@ class _Acquisition:
         return None
 
     async def _round(self) -> Failure | None:
-        """Take what there is, or else what comes in a while; returns a failure if no leader has answered."""
+        """Acquire the records that are available, or else wait for a while and acquire those that arrive.
+
+        Return a failure if no leader has answered or if the group must be set up first, and otherwise None.
+        """
         self._failures = {}
         leaders, is_complete = self._leaders()
         if not leaders:
             return RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "no partition of these topics has a leader now")
+        # A single leader need not be asked first, because there is no choice between leaders.
         ready, silent = (list(leaders), []) if len(leaders) == 1 else await self._ask(leaders, 0, self._probe_s)
         await self._take({broker_id: leaders[broker_id] for broker_id in ready})
         must_enlist = any(one.code is ErrorCode.GROUP_ID_NOT_FOUND for one in self._failures.values())
@@ -204,11 +228,15 @@ class _Acquisition:
         return None
 
     def _leaders(self) -> tuple[dict[int, list[SharedPartition]], bool]:
-        """The partitions by leader, beginning with another one each time, and whether all have a leader."""
+        """Return the topics' partitions grouped by their leader's id, and whether every partition has a leader.
+
+        Each call begins with another partition.
+        """
         image, by_leader, is_complete = self._node.image, dict[int, list[SharedPartition]](), True
         partitions = [(topic, index) for topic in self.topics for index in range(len(topic.partitions))]
         self._turn = next(_turns) * GOLDEN_RATIO % 1
-        turn = int(self._turn * len(partitions))  # a leader of release 0.2.0 takes the partitions in this order
+        # A leader of release 0.2.0 takes the partitions in the order in which it gets them.
+        turn = int(self._turn * len(partitions))
         for topic, index in partitions[turn:] + partitions[:turn]:
             if (leader := self._node.presumed_leader(image, topic, index)) is None:
                 is_complete = False
@@ -219,9 +247,11 @@ class _Acquisition:
     async def _ask(
         self, leaders: Mapping[int, list[SharedPartition]], timeout_ms: int, all_within_s: float | None
     ) -> tuple[list[int], list[int]]:
-        """Return the leaders that have records, in the order of their turns, and those that have not answered.
+        """Ask the leaders whether they have records. Each leader waits up to `timeout_ms` for some.
 
-        It waits for all of them for `all_within_s`, or else for the first that has records or fails.
+        Return the leaders that have records, in the order in which to acquire from them, and the leaders that have not
+        answered. With `all_within_s`, this waits that long for all answers. Otherwise it waits for the first leader
+        that has records, or that answers or fails before the request's deadline.
         """
         tasks = {key: asyncio.ensure_future(self._await_jobs(key, own, timeout_ms)) for key, own in leaders.items()}
         try:
@@ -239,7 +269,10 @@ class _Acquisition:
                 task.cancel()
 
     async def _await_jobs(self, broker_id: int, partitions: list[SharedPartition], timeout_ms: int) -> int:
-        """How many of the leader's partitions have records, as far as it says."""
+        """Wait for records at one leader, and return how many of its partitions have some.
+
+        A leader that does not count them answers True, which counts as 1. A failure is noted and counts as 0.
+        """
         call = AwaitJobs(self.group_id, partitions, self._presets, self._wanted.max_records, timeout_ms, self._worker)
         try:
             return await self._node.shares.context.ask_leader(
@@ -250,6 +283,7 @@ class _Acquisition:
             return False
 
     async def _take(self, leaders: Mapping[int, list[SharedPartition]]) -> None:
+        """Lock records at one leader after another, until the answer is full."""
         wanted, context = self._wanted, self._context
         records = wanted.max_records
         size_bytes = min(ANSWER_BYTES_MAX, context.settings.fetch_bytes_max, context.in_flight.fetch_bytes_max)
@@ -269,22 +303,27 @@ class _Acquisition:
             self.last_delivery_waits |= taken.last_delivery_waits
             records -= sum(end - first for one in taken.jobs for first, end, _ in one.spans)
             size_bytes -= sum(len(one.batches) for one in taken.jobs)
+            # A job at its last delivery must run alone, so nothing is added to it.
             if records <= 0 or size_bytes <= 0 or any(one.spans[0][2] >= one.deliveries_max for one in taken.jobs):
                 break
         self._check_client()
 
     def _check_client(self) -> None:
+        """Raise an error if the client has disconnected or lost its rights, or if the node is short of memory."""
         if self._request.transport is None or self._request.transport.is_closing():
             raise ConnectionResetError("the client has disconnected: its records are left for another")
         client_rights().recheck()
         if not self.jobs:
+            # This reserves nothing. It raises 429 if the node is above its limit, while no record is locked yet.
             request_bytes().reserve_answer(0)
 
     def give_back(self) -> None:
+        """Ask the leaders, in the background, to end the locks of all acquired records without counting a delivery."""
         shares = self._node.shares.context
 
         async def give_back(broker_id: int, jobs: AcquiredJobs) -> None:
-            with suppress(RefusedError, OutcomeUnknownError):  # the lock ends by its time, or with its leader
+            with suppress(RefusedError, OutcomeUnknownError):
+                # If this fails, the lock still ends when its time is over or when the leader changes.
                 await shares.ask_leader(broker_id, GiveBackJobs(self.group_id, jobs.partition, jobs.lock_id), GRACE_S)
 
         for broker_id, jobs in zip(self._holders, self.jobs, strict=True):

@@ -1,7 +1,8 @@
-"""Acquired records as JSON, each with its receipt.
+"""Converts acquired records to the structs of the JSON answer, each with its receipt.
 
-They are locked already, so none may fail the answer. A key or value that does not fit the format is written as `auto`.
-A record that can't be parsed is left out: its locks end by their time, until it goes to the dead letters.
+The records are locked already, so no single record may fail the answer. A key or value that does not fit the format is
+written as with `auto`. A record that can't be parsed is left out. Its lock then expires at each delivery, until the
+record goes to the dead letters.
 """
 
 from collections.abc import Iterator
@@ -32,19 +33,22 @@ class AcquiredRecord(FetchedRecord, gc=False, forbid_unknown_fields=True):
 
     topic_name: str
     delivery_count: int
-    """1 the first time."""
+    """How often the job has been delivered, including this time. It is 1 for the first delivery."""
     is_last_delivery: bool
-    """If so, it is the only record of the answer."""
+    """Whether the job gets no further delivery if it fails. Such a job is the only record of its answer."""
     receipt: str
-    """The name of this delivery, for `records:acknowledge`."""
+    """The text that identifies this delivery. Send it to `records:acknowledge`."""
 
 
 class AcquiredRecords(Struct, forbid_unknown_fields=True):
     records: list[AcquiredRecord]
     lock_ms: int | None
-    """For how long they are locked; null without records."""
+    """How long the records stay locked, or null if there are no records."""
     last_delivery_waits: bool
-    """With `is_busy`: the next record is at its last delivery. Ask for it when the other jobs have ended."""
+    """Whether a job at its last delivery was withheld because of `is_busy`.
+
+    Ask again when the other jobs have ended.
+    """
 
 
 def acquired_records(group_id: str, topic: str, jobs: AcquiredJobs, form: Form) -> list[AcquiredRecord]:
@@ -67,6 +71,7 @@ def acquired_records(group_id: str, topic: str, jobs: AcquiredJobs, form: Form) 
         )
         for timestamp_type, records in _parse(topic, jobs)
         for offset, timestamp, key, value, headers in records
+        # The batches may have records that are not locked, and `_parse` may repeat records. `pop` skips both.
         if (count := counts.pop(offset, 0))
     ]
 
@@ -78,7 +83,10 @@ def _or_auto(form: Form, content: bytes, offset: int) -> FetchedData:
 
 
 def _parse(topic: str, jobs: AcquiredJobs) -> Iterator[tuple[TimestampType, list[Record]]]:
-    """After a record with too many headers, earlier ones may come again."""
+    """Yield the records of the acquired batches. Records that can't be parsed are logged and skipped.
+
+    After a record with too many headers the batch is parsed again, so earlier records may be yielded a second time.
+    """
     for batch in iterate_batches(jobs.batches):
         offset = batch.base_offset
         while offset < batch.next_offset:

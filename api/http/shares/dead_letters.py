@@ -1,7 +1,8 @@
-"""`Q/dead-letters`: list the dead letters that wait for a person, try them again, or discard them.
+"""`Q/dead-letters`: lists the dead letters that wait for an operator, and retries or discards them.
 
-The group's coordinator reads the topic of dead letters, and has the leader of each job's partition judge its letters
-(`broker/shares/letter_review.py`). That topic is never written here. A request that is repeated clears no letter twice.
+The group's coordinator reads the topic of dead letters, and asks the leader of each job's partition to check that job's
+letter (`broker/shares/letter_review.py`). These routes never write to the topic of dead letters. A repeated request
+clears no letter twice.
 """
 
 import asyncio
@@ -50,7 +51,7 @@ from wire.errors import RefusedError
 
 LETTERS_MAX: Final = 1_000
 WORK_S: Final = 3.0
-"""After so long a request ends with a cursor."""
+"""How long one request works on letters. Then it answers with a cursor, with which the client continues."""
 CALL_S: Final = OPEN_WAIT_S + SAVE_WAIT_S + 1.0
 _CURSOR: Final = re.compile(r"(\d{1,9})-(\d{1,18})-(\d{1,18})?", re.ASCII)
 _PROBLEMS: Final = {
@@ -65,66 +66,74 @@ _PROBLEMS: Final = {
 class DeadLetter(Answer):
     partition_id: int
     offset: int
-    """The place of the letter in the topic of dead letters."""
+    """The offset of the letter in the topic of dead letters. The failed job's own offset is `job_offset`."""
     job_topic_name: str
     job_partition_id: int
     job_offset: int
     delivery_count: int
     reason: str | None
-    """The last one that a worker gave, or else how the job ended; null if the client may not read the letters."""
+    """The last reason that a worker gave, or else how the job ended. Null if the client may not read the letters."""
     problem: str | None
-    """Why it can't be tried again."""
+    """Why the job can't be retried, or null if it can."""
 
 
 class DeadLetterQuery(Query):
     cursor: str | None = None
-    """That of the previous answer."""
+    """The `cursor` of the previous answer, to get the next letters."""
 
 
 class DeadLetterList(Answer):
     topic_name: str
-    """The topic of dead letters."""
+    """The name of the group's topic of dead letters."""
     letters: list[DeadLetter]
-    """By partition and offset, about 1,000 at most; there may be none although more follow."""
+    """Up to about 1,000 letters, sorted by partition and offset. The list may be empty even though more follow."""
     cursor: str | None
-    """Null at the end of the topic."""
+    """The value to send as `cursor` to get the next letters, or null at the end of the topic."""
 
 
 class ChosenLetter(Struct, forbid_unknown_fields=True):
     offset: OffsetField
-    """Of the letter in the topic of dead letters."""
+    """The offset of the letter in the topic of dead letters."""
     partition_id: PartitionField = 0
 
 
 class RetryRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     letters: Annotated[list[ChosenLetter], Meta(max_length=LETTERS_MAX)] | None = None
-    """By default all."""
+    """The letters to retry or discard. The default is all letters that wait."""
     discard: bool = False
-    """Give the letters up instead: they no longer count or can be tried, but stay in their topic."""
+    """Discard the letters instead of retrying them. They stay in their topic, but no longer count or can be retried."""
     cursor: str | None = None
-    """That of the previous answer."""
+    """The `cursor` of the previous answer, to continue with the remaining letters."""
 
 
 class RetryResponse(Answer):
     topic_name: str
-    """The topic of dead letters."""
+    """The name of the group's topic of dead letters."""
     cleared_count: int
-    """Letters whose records are jobs again now, or that are discarded."""
+    """How many letters this request has cleared, by making their records jobs again or by discarding them."""
     kept: list[DeadLetter]
-    """Letters with a problem."""
+    """The letters that could not be cleared, each with its `problem`."""
     cursor: str | None
-    """Unless it is null, letters are left: send the request again with it."""
+    """Null if the request is finished. Otherwise letters remain, so send the request again with this cursor."""
     waits_for_space: bool
-    """The next letter's partition has its most unfinished jobs: pause until workers have finished some."""
+    """Whether the next letter's partition is at its limit of unfinished jobs.
+
+    If so, wait for workers to finish some.
+    """
     dead_count: int
-    """The letters that the group still counts."""
+    """How many dead letters of the group still wait."""
 
 
 class _Cursor(NamedTuple):
+    """The place in the topic of dead letters at which the next request continues."""
+
     partition: int = 0
     offset: int = 0
     end_offset: int | None = None
-    """The end of the partition when its reading began. A job that fails again must not be tried in a circle."""
+    """The end of the partition at the time when its reading began, or None before that.
+
+    Later letters are not read, because a job that fails again would otherwise be retried without end.
+    """
 
     def text(self) -> str:
         return f"{self.partition}-{self.offset}-{'' if self.end_offset is None else self.end_offset}"
@@ -184,7 +193,7 @@ async def _retry(received: GroupRequest) -> web.StreamResponse:
 
 
 class _Review:
-    """One request."""
+    """The work of one request that lists, retries or discards a group's dead letters, and its results so far."""
 
     def __init__(self, received: GroupRequest, action: LetterAction) -> None:
         self._context, self._group_id, self._action = received.context, received.group_id, action
@@ -199,16 +208,20 @@ class _Review:
             for partition, state in group.partitions()
             if partition.topic_id in node.image.topics and state.next_offset != NOT_STARTED
         }
-        """Those that the group reads, by the name of the topic and the number."""
+        """The partitions that the group reads, keyed by topic name and partition number."""
         self.kept: list[DeadLetter] = []
+        """The letters that were reviewed and still wait, for the answer."""
         self.cleared_count = 0
         self.waits_for_space = False
         self.has_begun = False
-        """Whether a leader was asked to change something."""
+        """Whether a leader has been asked to change something. From then on, a failure has an unknown outcome."""
         self._shows_reasons = client_rights().may(Operation.READ, ResourceType.TOPIC, self.topic_name)
 
     async def review_all(self, cursor: _Cursor) -> str | None:
-        """Review letters for a while; returns the cursor of the next request."""
+        """Apply the action to the letters from `cursor` on, until a limit of time, count or space is reached.
+
+        Return the cursor for the next request, or None if all letters are done.
+        """
         loop, partitions = asyncio.get_running_loop(), self._letter_partitions()
         deadline_s = loop.time() + WORK_S
         while cursor.partition < len(partitions):
@@ -229,12 +242,16 @@ class _Review:
         return None
 
     async def review_chosen(self, chosen: list[ChosenLetter]) -> None:
-        """Changes nothing unless all are letters of the group, and the client has the rights for all."""
+        """Apply the action to the letters that the client has named.
+
+        Nothing is changed unless all of them are letters of this group, and the client has the rights for all of them.
+        """
         partitions, letters = self._letter_partitions(), list[FoundLetter]()
         places = sorted({(letter.partition_id, letter.offset) for letter in chosen})
         read: dict[tuple[int, int], FoundLetter] = {}
         for partition, offset in places:
             if (partition, offset) not in read and partition < len(partitions):
+                # The read may go up to the last chosen offset of this partition, so that one page covers many letters.
                 _, last_offset = places[bisect_left(places, (partition + 1, 0)) - 1]
                 page = await self._read(partitions[partition], offset, last_offset + 1)
                 read = {(partition, letter.offset): letter for letter in page.letters}
@@ -258,13 +275,18 @@ class _Review:
         return [SharedPartition(topic.topic_id, index) for index in range(len(topic.partitions))]
 
     def _may_show(self, letter: FoundLetter) -> bool:
-        """A retry of all letters has the rights for all topics of the group, so this hides none that it could try."""
+        """Return whether the client may see this letter, which needs the right to describe the job's topic.
+
+        A retry of all letters needs the rights for all topics of the group, so this hides no letter that it could
+        retry.
+        """
         return client_rights().may(Operation.DESCRIBE, ResourceType.TOPIC, letter.job_topic)
 
     async def _read(self, partition: SharedPartition, offset: int, end_offset: int | None) -> LetterPage:
         return await self._ask(partition, ReadDeadLetters(self._group_id, partition, offset, end_offset))
 
     async def _judge(self, letters: list[FoundLetter], *, is_chosen: bool) -> list[LetterFate]:
+        """Have the leaders of the jobs' partitions apply the action to the letters, and return each letter's fate."""
         fates, indexes_by_partition = [LetterFate.UNKNOWN] * len(letters), dict[SharedPartition, list[int]]()
         for index, letter in enumerate(letters):
             if (partition := self.partitions.get((letter.job_topic, letter.job_partition))) is not None:
@@ -293,7 +315,11 @@ class _Review:
             self.kept.append(kept)
 
     async def _ask(self, partition: SharedPartition, call: BrokerCall[CallAnswer]) -> CallAnswer:
-        """Return the answer of the partition's leader; for a while also of the next one."""
+        """Send a call to the partition's leader and return its answer.
+
+        A failed call is retried for up to `leader_wait_s`, at the new leader if the leader has changed. After that this
+        raises ApiError (503).
+        """
         node, loop = self._context.node, asyncio.get_running_loop()
         backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S, alarm=node.leader_changes)
         give_up_s = loop.time() + self._context.settings.leader_wait_s

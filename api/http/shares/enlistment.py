@@ -1,4 +1,4 @@
-"""What the first acquire of a share group does: it makes the group with its presets, and its topic of dead letters."""
+"""Sets up a share group at its first acquire over HTTP, with its presets and its topic of dead letters."""
 
 from collections.abc import Sequence
 
@@ -17,9 +17,10 @@ from wire.errors import ErrorCode, RefusedError
 
 
 async def enlist(context: Context, group_id: str, topics: Sequence[Topic]) -> Presets:
-    """Let the group read the topics; returns its presets.
+    """Let the share group read these topics, creating the group if necessary. Return the group's presets.
 
-    Raises ApiError, or RefusedError and OutcomeUnknownError if a repetition may help.
+    Raises ApiError for a mistake that the client must correct. A RefusedError or an OutcomeUnknownError is passed on,
+    so that the caller can retry if that may help.
     """
     node, topic_ids = context.node, [topic.topic_id for topic in topics]
     if not node.groups.has_topic:
@@ -28,6 +29,7 @@ async def enlist(context: Context, group_id: str, topics: Sequence[Topic]) -> Pr
     try:
         presets = await ask(group_id, EnlistWorkers(group_id, topic_ids, None))
         if presets is None:
+            # The group has no presets yet. The presets name the topic of dead letters, so that topic is created first.
             if (creation := dead_letter_creation(node.image, group_id)) is not None:
                 await _make_dead_letter_topic(context, group_id, creation)
             presets = await ask(group_id, EnlistWorkers(group_id, topic_ids, safe_presets(group_id)))

@@ -1,7 +1,9 @@
-"""Receipts: the names of deliveries. Any node can read one, since it has all that finds the record and its lock.
+"""Builds and parses receipts, which identify the deliveries of records to HTTP workers.
 
-A receipt is `LOCK.OFFSET`. The lock has topic id, partition, and the lock's epoch and number in base64, with a checksum
-that also covers the group id: so a receipt that is damaged, or is of another group, is refused. It is no secret.
+Any node can use a receipt, because it has everything that is needed to find the record and its lock. A receipt is
+`LOCK.OFFSET`. `LOCK` is the base64 of the topic id, the partition, the lock's epoch and number, and a checksum. The
+checksum also covers the group id, so a damaged receipt or a receipt of another group is refused. A receipt is no
+secret.
 """
 
 import base64
@@ -24,7 +26,7 @@ class ReceiptLock(NamedTuple):
 
 
 def receipt_prefix(group_id: str, lock: ReceiptLock) -> str:
-    """What all receipts of a lock begin with; the offset follows."""
+    """Return the text with which all receipts of a lock begin. A receipt is this text followed by an offset."""
     (topic_id, partition), lock_id = lock
     fields = _FIELDS.pack(topic_id.bytes, partition, *lock_id)
     checksum = zlib.crc32(fields + group_id.encode()).to_bytes(4, "big")[:_CHECKSUM_BYTES]
@@ -32,17 +34,18 @@ def receipt_prefix(group_id: str, lock: ReceiptLock) -> str:
 
 
 def read_lock(group_id: str, prefix: str) -> ReceiptLock | None:
-    """The lock of a `receipt_prefix`; None if it is none of this group."""
+    """Return the lock that a `receipt_prefix` encodes, or None if the prefix is damaged or is of another group."""
     try:
         topic_id, partition, epoch, number = _FIELDS.unpack_from(base64.urlsafe_b64decode(prefix[:LOCK_LENGTH]))
     except (ValueError, struct.error):
         return None
     lock = ReceiptLock(SharedPartition(UUID(bytes=topic_id), partition), (epoch, number))
+    # Building the prefix again verifies the checksum, and so the group.
     return lock if receipt_prefix(group_id, lock) == prefix else None
 
 
 def split_receipt(receipt: str) -> tuple[str, int]:
-    """The prefix and the offset; the prefix is empty if there is no offset."""
+    """Split a receipt into its prefix and its offset. Return ("", 0) if it does not end in a valid offset."""
     digits = receipt[LOCK_LENGTH + 1 :]
     is_offset = digits.isascii() and digits.isdigit() and len(digits) <= OFFSET_DIGITS_MAX
     return (receipt[: LOCK_LENGTH + 1], int(digits)) if is_offset else ("", 0)

@@ -1,4 +1,4 @@
-"""`Q/offsets:restore`: give a share group the state that a checkpoint has of it, or a mirror's source."""
+"""`Q/offsets:restore`: sets a share group's state to the state from a checkpoint, or from the source of a mirror."""
 
 from itertools import pairwise
 from typing import Annotated, Final, Literal
@@ -24,7 +24,7 @@ from metadata.versions import check_groups
 
 CountField = Annotated[int, Meta(ge=0, le=2**62)]
 RANGES_MAX: Final = 2 * SHARE_UNFINISHED_MAX
-"""Per request: it becomes one write to the coordinator's log."""
+"""The most ranges in one request. They are limited because a request becomes one write to the coordinator's log."""
 
 
 class UnfinishedRange(Struct, forbid_unknown_fields=True):
@@ -32,33 +32,42 @@ class UnfinishedRange(Struct, forbid_unknown_fields=True):
     count: Annotated[int, Meta(ge=1, le=SHARE_UNFINISHED_MAX)]
     delivery_count: Annotated[int, Meta(ge=0, le=SHARE_DELIVERIES_MAX)] = 0
     state: Literal["available", "delayed", "rejected", "exhausted"] = "available"
-    """The last two wait to be copied to the dead letters."""
+    """The state of the records. `rejected` and `exhausted` records wait to be copied to the dead letters."""
     wait_ms: Annotated[int, Meta(ge=0, le=MAX_INT32)] = 0
-    """The rest of a delay."""
+    """How much of their delay the `delayed` records still have to wait."""
 
 
 class RestoredPartition(Struct, forbid_unknown_fields=True):
     topic_name: str
     partition_id: PartitionField
     next_offset: OffsetField
-    """All records before it are finished, except those of `unfinished`."""
+    """The offset below which all records are finished, except the records in `unfinished`."""
     unfinished: Annotated[list[UnfinishedRange], Meta(max_length=SHARE_UNFINISHED_MAX)] = []
-    """In the order of their offsets."""
+    """The ranges of unfinished records below `next_offset`, in the order of their offsets."""
     dead_count: CountField = 0
     dropped_count: CountField = 0
     expired_count: CountField = 0
     seal_key: CountField = 0
-    """The secret with which the group has sealed its dead letters; 0 keeps the group's own, with its letters."""
+    """The secret with which the group has sealed its dead letters.
+
+    With 0, the group keeps its own secret and letters.
+    """
     waiting_letters: Annotated[list[tuple[CountField, CountField, OffsetField]], Meta(max_length=RANGES_MAX)] = []
-    """Ranges of sealed letters among `dead_count`: first number, count, and the lowest offset of their jobs."""
+    """The sealed dead letters that still wait, which `dead_count` includes.
+
+    Each range has the number of its first letter, its count of letters, and the lowest offset of their jobs.
+    """
 
 
 class ShareGroupRestore(Struct, forbid_unknown_fields=True):
     partitions: Annotated[list[RestoredPartition], Meta(max_length=OFFSETS_MAX)]
     has_presets: bool | None = None
-    """For a group that has had no worker: whether it counts as begun over HTTP; null leaves that to its first one."""
+    """Whether the group gets the presets, as if its first worker had used HTTP.
+
+    This applies only to a group that has had no worker yet. With null, its first worker decides.
+    """
     only_forward: bool = False
-    """Whether to leave a partition as it is unless this moves its first unfinished offset forward."""
+    """If true, a partition is changed only if that moves its first unfinished offset forward."""
 
 
 async def post_restore(request: web.Request) -> web.StreamResponse:
@@ -99,7 +108,8 @@ def _state(restored: RestoredPartition) -> ShareState:
     if sum(one.count for one in ranges) > SHARE_UNFINISHED_MAX:
         raise bad_request(f"{name} has more than {SHARE_UNFINISHED_MAX} unfinished records")
     return ShareState(
-        sequence=1,  # it has run, so records that are gone count as expired
+        # A sequence above 0 marks the group as having run here, so records that are gone count as expired.
+        sequence=1,
         next_offset=restored.next_offset,
         ranges=list(map(_stored, ranges)),
         dead_count=restored.dead_count,
@@ -120,5 +130,6 @@ def _waiting_letters(restored: RestoredPartition) -> list[WaitingLetters]:
 
 def _stored(one: UnfinishedRange) -> StoredRange:
     state = RecordState[one.state.upper()]
-    count_max = SHARE_DELIVERIES_MAX - (state < RecordState.REJECTED)  # its next delivery must be countable
+    # A record that can be delivered again must stay below the highest count, so that its next delivery can be counted.
+    count_max = SHARE_DELIVERIES_MAX - (state < RecordState.REJECTED)
     return StoredRange(one.first_offset, one.count, min(one.delivery_count, count_max), state, one.wait_ms)

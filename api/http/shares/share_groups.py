@@ -1,4 +1,4 @@
-"""Share groups for operators: list, describe, reset and delete them."""
+"""The routes with which operators list, describe, reset and delete share groups."""
 
 from functools import partial
 from typing import Final
@@ -28,11 +28,11 @@ PATH: Final = "/share-groups"
 class ShareGroupEntry(Resource, tag="KraftShareGroup"):
     share_group_id: str
     state: StateName
-    """`EMPTY` without members of Kafka's protocol, whether or not HTTP workers run."""
+    """The group's state. It is `EMPTY` if the group has no members of Kafka's protocol, even if HTTP workers run."""
     members_count: int
     coordinator_id: int
     consumers: Relationship
-    """Its members."""
+    """The link to the group's members."""
     configs: Relationship
 
 
@@ -44,24 +44,24 @@ class SharePartitionData(QueueCounts):
     topic_name: str
     partition_id: int
     start_offset: int | None
-    """The first one that is not finished; null until the group has started here."""
+    """The first offset that is not finished, or null until the group has started to read this partition."""
     log_end_offset: int | None
     copy_failure: str | None
-    """Why dead letters wait."""
+    """Why failed jobs can't be copied to the topic of dead letters at the moment, or null if there is no failure."""
 
 
 class HttpWorkerData(Answer):
-    """Workers that have the same address and User-Agent count as one."""
+    """An HTTP worker of the group. Workers that have the same address and User-Agent count as one worker."""
 
     user_agent: str
     host: str
     acquired_count: int
     idle_ms: int
-    """The time since it last asked for records or renewed a lock."""
+    """The time since the worker last asked for records or renewed a lock."""
 
 
 class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
-    """The counts are sums of those of the partitions, and are null if one of these is."""
+    """A share group in detail. Each count is the sum over its partitions, and is null if any partition's count is."""
 
     lag: int | None
     waiting_count: int | None
@@ -75,11 +75,11 @@ class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
     expired_count: int
     expired_count_min: int
     presets: dict[str, str]
-    """The settings that the group got from its first acquire over HTTP; its own settings override them."""
+    """The settings that the group got at its first acquire over HTTP. The group's own settings override them."""
     settings: dict[str, str]
-    """Those in force."""
+    """The settings that apply to the group."""
     http_workers: list[HttpWorkerData]
-    """Those that hold locks or have asked for records within 30 s, up to 200. They are no members."""
+    """Up to 200 HTTP workers that hold locks or have asked for records in the last 30 s. They are not members."""
     partitions: list[SharePartitionData]
 
 
@@ -135,7 +135,7 @@ async def _describe(received: GroupRequest) -> web.StreamResponse:
 
 
 def _http_workers(views: list[PartitionView]) -> list[HttpWorkerData]:
-    """Join what the leaders of all partitions have seen."""
+    """Merge the HTTP workers that the leaders of all partitions report, into one entry for each worker."""
     totals: dict[tuple[str, str], tuple[int, int]] = {}
     for view in views:
         for name, acquired_count, idle_ms in () if view.progress is None else view.progress.http_workers:

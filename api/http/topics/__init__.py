@@ -1,1 +1,1 @@
-"""Topics and their partitions as resources."""
+"""The routes that show and change topics and their partitions."""

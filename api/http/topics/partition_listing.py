@@ -1,7 +1,8 @@
-"""`GET C/partitions`: the partitions of all topics, in pages, filtered by condition.
+"""`GET C/partitions`: lists the partitions of all topics in pages, optionally only those in a certain state.
 
-Each leader is asked once per page, and a page has at most 2,000 partitions, as larger answers would block the event
-loop. Pages continue after a partition, not at a number, so that new and deleted partitions do not shift the others.
+Each leader is asked once for each page. A page has at most 2,000 partitions, because a larger answer would block the
+event loop. A page continues after a named partition instead of at a position in the list, so that new and deleted
+partitions do not shift the others.
 """
 
 from collections.abc import Callable, Iterator
@@ -27,7 +28,7 @@ from metadata.integers import MAX_INT32
 
 PAGE_DEFAULT: Final = 1000
 PAGE_MAX: Final = 2000
-"""Caps larger limits; the answer links to the next page."""
+"""The most partitions on one page. A larger `limit` is lowered to this, and the answer links to the next page."""
 
 StateName: TypeAlias = Literal[
     "under-replicated", "under-min-isr", "unavailable", "reassigning", "not-preferred-leader"
@@ -43,18 +44,18 @@ STATES: Final[dict[StateName, Callable[[Condition], bool]]] = {
 
 class PageQuery(Query):
     limit: Annotated[int, Meta(ge=1)] = PAGE_DEFAULT
-    """How many entries a page has; at most 2,000."""
+    """The most entries to return on one page. A value above 2,000 counts as 2,000."""
     after: str | None = None
-    """The last topic and partition of the previous page, as `orders/7`."""
+    """Continue after this topic and partition, the last of the previous page, as in `orders/7`."""
 
 
 class PartitionQuery(PageQuery):
     state: StateName | None = None
-    """Only partitions in this state."""
+    """List only the partitions in this state."""
     broker_id: Annotated[int, Meta(ge=0, le=MAX_INT32)] | None = None
-    """Only partitions with a replica on this broker."""
+    """List only the partitions that have a replica on this broker."""
     topic: str | None = None
-    """Only partitions of this topic."""
+    """List only the partitions of this topic."""
 
 
 class Page(NamedTuple):
@@ -62,7 +63,7 @@ class Page(NamedTuple):
 
     limit: int
     after: tuple[str, int]
-    """The last topic and partition of the previous page; ("", -1) for the first page."""
+    """The last topic and partition of the previous page, or ("", -1) for the first page."""
 
 
 TopicPartitions = list[tuple[Topic, int]]
@@ -80,7 +81,10 @@ def page_of(query: PageQuery) -> Page:
 
 
 def partitions_of(image: Image, page: Page, topic: Topic | None = None) -> Iterator[tuple[Topic, int]]:
-    """Yield all partitions that the client may see after the previous page, by topic name and number."""
+    """Yield the partitions after `page.after` that the client may see, sorted by topic name and partition number.
+
+    If `topic` is given, only its partitions are yielded.
+    """
     name, last = page.after
     rights = client_rights()
     topics = [one for one in image.topics.values() if one.name >= name] if topic is None else [topic]
@@ -94,7 +98,10 @@ def partitions_of(image: Image, page: Page, topic: Topic | None = None) -> Itera
 async def take_page(
     partitions: Iterator[tuple[Topic, int]], page: Page, matches: Callable[[Topic, int], bool]
 ) -> tuple[TopicPartitions, str | None]:
-    """Return one page of those that match, and `after` of the next one; None if this is the last."""
+    """Return up to `page.limit` of the partitions that match, and the `after` parameter for the next page.
+
+    That parameter is None if this is the last page.
+    """
     found: TopicPartitions = []
     pace = Pace()
     for one in partitions:
@@ -124,6 +131,7 @@ async def list_partitions(request: web.Request) -> web.StreamResponse:
     found, after = await take_page(partitions_of(image, page, topic), page, matches)
     state_query = StateQuery("/partitions", dict(request.query))
     states = await partition_states(context, found, state_query, may_forward=not is_forwarded(request))
+    # Another node is building this page, and needs only the states of the partitions that this node leads.
     if is_forwarded(request):
         return states_reply(states)
     links = Links(request)

@@ -1,4 +1,4 @@
-"""A partition and its replicas as v3 resources, from the image and from what the leader reports."""
+"""Builds the v3 resources for a partition and its replicas, from the image and from what the leader reports."""
 
 from collections.abc import Mapping
 from typing import NamedTuple, TypeAlias
@@ -13,21 +13,21 @@ BrokerIds: TypeAlias = tuple[int, ...]
 
 
 class PartitionData(Resource, tag="KafkaPartition"):
-    """A partition. Its leader reports offsets, size and followers: they are null if it does not answer."""
+    """A partition. Its offsets, size and followers come from its leader, and are null if the leader does not answer."""
 
     topic_name: str
     partition_id: int
     leader_id: int | None
-    """null if there is no leader in service."""
+    """The id of the broker that leads the partition, or null if it has no leader in service."""
     leader_epoch: int
-    """Grows with each election."""
+    """A number that grows with each election of a leader."""
     partition_epoch: int
-    """Grows with each change of the partition's metadata."""
+    """A number that grows with each change of the partition's metadata."""
     replica_ids: BrokerIds
     """The brokers with a replica, the preferred leader first."""
     in_sync_replica_ids: BrokerIds
     eligible_leader_replica_ids: BrokerIds
-    """Brokers that are not in sync, but have every committed record too."""
+    """The brokers that are not in sync, but have every committed record and so may become the leader."""
     adding_replica_ids: BrokerIds
     removing_replica_ids: BrokerIds
     min_in_sync_replicas: int
@@ -37,16 +37,19 @@ class PartitionData(Resource, tag="KafkaPartition"):
     is_preferred_leader: bool
     log_start_offset: int | None
     high_watermark: int | None
-    """Consumers can read the records below it; null also while a new leader does not know it yet."""
+    """The offset below which consumers can read. It is also null while a new leader does not know it yet."""
     last_stable_offset: int | None
-    """The end for readers of committed records: the start of the oldest open transaction, or the high watermark."""
+    """The offset up to which readers of committed records can read.
+
+    It is the start of the oldest open transaction, or the high watermark if no transaction is open.
+    """
     log_end_offset: int | None
     has_transactions: bool | None
-    """Whether transactions have written here: their markers and aborted records use up offsets."""
+    """Whether transactions have written to the partition. Their markers and aborted records use up offsets."""
     size_bytes: int | None
-    """On the leader's disk."""
+    """The size of the partition's log on the leader's disk."""
     remote: StoredState | None
-    """null unless the topic has `remote.storage.enable`."""
+    """What tiered storage holds of the partition, or null unless the topic has `remote.storage.enable`."""
     followers: list[FollowerState] | None
     leader: Relationship | None
     replicas: Relationship
@@ -58,7 +61,7 @@ class PartitionDataList(Listing, tag="KafkaPartitionList"):
 
 
 class ReplicaData(Resource, tag="KafkaReplica"):
-    """A replica, as its partition's leader knows it: offsets are null if the leader does not answer."""
+    """A replica, as the partition's leader knows it. Its offsets are null if the leader does not answer."""
 
     topic_name: str
     partition_id: int
@@ -66,17 +69,17 @@ class ReplicaData(Resource, tag="KafkaReplica"):
     is_leader: bool
     is_in_sync: bool
     is_adding: bool
-    """Whether a reassignment adds it."""
+    """Whether a running reassignment is adding this replica."""
     is_removing: bool
     leader_epoch: int
     log_start_offset: int | None
-    """null for a follower, as is its high watermark."""
+    """The first offset of the log. Like `high_watermark`, it is null for a follower."""
     high_watermark: int | None
     log_end_offset: int | None
     lag: int | None
     """How many offsets the replica is behind its leader."""
     caught_up_ms_ago: int | None
-    """The time since it had every record of its leader; null if it never had in this leader epoch."""
+    """How long ago the replica last had all of its leader's records, or null if it never had in this leader epoch."""
     broker: Relationship
 
 
@@ -85,8 +88,10 @@ class ReplicaDataList(Listing, tag="KafkaReplicaList"):
 
 
 class Condition(NamedTuple):
+    """What the image says about a partition's health: its leader, and whether it has enough in-sync replicas."""
+
     leader_id: int | None
-    """The current leader; None if its broker is out of service."""
+    """The id of the current leader, or None if the partition has no leader in service."""
     in_sync_replicas_needed: int
     is_under_replicated: bool
     is_under_min_isr: bool
@@ -155,7 +160,7 @@ def offsets_of(state: PartitionState | None) -> dict[str, int | None]:
 def replica_resource(
     links: Links, topic: Topic, index: int, broker_id: int, *, leader_id: int | None, state: PartitionState | None
 ) -> ReplicaData:
-    """Build a replica; a follower's state is only what its leader knows: log end offset and lag."""
+    """Build the resource for one replica. For a follower it has only what the leader knows: end offset and lag."""
     partition = topic.partitions[index]
     path = f"/topics/{topic.name}/partitions/{index}/replicas"
     return ReplicaData(

@@ -1,7 +1,7 @@
-"""The state of partitions and their followers, from this node's replicas and from the other leaders.
+"""Collects the offsets of partitions and their followers, from this node's replicas and from the other leaders.
 
-Every other leader gets one request, all at the same time, and returns only the states of partitions that it leads. A
-state is null if the leader does not answer in time: a listing must not fail because one broker is down.
+Every other leader gets one request, all at the same time, and returns the states of only the partitions that it leads.
+If a leader does not answer in time, its states are left out, because a listing must not fail when one broker is down.
 """
 
 import asyncio
@@ -29,32 +29,32 @@ from wire.errors import RefusedError
 
 ASK_TIMEOUT_S: Final = 1.0
 SYNC_TIMEOUT_S: Final = ASK_TIMEOUT_S / 2
-"""The leader's limit for its own fsync, within the timeout above."""
+"""How long a leader waits for its own fsync before it reports. It must be well within `ASK_TIMEOUT_S`."""
 UNKNOWN_OFFSET: Final = -1
 
 
 class FollowerState(Struct):
-    """A follower's progress, as its leader knows it from fetches: offsets that the follower holds durably."""
+    """A follower's progress, as the leader knows it from the follower's fetches. It counts only synced records."""
 
     broker_id: int
     is_in_sync: bool
     log_end_offset: int | None
-    """null: it has not fetched in this leader epoch."""
+    """The end of the follower's synced log, or null if the follower has not fetched in this leader epoch."""
     lag: int | None
     caught_up_ms_ago: int | None
-    """0 if it is caught up; null if it never was in this leader epoch."""
+    """How long ago the follower last had all records: 0 if it has them, null if it never had in this leader epoch."""
 
 
 class StoredState(Struct):
-    """What the cluster's store has of a partition."""
+    """What tiered storage holds of a partition."""
 
     size_bytes: int
     end_offset: int
-    """The store has the records below it."""
+    """The offset below which the store has the partition's records."""
     local_start_offset: int
-    """Records below it are only in the store."""
+    """The first offset on the leader's disk. Earlier records are only in the store."""
     waiting_bytes: int
-    """Of the records on the leader's disk that the store does not have yet."""
+    """The size of the records on the leader's disk that the store does not have yet."""
 
 
 class PartitionState(Struct):
@@ -64,7 +64,10 @@ class PartitionState(Struct):
     partition_id: int
     log_start_offset: int
     high_watermark: int | None
-    """None: a new leader does not know it yet (KIP-207); its own value could lie below acknowledged records."""
+    """The high watermark, or None while a new leader does not know it yet (KIP-207).
+
+    The new leader's own value could be below records that were acknowledged already.
+    """
     log_end_offset: int
     size_bytes: int
     followers: list[FollowerState]
@@ -73,7 +76,8 @@ class PartitionState(Struct):
     remote: StoredState | None = None
 
     def __post_init__(self) -> None:
-        if self.last_stable_offset is None or self.high_watermark is None:  # a release without transactions sends none
+        if self.last_stable_offset is None or self.high_watermark is None:
+            # A leader of a release without transactions sends no last stable offset.
             self.last_stable_offset = self.high_watermark
 
 
@@ -82,13 +86,16 @@ class _Answer(Struct):
 
 
 class StateQuery(NamedTuple):
-    """The resource from which another node reads partition states; `path` is relative to the cluster's."""
+    """The request with which this node asks the other leaders for their partitions' states.
+
+    `path` is relative to the cluster's URL. Its route answers a forwarded request with `states_reply`.
+    """
 
     path: str
     query: dict[str, str] | None = None
     topic_id: UUID | None = None
     as_node: bool = False
-    """Whether this node asks for itself: the client may see the states, but perhaps not that resource."""
+    """Whether to ask with this node's identity, because the client may see the states but may not use `path`."""
 
 
 PartitionKey = tuple[str, int]
@@ -100,7 +107,11 @@ _decoder: Final = msgspec.json.Decoder(_Answer)
 async def partition_states(
     context: Context, partitions: Iterable[tuple[Topic, int]], state_query: StateQuery, *, may_forward: bool
 ) -> States:
-    """Return the states by topic name and partition, without those of leaders that did not answer."""
+    """Return the state of each partition as its leader reports it, keyed by topic name and partition number.
+
+    Partitions whose leader does not answer are left out. Without `may_forward`, no other node is asked, so the result
+    has only the partitions that this node leads.
+    """
     image, node = context.node.image, context.node
     elsewhere: dict[int, Broker] = {}
     here: list[tuple[Topic, int, Replica]] = []
@@ -165,7 +176,7 @@ def followers_of(replica: Replica) -> list[FollowerState]:
 
 
 def states_reply(states: States) -> web.Response:
-    """Answer another node that asks for states."""
+    """Return the answer for another node that has asked for the states of the partitions which this node leads."""
     return json_reply({"data": list(states.values())})
 
 

@@ -1,4 +1,4 @@
-"""Partitions and replicas of a topic, and the offsets of one partition."""
+"""The routes that show a topic's partitions and replicas, and the offsets of one partition."""
 
 from typing import Any, Final, Literal
 
@@ -37,11 +37,11 @@ BOTH_OFFSETS: Final = "earliest_and_latest"
 
 class OffsetQuery(IsolationQuery):
     timestamp: TimestampField | None = None
-    """Also return the first offset from this time on, in milliseconds since the epoch."""
+    """Also return the offset of the first record with this timestamp or a later one, in ms since the epoch."""
     redirect: bool = False
-    """Redirect to the partition's leader if another node gets the request."""
+    """If another node leads the partition, answer with a redirect (307) to that node instead of forwarding."""
     offset_type: Literal["earliest_and_latest"] = BOTH_OFFSETS
-    """Has no effect: the answer always has both."""
+    """This parameter has no effect, because the answer always has both the earliest and the latest offset."""
 
 
 class PartitionWithOffsetsData(Resource, tag="KafkaPartitionWithOffsets"):
@@ -52,9 +52,12 @@ class PartitionWithOffsetsData(Resource, tag="KafkaPartitionWithOffsets"):
     """The offset after the last record that consumers can read."""
     leader_epoch: int
     offset: int | UnsetType = UNSET
-    """With `timestamp`: the first offset from then on, or the latest offset if there is none."""
+    """The offset of the first record at or after the requested `timestamp`, or the latest offset if there is none."""
     timestamp: int | UnsetType | None = UNSET
-    """With `timestamp`: that of the record at `offset`; null if there is none."""
+    """The timestamp of the record at `offset`, or null if there is none.
+
+    Present only if a `timestamp` was requested.
+    """
 
 
 async def list_partitions(request: web.Request) -> web.StreamResponse:
@@ -128,7 +131,7 @@ async def _replicas(request: web.Request) -> tuple[list[ReplicaData], Links, str
 
 
 async def get_offset(request: web.Request) -> web.Response:
-    """Return `earliest_offset`, `latest_offset` (the next readable) and, with `?timestamp=`, the first from then on."""
+    """Answer with a partition's earliest and latest offset, and with the offset for `?timestamp=` if that is given."""
     context = context_of(request)
     topic = await find_topic(context, request)
     partition = find_partition(request, topic)
@@ -136,7 +139,8 @@ async def get_offset(request: web.Request) -> web.Response:
     if query.redirect:
         redirect_to_leader(context, request, topic, partition)
     found, leader = await offsets_body(request, topic, partition, query.timestamp, query.isolation)
-    answer = found if is_forwarded(request) else _offsets_resource(Links(request), found)  # links are for clients
+    # Another node gets only the plain fields, and adds the links for its client itself.
+    answer = found if is_forwarded(request) else _offsets_resource(Links(request), found)
     return json_reply(answer, headers=leader_headers(context, leader))
 
 
@@ -158,7 +162,10 @@ def _offsets_resource(links: Links, found: dict[str, Any]) -> PartitionWithOffse
 async def offsets_body(
     request: web.Request, topic: Topic, partition: int, timestamp_ms: int | None, isolation: Isolation
 ) -> tuple[dict[str, Any], Broker]:
-    """Return the offsets for a client's request, and the leader that reported them."""
+    """Return a partition's offsets and its leader, as `offsets_at_leader` does.
+
+    A forwarded request is not passed on.
+    """
     may_forward = not is_forwarded(request)
     return await offsets_at_leader(
         context_of(request), topic, partition, timestamp_ms, isolation=isolation, may_forward=may_forward
@@ -174,7 +181,10 @@ async def offsets_at_leader(
     isolation: Isolation = READ_COMMITTED,
     may_forward: bool = True,
 ) -> tuple[dict[str, Any], Broker]:
-    """Return the offsets as the partition's leader reports them, and that leader."""
+    """Ask a partition's leader for its earliest and latest offset. Return the fields of its answer, and the leader.
+
+    With `timestamp_ms`, the fields also have the offset and the timestamp of the first record from that time on.
+    """
 
     async def locally(replica: Replica, leader: Broker) -> tuple[dict[str, Any], Broker]:
         await wait_for_leader_syncs([replica], context.node.purgatory)

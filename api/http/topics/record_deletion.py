@@ -1,6 +1,6 @@
-"""`POST .../partitions/{p}/records:trim`: delete the oldest records of a partition in all replicas (KIP-107).
+"""`POST .../partitions/{p}/records:trim`: deletes the oldest records of a partition in all replicas (KIP-107).
 
-Any node forwards it to the leader. A repetition does no harm: the start of a log only moves forward.
+Any node forwards the request to the leader. Repeating it does no harm, because the start of a log only moves forward.
 """
 
 from typing import Annotated, Final
@@ -28,14 +28,14 @@ GRACE_S: Final = 1.0
 
 class Trim(Struct, forbid_unknown_fields=True):
     before_offset: Annotated[int, Meta(ge=0, le=MAX_INT64)] | None
-    """The first offset to keep; null deletes all records that can be read now."""
+    """The first offset to keep. With null, all records that consumers can read at the moment are deleted."""
 
 
 class TrimmedPartition(Answer):
     topic_name: str
     partition_id: int
     log_start_offset: int
-    """The first offset that is left."""
+    """The first offset that the partition still has."""
     high_watermark: int
 
 
@@ -48,6 +48,7 @@ async def post_trim(request: web.Request) -> web.Response:
     node, timeout_s = context.node, context.settings.admin_timeout_s
 
     async def locally(replica: Replica, leader: Broker) -> tuple[TrimmedPartition | msgspec.Raw, Broker]:
+        # The partition's queues must first note which offsets are jobs, so that they can count the lost jobs (Q2).
         await node.shares.before_trim(topic.topic_id, partition)
         log_start_offset = await delete_records(
             replica, before_offset, image=lambda: node.image, purgatory=node.purgatory, timeout_s=timeout_s

@@ -1,4 +1,4 @@
-"""The configs of topics: read them, and change one, or several at once (all or none)."""
+"""The routes that read and change the settings of topics. Several settings are changed either all or not at all."""
 
 import asyncio
 from typing import Annotated, Final
@@ -29,20 +29,20 @@ from metadata.topic_configs import ConfigEntry, ConfigSource, describe, find_con
 
 TOPICS_DEFAULT: Final = 100
 TOPICS_MAX: Final = 200
-"""A page of the configs of all topics; larger limits are capped. A topic takes about 25 KB."""
+"""The most topics on one page of all topics' settings, each about 25 KB. A larger `limit` is lowered to this."""
 
 
 class TopicConfigsQuery(Query):
     limit: Annotated[int, Meta(ge=1)] = TOPICS_DEFAULT
-    """How many topics a page has; at most 200."""
+    """The most topics to return on one page. A value above 200 counts as 200."""
     after: str = ""
-    """The last topic of the previous page."""
+    """Continue after this topic, the last of the previous page."""
 
 
 class TopicConfigData(ConfigData, tag="KafkaTopicConfig"):
     topic_name: str
     warning: str | UnsetType = UNSET
-    """Why the value does not have its full effect."""
+    """A warning that says why the setting's value does not have its full effect."""
 
 
 class TopicConfigDataList(Listing, tag="KafkaTopicConfigList"):
@@ -82,7 +82,7 @@ def _warning(node: Node, entry: ConfigEntry) -> str | UnsetType:
 
 
 async def list_all_configs(request: web.Request) -> web.Response:
-    """Return the configs of all topics that the client may see, some topics a page."""
+    """Answer with one page of the settings of all topics that the client may see, sorted by topic name."""
     context = context_of(request)
     check_cluster(context, request)
     query = query_of(request, TopicConfigsQuery)
@@ -94,7 +94,8 @@ async def list_all_configs(request: web.Request) -> web.Response:
     data: list[TopicConfigData] = []
     for topic in topics[:limit]:
         data += await of_topic.settings(request, topic)
-        await asyncio.sleep(0)  # other requests go on between two topics
+        # Other requests get a turn between two topics.
+        await asyncio.sleep(0)
     path = "/topics/-/configs"
     following = next_path(path, request, topics[limit - 1].name) if len(topics) > limit else None
     return json_reply(links.list_of(TopicConfigDataList, path, data, following=following))

@@ -1,6 +1,6 @@
-"""`GET C/topics/-/summaries`: what a list of topics shows, in one short line each, for clusters with many thousands.
+"""`GET C/topics/-/summaries`: a short summary of each topic, for listing the topics of clusters with many thousands.
 
-Only leaders know sizes, so each broker is asked once for those of all topics.
+Only a partition's leader knows its size, so each broker is asked once for the sizes of all topics.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from metadata.topic_names import is_internal
 
 PATH: Final = "/topics/-/summaries"
 AT_ONCE: Final = 500
-"""Topics or replicas that are looked at before other requests have their turn."""
+"""How many topics or replicas are processed before other requests get a turn."""
 
 
 class TopicSummary(Answer):
@@ -38,17 +38,20 @@ class TopicSummary(Answer):
     leaderless_partitions_count: int
     under_replicated_partitions_count: int
     size_bytes: int | None
-    """Of the records, without the copies of followers; null if a leader did not answer."""
+    """The size of the topic's records on its leaders, without the followers' copies.
+
+    Null if a leader did not answer.
+    """
     remote_size_bytes: int | None
-    """Of the records in the cluster's store; null unless the topic has `remote.storage.enable`."""
+    """The size of the topic's records in tiered storage, or null unless the topic has `remote.storage.enable`."""
     cleanup_policy: str | None
-    """This and what follows are null if the client may not read the topic's settings."""
+    """The setting `cleanup.policy`. It and the retention fields are null if the client may not read the settings."""
     retention_ms: int | None
-    """-1: for ever."""
+    """How long records are kept, or -1 if they are kept for ever."""
     retention_bytes: int | None
-    """Of each partition; -1: without a limit."""
+    """How many bytes each partition keeps, or -1 if there is no limit."""
     mirror_source: str | UnsetType = UNSET
-    """The setting `mirror.source`, while the topic is a read-only copy."""
+    """The setting `mirror.source`. It is present only while the topic is a read-only copy."""
 
 
 class TopicSummaryList(Listing, tag="KraftTopicSummaryList"):
@@ -56,7 +59,7 @@ class TopicSummaryList(Listing, tag="KraftTopicSummaryList"):
 
 
 class LedTopic(Struct):
-    """What one broker leads of a topic."""
+    """How many partitions of one topic a broker leads, and their total size."""
 
     topic_name: str
     partitions_count: int = 0

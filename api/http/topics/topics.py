@@ -1,4 +1,4 @@
-"""Topics of v3: list, create, describe and delete them, and add partitions."""
+"""The v3 routes that list, create, describe and delete topics, and that add partitions to a topic."""
 
 from typing import Annotated
 from uuid import UUID
@@ -55,7 +55,7 @@ class NewTopic(Struct, forbid_unknown_fields=True):
         | Annotated[list[ReplicasAssignment], Meta(max_length=MAX_PARTITIONS_PER_TOPIC)]
         | None
     ) = None
-    """The brokers of each partition; `{"0":[1,2]}` works too."""
+    """The brokers for each partition. A map from partitions to brokers, as in `{"0":[1,2]}`, is accepted too."""
     configs: Annotated[list[NewConfig], Meta(max_length=MAX_CONFIGS)] | None = None
     validate_only: bool = False
 
@@ -66,13 +66,13 @@ class GrownTopic(Struct, forbid_unknown_fields=True):
 
 class TopicQuery(Query):
     include_authorized_operations: bool = False
-    """Whether to add what the client may do with each topic."""
+    """Whether to include the operations that the client is allowed on each topic."""
 
 
 class TopicData(Resource, tag="KafkaTopic"):
     topic_name: str
     topic_id: str | None
-    """Kafka's id of the topic; null for one that was only validated."""
+    """Kafka's id of the topic, or null if the topic was only validated and not created."""
     is_internal: bool
     replication_factor: int
     partitions_count: int
@@ -81,7 +81,7 @@ class TopicData(Resource, tag="KafkaTopic"):
     partition_reassignments: Relationship
     authorized_operations: list[str] | UnsetType = UNSET
     mirror_source: str | UnsetType = UNSET
-    """The setting `mirror.source`, while the topic is a read-only copy: a mirror, or a restore that is not complete."""
+    """The setting `mirror.source`. It is present only while the topic is a mirror or is being restored."""
 
 
 class TopicDataList(Listing, tag="KafkaTopicList"):
@@ -175,7 +175,7 @@ async def create_topic(request: web.Request) -> web.Response:
 def _assignments(
     wanted: dict[int, list[int]] | list[ReplicasAssignment] | None,
 ) -> tuple[tuple[int, ...], ...] | None:
-    """Return the assignments ordered by partition; refuses gaps and duplicates."""
+    """Return the brokers of each partition, in the order of the partitions. Refuses missing and repeated partitions."""
     if wanted is None:
         return None
     given = [*wanted.items()] if isinstance(wanted, dict) else [(item.partition_id, item.broker_ids) for item in wanted]
