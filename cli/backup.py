@@ -72,10 +72,14 @@ def backup(
     """Copy a running cluster to URL: topics, records, the groups' offsets, settings, users, ACLs and quotas.
 
     URL is a folder on this machine, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME with the keys in AWS_ACCESS_KEY_ID
-    and AWS_SECRET_ACCESS_KEY. A further backup to it copies only what is new, and adds a checkpoint. It deletes nothing
-    without --keep. The exit code is 1 if the checkpoint lacks records; it says which, and can still be restored.
+    and AWS_SECRET_ACCESS_KEY. Each backup adds a checkpoint, which is a state that you can restore. A later backup to
+    the same URL copies only what is new, and deletes nothing unless you give --keep.
 
-    Without URL the cluster writes a checkpoint to its own store now: what its stored topics have, with all the rest.
+    If the checkpoint lacks records, the command lists them and ends with exit code 1. You can still restore that
+    checkpoint.
+
+    Without URL, the cluster writes a checkpoint to its own store of tiered storage. That checkpoint has the records of
+    the topics that use tiered storage, together with the offsets, settings, users, ACLs and quotas.
 
     \b
       kraft backup /mnt/backups/kraft --keep 30d
@@ -116,7 +120,8 @@ async def _back_up(
         f"{size(result.new_bytes)} new, {size(size_of(checkpoint))} in all."
     )
     print_document(invocation, facts | _deletion_facts(deletion), [text, *_deletion_lines(deletion, is_done=True)])
-    if deletion.failure is not None:  # also with --quiet: a backup that grows for ever must not be silent
+    # This is printed even with --quiet, because the operator must learn that the backup keeps growing.
+    if deletion.failure is not None:
         click.echo(f"kraft: the backup counts, but --keep could not delete everything: {deletion.failure}", err=True)
     if lacks := lack_lines(checkpoint):
         heading = f"checkpoint {checkpoint.number} is incomplete" + ("" if keep is None else ", so nothing was deleted")

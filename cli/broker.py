@@ -37,7 +37,10 @@ POLL_S: Final = 0.2
 
 
 def state_of(broker: BrokerData) -> str:
-    """`in service`, `down` (fenced: no heartbeats, or starting), `stopping` or `drained`."""
+    """Return the broker's state in words: `in service`, `down`, `stopping` or `drained`.
+
+    `down` means that the broker is fenced, because it sends no heartbeats or is still starting.
+    """
     if broker["is_fenced"] or broker["is_draining"]:
         return "down" if broker["is_fenced"] else "stopping"
     return "drained" if broker.get("is_drained") else "in service"
@@ -89,11 +92,13 @@ def drain(
     throttle: int | str | None,
     waits: bool,
 ) -> None:
-    """Move all replicas of a broker to others, so that you can stop and remove it. Clients can go on using them.
+    """Move all replicas of a broker to other brokers, so that you can stop and remove it.
 
-    Like kraft partition move --all --from ID, repeated for partitions that were created meanwhile. The cluster gives a
-    drained broker no replica by itself, and replaces it as a voter if it keeps its voters. To use the broker again,
-    move a partition to it.
+    Clients can go on using the partitions meanwhile. This works like kraft partition move --all --from ID, and also
+    moves partitions that are created while it runs.
+
+    The cluster does not give a drained broker new replicas by itself. If the broker is a voter and kraft quorum keep is
+    on, the cluster replaces it as a voter. To use the broker again, move a partition to it.
     """
     invocation = current()
     to = () if to_text is None else parse_broker_ids(to_text, "--to")
@@ -137,7 +142,8 @@ def drain_brokers(
         rows = [row for row in list_partitions(client) if {*broker_ids} & {*row["replica_ids"]}]
         return plan(client, rows, to=to, leaving=broker_ids, replication_factor=replication_factor) if rows else None
 
-    planned_moves()  # a drain that can't be planned changes nothing
+    # Plan once before marking the brokers, so that a drain that can't be planned changes nothing.
+    planned_moves()
     mark_drained(client, broker_ids)
     while (moves := planned_moves()) is not None:
         if moves:
@@ -152,9 +158,9 @@ def drain_brokers(
 @command()
 @click.argument("broker_id", metavar="ID", type=int)
 def remove(broker_id: int) -> None:
-    """Unregister a broker that has no replicas and is stopped. If it is a voter, it loses its vote too.
+    """Unregister a broker that has no replicas and is stopped. If the broker is a voter, it loses its vote too.
 
-    Its id can be reused. If you start its node again, it joins as a new broker and sets its old partitions aside.
+    You can reuse its id. If you start the old node again, it joins as a new broker and sets its old partitions aside.
     """
     invocation = current()
     unregister(HttpClient.of(invocation), broker_id, timeout_s=invocation.timeout_s or 0.0)
@@ -162,7 +168,10 @@ def remove(broker_id: int) -> None:
 
 
 def unregister(client: HttpClient, broker_id: int, *, timeout_s: float) -> None:
-    """Remove a broker from the cluster; waits until a broker that was just stopped is fenced."""
+    """Remove a broker that has no replicas from the cluster, and take its vote away.
+
+    A broker that was just stopped may not be fenced yet, so wait up to `timeout_s` for that.
+    """
     deadline = time.monotonic() + timeout_s
     if held := list_partitions(client, broker_id=broker_id):
         raise Failure(

@@ -21,11 +21,11 @@ from kraft_log.api_types import ClusterData, ListenerData
 from kraft_log.core.session import CALLS
 
 MECHANISMS: Final = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")
-"""Those with a user and a password, the best first."""
+"""The SASL mechanisms that log in with a user and a password, the preferred one first."""
 CA_FILE: Final = "ca.pem"
-"""Stands for the authority's file if this machine has only its text, from `--command-config`."""
+"""The file name to print for the authority if this machine has its certificate only as text, in `--command-config`."""
 SERVERS_MAX: Final = 3
-"""A client finds the others through these."""
+"""The most bootstrap servers to print. A client finds the other brokers through these."""
 
 
 @command(only_prints=True)
@@ -94,7 +94,10 @@ def client_config(
 
 
 def _application_login(invocation: Invocation, user: str) -> Login:
-    """The application's login, to which --password-file belongs then, not to the operator's."""
+    """Return the login of the application's `user`, and give `--password-file` to that login.
+
+    The option is removed from the invocation, so that it is not also used for the operator's own login.
+    """
     file = invocation.password_file
     invocation.password_file = None
     invocation.typed.discard("password_file")
@@ -109,7 +112,10 @@ def _write(lines: Sequence[str], output: str | None) -> None:
 
 
 def _describe(known: Sequence[Server], login: Login | None) -> tuple[Server, ClusterData]:
-    """The server that answered and its cluster; logs in as the application if the operator has no login."""
+    """Return the first server, with the login that was used, and the cluster's description.
+
+    If access is denied and the operator has no login, try again with the application's `login`.
+    """
     client = HttpClient(known)
     try:
         return client.server, client.api.get_cluster()
@@ -122,7 +128,7 @@ def _describe(known: Sequence[Server], login: Login | None) -> tuple[Server, Clu
 
 
 def _listener(listeners: Sequence[ListenerData], name: str | None) -> ListenerData:
-    """The listener of this name, else the first that is not only for replication."""
+    """Return the listener with this name. Without a name, prefer the first listener that is not for replication."""
     if not listeners:
         raise Failure("the cluster has no Kafka listener", ExitCode.NOT_FOUND)
     if name is None:
@@ -135,7 +141,10 @@ def _listener(listeners: Sequence[ListenerData], name: str | None) -> ListenerDa
 
 
 def _authority(access: ServerAccess) -> tuple[str | None, str | None]:
-    """The authority that the application must trust, as a file and in PEM; None: one that every client knows."""
+    """Return the path and the PEM text of the certificate authority that the application must trust.
+
+    The path is None if only the text is known. Both are None if the system's own authorities are used.
+    """
     given = os.environ.get("SSL_CERT_FILE")
     file = access.authority_file or (Path(given).absolute() if given and access.authority is None else None)
     if file is None:

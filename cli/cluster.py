@@ -1,4 +1,4 @@
-"""`kraft cluster`: the version of the cluster's metadata, the last step of an upgrade, and that of a move."""
+"""`kraft cluster`: show the metadata version, complete an upgrade, or confirm a move of the nodes' directories."""
 
 from typing import Final, TypedDict
 
@@ -37,10 +37,11 @@ def version() -> None:
 
 @command()
 def upgrade() -> None:
-    """Raise the cluster's metadata version, which allows the features of the new release, such as transactions.
+    """Raise the cluster's metadata version, which turns on the features of the new release, such as transactions.
 
-    Do this when all nodes run the new release and you are content with it: there is no way back, since the release
-    before cannot read the new metadata. Clients notice nothing, unless it warns of their tokens.
+    Do this when all nodes run the new release and you are content with it. You can't go back afterwards, because the
+    previous release can't read the new metadata. Clients notice nothing, unless this command warns that nodes will
+    refuse their tokens.
     """
     invocation = current()
     client = HttpClient.of(invocation)
@@ -61,10 +62,11 @@ def upgrade() -> None:
 
 @command()
 def confirm() -> None:
-    """Confirm that this cluster is no copy, after the directories of all its voters were moved or restored.
+    """Confirm that this cluster is not a copy, after the directories of all its voters were moved or restored.
 
-    Until then it serves reads and writes, but changes nothing in its store and frees no disk. Never confirm a copy
-    whose original may run again: the copy would then delete the original's records in the store.
+    Until you confirm, the cluster serves reads and writes, but it changes nothing in its store of tiered storage and
+    frees no disk space. Never confirm a copy whose original may run again, because the copy would then delete the
+    original's records in the store.
     """
     invocation = current()
     client = HttpClient.of(invocation)
@@ -76,7 +78,10 @@ def confirm() -> None:
 
 
 def _warn_of_tokens(client: HttpClient, version: int) -> None:
-    """Name the nodes that will refuse tokens which they accept now."""
+    """Warn of each node that accepts tokens but has no expected audience set.
+
+    After the upgrade, such a node refuses all tokens that name an audience.
+    """
     from broker.access.token_settings import AUDIENCE_KEY, KEYS_URL_KEY, WITHOUT_AUDIENCE  # noqa: PLC0415 - rare
     from metadata.image import OPERATIONS_METADATA_VERSION  # noqa: PLC0415 - slow to import
 
@@ -93,7 +98,7 @@ def _warn_of_tokens(client: HttpClient, version: int) -> None:
 
 
 class Versions(TypedDict):
-    """What commands print of the metadata's version."""
+    """The cluster's metadata version, the latest possible version, and the brokers that run an older release."""
 
     version: int
     latest_version: int
@@ -101,7 +106,7 @@ class Versions(TypedDict):
 
 
 def read_version(client: HttpClient) -> Versions | None:
-    """The metadata version; None if the node runs a release that has no other."""
+    """Return the cluster's metadata version, or None if the node runs a release that has no such route."""
     try:
         document = client.api.get_metadata_version()
     except RequestFailure as failure:

@@ -71,7 +71,7 @@ def consume(
 
     \b
     Start and end
-      no option              new records as they come, as Kafka's console consumer
+      no option              new records as they come, like Kafka's own consumer
       --from-beginning       all existing records, then ends (--follow: continues)
       -o start | end | 47    from there; +2 from the start, -3 before the end
       -o 10:20 | :end        a range of offsets; its end is not included
@@ -86,15 +86,15 @@ def consume(
 
     \b
     Groups: -g GROUP
-      starts at the group's committed offsets (without any: at new records, or
-      with --from-beginning at the start), shares the partitions with the other
-      members, commits printed records, and leaves the group on Ctrl-C
+      Starts at the group's committed offsets (if it has none: at new records, or
+      with --from-beginning at the start). Shares the partitions with the other
+      members, commits printed records, and leaves the group on Ctrl-C.
 
     \b
     Files for pandas, DuckDB and spreadsheets
       --format json | ndjson   one array, or one document per line
       --format csv             a row for each record
-      --json-values            with these: JSON as JSON, not as escaped text
+      --json-values            keep JSON values as JSON, not as escaped text
 
     On a terminal, control characters of records appear as escapes such as \\x1b.
     """  # noqa: D301 - click's mark for "keep these lines"
@@ -141,10 +141,12 @@ def _print_all(
     *,
     ends: bool,
 ) -> None:
+    """Print the consumers' records until all consumers have finished, or until `limit` records are printed."""
     printed, found_any = 0, True
     last_record_s = time.monotonic()
     while waiting := [consumer for consumer in consumers if not consumer.is_finished]:
-        # poll all topics before waiting for one
+        # After a round that found records, poll every topic again without waiting. With several topics each wait is
+        # short, because a long wait for one topic would hold up the others.
         wait_ms = 0 if found_any else WAIT_MS if len(waiting) == 1 else WAIT_AMONG_TOPICS_MS
         if invocation.timeout_s is not None:
             wait_ms = min(wait_ms, int(invocation.timeout_s * 1000))
@@ -165,7 +167,7 @@ def _print_all(
 
 
 def _reset(span_text: str | None, partitions_text: str | None, *, from_beginning: bool) -> str:
-    """The `auto.offset.reset` of the group: `earliest` or `latest`."""
+    """Return the group's `auto.offset.reset`, `earliest` or `latest`. Refuse the options that do not go with -g."""
     if partitions_text is not None:
         raise click.UsageError("-g and -p exclude each other: the group assigns partitions to its members.")
     span = _span(span_text, from_beginning=from_beginning) or Span(END)
@@ -187,7 +189,8 @@ def _print_group(
 ) -> None:
     printed = 0
     last_record_s = time.monotonic()
-    signal.signal(signal.SIGTERM, _interrupt)  # leave the group then, too
+    # Treat SIGTERM like Ctrl-C, so that the consumer leaves its group in both cases.
+    signal.signal(signal.SIGTERM, _interrupt)
     client = HttpClient.of(invocation)
     notice = invocation.notice
     with GroupConsumer(
@@ -214,7 +217,10 @@ def _interrupt(*_: object) -> None:
 
 
 def _check_unreadable(consumers: Sequence[TopicConsumer], silent_s: float, *, ends: bool) -> None:
-    """Pause while partitions can't be read; with `ends`, raise Failure after UNREADABLE_PATIENCE_S."""
+    """Pause briefly if a partition can't be read at present.
+
+    If the command is meant to end by itself (`ends`), raise Failure once no record has come for UNREADABLE_PATIENCE_S.
+    """
     for consumer in consumers:
         for partition, reason in consumer.unreadable.items():
             if ends and silent_s >= UNREADABLE_PATIENCE_S:

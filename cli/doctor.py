@@ -1,7 +1,8 @@
 """`kraft doctor`: finds what is wrong with the nodes, their machines and the network, with what to do about it.
 
 It examines the configuration files on this machine, asks the running cluster, and visits every address that the nodes
-give to clients and to each other. Without a node that answers, the files and the addresses of the voters are left.
+give to clients and to each other. If no node answers, it still checks the files, and the addresses of the voters that
+the files name.
 """
 
 import os
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from cli.diagnosis.network import Address
 
 INSTALLED: Final = Path("/etc/kraft/server.properties")
-"""Where `kraft init` has it installed."""
+"""The configuration file of a node that was installed with the files of `kraft init`."""
 NOT_ROOT: Final = "this machine's node and its disks: run it as root"
 TIMEOUT_S: Final = 5.0
 NO_LOGIN: Final = (
@@ -65,7 +66,7 @@ def doctor(*, config_files: tuple[str, ...], data_directory: str) -> None:
 
 
 def _files(invocation: Invocation, given: Sequence[str], directory: Path) -> list[Path]:
-    """The configuration files to examine; none if the operator names another cluster."""
+    """Return the configuration files to examine. Without `-c`, there are none if `-b` names the cluster."""
     if given:
         return [Path(file) for file in given]
     if "bootstrap_servers" in invocation.typed:
@@ -76,7 +77,7 @@ def _files(invocation: Invocation, given: Sequence[str], directory: Path) -> lis
 
 
 def _examine(invocation: Invocation, files: Sequence[Path]) -> tuple[list["Finding"], list[str]]:
-    """All findings in the order of `CHECKS`, and what could not be checked."""
+    """Run all checks. Return the findings in the order of `CHECKS`, and a note for each thing left unchecked."""
     from cli.diagnosis.cluster_report import read_cluster_report  # noqa: PLC0415 - slow to import
     from cli.diagnosis.finding import CHECKS, Finding  # noqa: PLC0415 - as above
     from cli.diagnosis.network import network_findings, visit_all  # noqa: PLC0415 - as above
@@ -110,7 +111,10 @@ def _examine(invocation: Invocation, files: Sequence[Path]) -> tuple[list["Findi
 
 
 def _servers(invocation: Invocation, configs: Sequence["NodeConfig"]) -> list[Server]:
-    """The cluster's listeners: those that the operator named, else those of the examined nodes."""
+    """Return the HTTP listeners to ask: the same as for any command, or else those in the examined files.
+
+    The files are used only if the operator has named no servers and there is no local cluster.
+    """
     chosen = chosen_access(invocation)
     if names_servers(invocation) or not configs or folder_cluster(invocation) is not None:
         return servers(invocation)
@@ -124,7 +128,7 @@ def _servers(invocation: Invocation, configs: Sequence["NodeConfig"]) -> list[Se
 
 
 def _voter_addresses(config: "NodeConfig") -> list["Address"]:
-    """Where a configuration says that the voters are, with the HTTP listeners at the usual distance."""
+    """Return the peer address of each voter in a configuration, and its HTTP address if default ports imply one."""
     from cli.diagnosis.network import HTTP, PEER, Address  # noqa: PLC0415 - as above
 
     is_encrypted = config.advertised_http.tls

@@ -24,11 +24,11 @@ TIMEOUT_S = 30.0
 def down(data_directory: str, node_ids: tuple[int, ...], throttle: str | None, *, remove: bool) -> None:
     """Stop the nodes of the cluster on this machine; their data stays on disk.
 
-    Nodes get SIGTERM and finish their work. kraft kills a node that still runs after --timeout (30 s); acknowledged
-    records are not lost.
+    Nodes get SIGTERM and finish their work. A node that still runs after --timeout (30 s) is killed, which loses no
+    acknowledged record.
 
-    --node 4 --remove removes a node: kraft moves its partitions and its vote to the other nodes while clients go on
-    using them, stops and unregisters the node, and deletes its folder.
+    --node 4 --remove removes a node for good. The command moves the node's partitions and its vote to the other nodes,
+    while clients go on working. Then it stops the node, unregisters it and deletes its folder.
     """
     invocation = current()
     began_s = time.monotonic()

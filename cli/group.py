@@ -121,7 +121,11 @@ _OFFSET_COLUMNS: Final[Columns[ConsumerLagData]] = (
 
 
 def _expired_text(row: SharePartitionData) -> str:
-    """Some of the offsets may have been markers or aborted records; a node of release 0.2.0 does not say."""
+    """Return the number of expired jobs, with `<=` in front if that number is only an upper bound.
+
+    Some of the expired offsets may have been markers or aborted records, and not jobs. A node of release 0.2.0 reports
+    no lower bound.
+    """
     count = row["expired_count"]
     return f"<={count}" if row.get("expired_count_min", 0) < count else str(count)
 
@@ -174,12 +178,13 @@ _STATE_COLUMNS: Final[Columns[ConsumerGroupData]] = (
 def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: float | None) -> None:
     """Show committed offsets, lag and members of groups; without a name, of all groups.
 
-    CURRENT-OFFSET is the next offset to read. LAG counts the readable records from there on, "-" without a committed
-    offset.
+    CURRENT-OFFSET is the next offset to read. LAG counts the readable records from there on, and is "-" if the group
+    has no committed offset.
 
-    A share group shows its jobs: LAG are the unfinished ones, DEAD the dead letters that wait for kraft group retry,
-    DROPPED those that it gave up without a copy, EXPIRED those that retention, a trim or compaction removed first.
-    OLDEST is the age of the first unfinished one.
+    For a share group (a queue), the table counts jobs. LAG counts the unfinished jobs, and OLDEST is the age of the
+    first of them. DEAD counts the dead letters that wait for kraft group retry. DROPPED counts the jobs that the group
+    gave up without a dead letter. EXPIRED counts the jobs that retention, a trim or compaction removed before they were
+    finished.
     """
     if members and state:
         raise click.UsageError("--members and --state exclude each other.")
@@ -234,12 +239,17 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
 def _print_table(
     invocation: Invocation, columns: Columns[Document], rows: Sequence[Document], *, is_one_group: bool
 ) -> None:
+    """Print the rows, if there are any. For a single group, a narrow terminal may leave out the column GROUP."""
     if rows:
         print_rows(invocation, [columns[0]._replace(spare=int(is_one_group)), *columns[1:]], rows)
 
 
 def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | None) -> list[_Member]:
-    """`lags` None: a share group, whose partitions have several members."""
+    """Return a row for each member of the group, with the partitions that are assigned to the member.
+
+    For a consumer group, the assignments are taken from `lags`. For a share group `lags` is None, and each member's
+    assignment is requested, because several members can have the same partition.
+    """
     rows: list[_Member] = []
     for member in client.api.list_consumers(name)["data"]:
         assigned: Sequence[OfPartition] = (
@@ -268,8 +278,8 @@ def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) ->
       kraft group config billing -c consumer.session.timeout.ms=10s
       kraft group config senders -c share.retry.delays.ms=1s,10s,5m
 
-    It shows the values in force. The SOURCE "dynamic group" means that the value was set here, and "preset" that the
-    queue got it with its first worker.
+    Without -c or -d, it shows the values in force. The SOURCE "dynamic group" means that the value was set for this
+    group. "preset" means that the queue got the value automatically when its first worker started.
     """  # noqa: D301 - click's mark for "keep these lines"
     change_or_show("group", name, settings=settings, deleted=deleted)
 
@@ -310,11 +320,11 @@ def seek(
       kraft group seek billing --by -100
       kraft group seek senders --to end -t mails --queue
 
-    Times are as for kraft consume: @-1h, @2025-01-31T08:00, @1735689600000. An offset outside of a partition is
-    replaced by the nearer end.
+    Times are as for kraft consume: @-1h, @2025-01-31T08:00, @1735689600000. An offset outside a partition's range is
+    replaced by the partition's start or end, whichever is nearer.
 
-    If the group does not exist, -t makes it a consumer group, which workers of a queue can't use. With --queue it
-    becomes a share group, whose workers start at these offsets.
+    If the group does not exist, a seek with -t creates it as a consumer group, which the workers of a queue can't use.
+    Add --queue to create a share group instead, whose workers then start at these offsets.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, client = _start()
     if (to_text is None) == (shift is None):
@@ -322,6 +332,7 @@ def seek(
     request: GroupOffsetReset = {"dry_run": dry_run}
     request |= {"shift": shift} if to_text is None else _parse_target(to_text)
     request |= _parse_topics(client, topics_text)
+    # A shift must not be retried after a lost answer, because it would move the offsets twice.
     api = client.api.using(repeatable=shift is None)
     answer = (api.reset_share_group_offsets if is_queue else api.reset_consumer_group_offsets)(name, request)
     rows = [without_links(offset) for offset in answer["data"]]

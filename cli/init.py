@@ -16,7 +16,7 @@ from cli.terminal.setting_units import parse_setting
 FOLDER: Final = "kraft-hosts"
 ANSWER_S: Final = 5.0
 PLACES: Final = ("log.dirs", "metadata.log.dir")
-"""Settings of a single node that are the same on all hosts."""
+"""The directory settings that `--set` may give here, although `kraft up` refuses them. All hosts get the same paths."""
 
 
 @command()
@@ -33,7 +33,7 @@ PLACES: Final = ("log.dirs", "metadata.log.dir")
     "--voters", type=click.Choice(["1", "3", "5"]), help="How many voters the cluster keeps, as kraft quorum keep."
 )
 def init(*, hosts: str | None, output: str, voters: str | None, settings: tuple[str, ...]) -> None:
-    """Write the files of a secure cluster on several machines: one folder a host, to copy there.
+    """Write the files of a secure cluster on several machines: a folder for each host, to copy there.
 
     \b
       kraft init --nodes kafka1,kafka2,kafka3
@@ -43,8 +43,8 @@ def init(*, hosts: str | None, output: str, voters: str | None, settings: tuple[
       kraft init                                            # later: renew the certificates
 
     Each folder has the node's settings, its certificate, a systemd unit, and the script that installs them. The first
-    1, 3 or 5 nodes vote in the metadata quorum. Clients log in, as with kraft up --secure; client.properties has the
-    login of admin.
+    1, 3 or 5 nodes vote in the metadata quorum. Clients must log in, as with kraft up --secure. The file
+    client.properties has the login of the user admin.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     from cli.machines import host_folders  # noqa: PLC0415 - slow to import

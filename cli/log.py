@@ -85,10 +85,11 @@ _DIRS_COLUMNS: Final[Columns[dict[str, Any]]] = (
 @data_directory_option
 @log_directory_option
 def dirs(*, topics: tuple[str, ...], data_directory: str, log_directories: tuple[str, ...]) -> None:
-    """List partitions on disk with sizes and offsets; without a name, of all topics.
+    """List partitions on disk with their sizes and offsets. Without a TOPIC, list those of all topics.
 
-    STATE set-aside: records that the node took out of a replica, and keeps until you delete them. cut-tail: the end of
-    a replica that was not known to be committed, kept for 7 days. kraft log export prints both.
+    The STATE set-aside marks records that a node has taken out of a replica, and keeps until you delete them. The STATE
+    cut-tail marks the truncated end of a replica that was not known to be committed, which a node keeps for 7 days.
+    kraft log export can print the records of both.
     """
     invocation = current()
     logs = _find_logs(_directories(data_directory, log_directories), topics)
@@ -196,7 +197,10 @@ def _logs_of_topic(
     data_directory: str,
     log_directories: tuple[str, ...],
 ) -> list[InspectedLog]:
-    """The topic's folders in the chosen states, by default its replicas; names the options that read the others."""
+    """Return the topic's folders on disk: its replicas, or else the set-aside folders or cut tails that were asked for.
+
+    If the topic has set-aside folders or cut tails that were not asked for, print which option reads them.
+    """
     logs = _find_logs(_directories(data_directory, log_directories), [topic])
     logs = [found for found in logs if partition in (None, found.partition)]
     if not logs:

@@ -55,7 +55,7 @@ Exit codes: 1 failure, 2 usage, 3 not found, 4 exists already, 5 unavailable, 6 
 
 
 def _print_version(context: click.Context, _: click.Parameter, is_wanted: bool) -> None:  # noqa: FBT001 - click's
-    """Print the version, and whether nodes run compiled modules; the import is slow, and for this option alone."""
+    """Print the version, and whether nodes run compiled modules. Only this option pays for the slow import."""
     if not is_wanted or context.resilient_parsing:
         return
     from importlib.metadata import version  # noqa: PLC0415 - see above
@@ -94,7 +94,7 @@ def run(arguments: list[str], installed: Installation | None = None) -> int:
     open_missing()
     with outlet("stderr", is_needed=False), outlet("stdout", is_needed=True):
         try:
-            # root.main would treat a closed pipe as a failure
+            # Run the group by hand, because click's `root.main` would treat a closed pipe as a failure.
             with click.Context(root, info_name="kraft", **root.context_settings) as context:
                 context.meta[KEY] = installed
                 root.parse_args(context, list(arguments))

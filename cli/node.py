@@ -58,12 +58,12 @@ def node(
 ) -> None:
     """Run one node in the foreground until SIGTERM or Ctrl-C.
 
-    With --join the node gets the cluster's id and voters from the cluster and saves them in FILE. A new FILE also gets
-    a node.id (unless --set has one) and listeners on the address that reaches the cluster. The node formats an empty
-    data directory, and refuses one of another cluster. Later starts need no --join.
+    With --join, the node asks the cluster for its id and voters, and saves them in FILE. A new FILE also gets a node.id
+    (unless --set has one), and listeners on the address from which this machine reaches the cluster. The node formats
+    an empty data directory, and refuses a directory of another cluster. Later starts need no --join.
 
     \b
-    The first of these that has a setting wins:
+    A setting comes from the first of these sources that has it:
       --set key=value
       the environment: KAFKA_NUM_PARTITIONS for num.partitions
       the file: Kafka's properties, or TOML
@@ -96,7 +96,10 @@ def node(
 def _join(
     invocation: Invocation, config_file: str | None, settings: tuple[str, ...], *, insecure: bool
 ) -> tuple[str, ...] | None:
-    """Prepare the node's file; returns the settings that still have to override it, None if no node must start."""
+    """Write the node's configuration for `--join`, and return the `--set` settings that the node must still be given.
+
+    Return None if no node must be started, because the join file has only renewed the certificate of an existing node.
+    """
     if config_file is None:
         raise click.UsageError("--join writes to the node's configuration file: name it with -c.")
     path = Path(config_file).absolute()
@@ -124,6 +127,7 @@ def _write_pid(config_file: Path) -> None:
     for candidate in cluster.nodes if cluster is not None else ():
         if candidate.config_file.resolve() == config_file.resolve():
             _refuse_running(candidate)
+            # The node will replace this process through `execv`, so it keeps this pid.
             node_process.write_pid(candidate, os.getpid())
 
 

@@ -17,7 +17,7 @@ from kraft_log.core.session import CALLS
 @command("open", only_prints=True)
 @click.option("--print", "only_prints", is_flag=True, help="Print the address, open nothing.")
 def open_console(*, only_prints: bool) -> None:
-    """Open the cluster's console in a browser; print its address where there is none, as over SSH."""
+    """Open the cluster's console in a browser. If there is no browser, as over SSH, print the console's address."""
     invocation = current()
     client = HttpClient.of(invocation)
     try:
@@ -37,7 +37,7 @@ def open_console(*, only_prints: bool) -> None:
 
 
 def _has_browser() -> bool:
-    """Whether a window can be opened here; a browser in the terminal counts only if BROWSER names it."""
+    """Return whether a browser can be opened. A text browser in the terminal counts only if BROWSER names it."""
     if os.environ.get("BROWSER"):
         return True
     has_display = bool(os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"))

@@ -71,9 +71,10 @@ def partition() -> None:
 def list_all(*, topics: tuple[str, ...], broker_id: int | None, internal: bool, **states: bool) -> None:
     """List all partitions, or those in any of the given states.
 
-    STATE shows problems and moves: no leader, below min ISR, under-replicated, moving (+ adds a replica, - removes
-    one). --format wide adds epochs, offsets, sizes and the lag of replicas that are not in sync. Partitions of internal
-    topics are listed with --internal, or if a topic, state or broker is given.
+    STATE shows problems and moves: no leader, below min ISR, under-replicated, or moving. In a move, +4 means that
+    broker 4 gets a replica, and -1 that broker 1 loses its replica. --format wide adds epochs, offsets, sizes and the
+    lag of replicas that are not in sync. Partitions of internal topics are listed with --internal, or if a topic, state
+    or broker is given.
     """
     invocation = current()
     client = HttpClient.of(invocation)

@@ -111,12 +111,13 @@ def produce(
       kraft produce orders --input csv --key-field id < orders.csv
                                               a JSON record for each row
       kraft produce orders --input json < orders.json
-                                              one for each element or line
+                                              a record for each element or line
       kraft consume orders --from-beginning --format ndjson |
         kraft produce copy --input ndjson     the same records in another topic
 
     Records with a key go to the partition that every Kafka client would choose. Batches of records without a key rotate
-    over the partitions. With --acks all, the default, a record counts once all in-sync replicas have it on disk.
+    over the partitions. With --acks all, the default, a record is acknowledged once all in-sync replicas have it on
+    disk.
 
     After a failure it prints how many records were acknowledged and the line from which to resume.
     """  # noqa: D301 - click's mark for "keep these lines"
@@ -133,7 +134,9 @@ def produce(
         by_key=by_key,
         noun="file" if files else noun,
     )
-    if value is None and value_subject and value_subject.startswith(("{", "[", '"')):  # VALUE stands after --schema
+    # The value of --schema is optional, so click takes a VALUE that follows it for the subject. Treat a subject that
+    # looks like JSON as that VALUE.
+    if value is None and value_subject and value_subject.startswith(("{", "[", '"')):
         value, value_subject = value_subject, ""
     began_s = time.monotonic()
     source = None
@@ -181,7 +184,7 @@ def _check_options(reading: InputOptions) -> None:
 
 
 def _check_reads_stdin(topic: str, reading: InputOptions, argument: str | None) -> None:
-    """Refuse VALUE and -f, and a key for all records."""
+    """Refuse VALUE, -f and -k for `--input csv` and `json`, which read only stdin and take keys from `--key-field`."""
     if argument is not None:
         name = shlex.quote(argument) if os.path.isfile(argument) else "FILE"  # noqa: PTH113 - it may be any text
         option = f"--input {reading.input_format}"
@@ -191,13 +194,13 @@ def _check_reads_stdin(topic: str, reading: InputOptions, argument: str | None) 
 
 
 class Source(NamedTuple):
-    """The input."""
+    """The records to write, and what the progress line and the error messages need to know about their origin."""
 
     runs: Iterator[Run]
     descriptor: int | None = None
-    """Of stdin, if the records come from there."""
+    """The file descriptor of stdin if the records come from there, and otherwise None."""
     resumption: str = ""
-    """How to skip the records that were written; `{}` stands for the number of the first missing one."""
+    """A hint on how to resume after a failure, with `{}` for the number of the first record that was not written."""
 
 
 def _source(
@@ -231,7 +234,7 @@ def _source(
 
 
 def _file_source(reading: InputOptions, encoders: Mapping[str, "SchemaEncoder"]) -> Source:
-    """Return the rows or elements of stdin."""
+    """Return the source that reads CSV rows or JSON elements from stdin."""
     from cli.records import csv_input, json_input, text_input  # noqa: PLC0415 - plain lines start sooner without them
 
     descriptor, notice = stdin_descriptor(), current().notice
@@ -260,6 +263,7 @@ def _file_source(reading: InputOptions, encoders: Mapping[str, "SchemaEncoder"])
 
 
 def _from_number(all_runs: Iterator[Run], number: int) -> Iterator[Run]:
+    """Yield the runs without the records whose line or element number is below `number`, for `--resume-at`."""
     for run in all_runs:
         if rest := run[bisect_left(run.numbers, number) :]:
             yield rest
@@ -268,7 +272,7 @@ def _from_number(all_runs: Iterator[Run], number: int) -> Iterator[Run]:
 def _encoders(
     client: HttpClient, options: ProduceOptions, subjects: dict[str, str | None]
 ) -> dict[str, "SchemaEncoder"]:
-    """Return the encoders of the key and of the value, for those that have a subject."""
+    """Return a schema encoder for each of "key" and "value" whose entry in `subjects` is not None."""
     encoders = {}
     for part, subject in subjects.items():
         if subject is not None:

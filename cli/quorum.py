@@ -63,7 +63,7 @@ def quorum() -> None:
 def status() -> None:
     """Show the leader of the metadata quorum and the log position of each node.
 
-    Only the leader knows the positions of the others; "-" means that it did not answer.
+    Only the leader knows the positions of the other nodes. They are shown as "-" if the leader did not answer.
     """
     invocation = current()
     document = without_links(HttpClient.of(invocation).api.get_quorum())
@@ -73,10 +73,12 @@ def status() -> None:
 @command()
 @click.argument("node_id", metavar="NODE", type=click.IntRange(0))
 def add(node_id: int) -> None:
-    """Make a running node a voter. The cluster stops keeping the number of its voters by itself.
+    """Make a running node a voter.
 
-    The node needs process.roles=broker,controller. Exit code 3 means that there is no such node, 4 that the change is
-    not possible now.
+    The node needs process.roles=broker,controller. This command switches off the automatic choice of voters, which
+    would undo your change. Switch it on again with kraft quorum keep.
+
+    Exit code 3 means that there is no such node. Exit code 4 means that the change is not possible at present.
     """
     _change_voter(CALLS.add_voter(node_id))
 
@@ -84,9 +86,13 @@ def add(node_id: int) -> None:
 @command()
 @click.argument("node_id", metavar="NODE", type=click.IntRange(0))
 def remove(node_id: int) -> None:
-    """Take a node's vote away; it stays a broker. The cluster stops keeping the number of its voters by itself.
+    """Take a node's vote away. The node stays a broker.
 
-    Exit code 3 means that there is no such node, 4 that it is the last voter or that the others have no majority.
+    This command switches off the automatic choice of voters, which would undo your change. Switch it on again with
+    kraft quorum keep.
+
+    Exit code 3 means that there is no such node. Exit code 4 means that the node is the last voter, or that the other
+    voters would have no majority.
     """
     _change_voter(CALLS.remove_voter(node_id))
 
@@ -105,10 +111,11 @@ def _change_voter(call: Call[VoterChangeData]) -> None:
 @command()
 @click.argument("wanted", type=click.Choice(["1", "3", "5", "off"]), required=False)
 def keep(wanted: str | None) -> None:
-    """Let the cluster keep this many voters, and wait until it has them; without an argument, show the number.
+    """Have the cluster maintain this many voters, and wait until it has them. Without an argument, show the number.
 
-    The cluster chooses nodes on different racks and machines, as far as it has enough for an odd number. It replaces a
-    voter that is drained, or down for broker.lost.after.ms.
+    The cluster chooses voters on different racks and machines. If it has too few nodes, it uses the largest odd number
+    that is possible. It replaces a voter that is drained, or that has been down for broker.lost.after.ms. With "off",
+    the voters change only when you add or remove one.
     """
     invocation = current()
     client = HttpClient.of(invocation)
@@ -131,11 +138,14 @@ def _voters_text(ids: Sequence[int]) -> str:
 @click.option("--lost", "lost_text", metavar="IDS", help="The nodes that are lost for good, such as 2,3.")
 @click.option("--dry-run", is_flag=True, help="Show what would happen, and change nothing.")
 def recover(*, lost_text: str | None, dry_run: bool) -> None:
-    """Go on after the loss of a majority of the voters, or with metadata that was put back from a backup.
+    """Bring the cluster back after the loss of a majority of its voters, or after restoring its metadata from a backup.
 
-    Start all nodes that are left first, and name all others with --lost. The longest log of each partition becomes its
-    leader. Topics, settings, users and rights are those of the newest metadata that is left; the folders of later
-    topics are set aside, and no record is deleted. Asks first.
+    First start all nodes that you still have, and name all other nodes with --lost. The command shows its plan and asks
+    before it changes anything.
+
+    In each partition, the replica with the longest log becomes the leader. Topics, settings, users and rights come from
+    the newest metadata that is left. The folders of topics that this metadata does not know are set aside, and no
+    record is deleted.
 
     Exit code 4 means that the cluster needs no recovery, or that --lost is not exactly the nodes that do not answer.
     """
@@ -163,7 +173,10 @@ def recover(*, lost_text: str | None, dry_run: bool) -> None:
 
 
 def _wait_for_generation(client: HttpClient, generation: int) -> None:
-    """Wait until the node has started again in the new quorum; `kraft status` says it if that takes longer."""
+    """Wait until the node is ready again in the recovered quorum, whose generation is at least `generation`.
+
+    Return silently after PATIENCE_S, because `kraft status` shows a node that takes longer.
+    """
     deadline_s = time.monotonic() + PATIENCE_S
     while time.monotonic() < deadline_s:
         with contextlib.suppress(Failure):
@@ -203,7 +216,7 @@ def _recovery_lines(plan: RecoveryData) -> Iterator[str]:
 
 
 def _lines(document: QuorumData) -> list[str]:
-    """`kafka-metadata-quorum describe --status`, then the voters and observers as a table."""
+    """Return the lines of `kraft quorum status`: facts like those of `kafka-metadata-quorum`, then a node table."""
     leader = document.get("leader_id")
     facts: list[tuple[str, int | str | None]] = [
         ("ClusterId", document.get("cluster_id")),

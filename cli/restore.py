@@ -106,12 +106,13 @@ def restore(
 ) -> None:
     """Restore the backup at URL: records at their offsets, the groups' offsets, schemas, settings, users and ACLs.
 
-    It changes no existing topic or user, and nothing at URL. Topics are read-only until they are complete; after a
-    failure, run the same command again.
+    A restore changes no existing topic or user, and nothing at URL. Restored topics are read-only until they are
+    complete. After a failure, run the same command again to continue.
 
-    With --take-over, URL is the store of a lost cluster, and this cluster's remote.storage.url. The records of
-    uncompacted topics stay there, and this cluster writes and deletes there from then on. The same command gives a
-    cluster its own store back after a recovery, and finishes a take-over that was interrupted.
+    With --take-over, this cluster replaces a lost cluster that used tiered storage. URL is the lost cluster's store,
+    and must also be this cluster's remote.storage.url. The records of uncompacted topics stay in the store, and from
+    then on this cluster writes and deletes there. Also use --take-over to give a cluster its own store back after a
+    recovery, or to finish a take-over that was interrupted.
 
     \b
       kraft restore /mnt/backups/kraft
@@ -153,7 +154,7 @@ async def _list(source: _Source) -> None:
 
 
 async def _choose(store: Store, source: _Source, prefix: str = "") -> Checkpoint:
-    """The checkpoint, with notices about what it lacks."""
+    """Return the checkpoint that the options select, and print notices about what that checkpoint lacks."""
     checkpoint, notice = await choose_checkpoint(store, source.choice, source.pattern), current().notice
     if checkpoint.access is None and source.pattern is None:
         notice(f"Checkpoint {checkpoint.number} has only some topics, and no users or ACLs; --list shows the others.")
@@ -221,7 +222,7 @@ async def _take_back(source: _Source) -> None:
 
 
 async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> list[str]:
-    """Returns a line for each item that was not restored."""
+    """Restore the checkpoint by copying it into the cluster. Return a line for each item that was not restored."""
     note_empty_topics(checkpoint)
     present = None if checkpoint.access is None else read_cluster_state(client, is_whole=True)
     await check_files(store, checkpoint, reads_objects=False)
@@ -243,7 +244,10 @@ async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choice
 async def _write(
     client: HttpClient, topics: TopicRestore, checkpoint: Checkpoint, present: Checkpoint | None
 ) -> list[str]:
-    """Write the records, then the offsets and quotas, and open the topics; returns the items that were refused."""
+    """Restore the records, then the groups' offsets and the quotas, and finally make the topics writable.
+
+    Return a line for each item that the cluster refused.
+    """
     problems = []
     try:
         if not topics.is_opening:
@@ -253,7 +257,8 @@ async def _write(
             problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
         topics.open()
     except MissingFileError:
-        # The same command does not go on if `--keep` has deleted the file; `explaining_deletion` says so then.
+        # Do not promise that the same command will continue, because it can't if `kraft backup --keep` has deleted the
+        # file. `explaining_deletion` reports that case.
         current().notice("The restore is not complete, and its topics are read-only.")
         raise
     except (Failure, StoreError):

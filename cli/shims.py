@@ -1,8 +1,8 @@
 """`kraft shims`: Kafka's command names, for scripts and tutorials that use them.
 
-The command writes a small script per name into a folder. It does so on demand, since the scripts name the Python to
-start. The folder is not on PATH by default, where it would hide a real Kafka. A shim translates its options and runs a
-command of kraft, whose output and exit code it keeps.
+The command writes a small script per name into a folder. It does so on demand, because each script contains the path of
+the Python interpreter. The folder is not on PATH by default, because it would hide the tools of a real Kafka. A shim
+translates its options into a `kraft` command and runs it, so the output and the exit code are those of that command.
 """
 
 import importlib
@@ -53,7 +53,8 @@ def shims(*, name: str | None, arguments: tuple[str, ...]) -> None:
       kafka-console-producer --topic test --bootstrap-server localhost:9092
       kafka-console-consumer --topic test --from-beginning --bootstrap-server localhost:9092
 
-    They translate the options of Kafka's tools to kraft's own commands. With NAME, run that tool.
+    These scripts translate the options of Kafka's tools into kraft's own commands. With NAME, this command runs that
+    tool directly.
     """  # noqa: D301 - click's mark for "keep these lines"
     if name is None:
         click.echo(write_shims())
@@ -65,7 +66,10 @@ def shims(*, name: str | None, arguments: tuple[str, ...]) -> None:
 
 
 def run_shim(name: str, arguments: list[str]) -> None:
-    """Translate the arguments and run the command of kraft."""
+    """Run the Kafka tool `name`: translate its arguments into a `kraft` command, and run that command.
+
+    A shim that has done all the work itself returns None instead of a command.
+    """
     module, _, attribute = SHIMS[name].partition(":")
     shim: click.Command = getattr(importlib.import_module(module), attribute)
     with shim.make_context(name, arguments) as context:
@@ -94,7 +98,7 @@ def write_shims() -> Path:
 
 
 def _folder() -> Path:
-    """A folder in the virtual environment if there is one, otherwise in the user's data folder."""
+    """Return the shims' folder: in the virtual environment if that is writable, else in the user's data folder."""
     if sys.prefix != sys.base_prefix and os.access(sys.prefix, os.W_OK):
         return Path(sys.prefix, "share", "kraft", "shims")
     data = os.environ.get("XDG_DATA_HOME") or Path.home() / ".local" / "share"

@@ -1,7 +1,7 @@
 """`kraft status`: cluster health, problems, and how to solve them.
 
 It reads the processes and readiness of this machine's nodes, and gets health, brokers and troubled partitions from the
-first node that answers. For a remote cluster (`-b`, or nodes under systemd) it has only the latter.
+first node that answers. For a remote cluster (`-b`, or nodes under systemd), it has only what that node answers.
 cli/diagnosis/status_text.py formats the result.
 """
 
@@ -46,9 +46,9 @@ from kraft_log.api_types import BrokerData, HealthData, PartitionData, QuorumDat
 
 TIMEOUT_S: Final = 5.0
 CERTIFICATE_DAYS_MIN: Final = 30
-"""With less left, the certificate of a node is a problem."""
+"""A node's certificate is reported as a problem if it expires within this many days."""
 SHOWN_MAX: Final = 10
-"""Partitions listed per problem; the counts cover all."""
+"""The most partitions that are listed for each kind of problem. The counts in the report still cover all partitions."""
 LAST_PARTITION: Final = 999_999
 
 
@@ -61,8 +61,8 @@ def status(*, data_directory: str, watch_s: float | None) -> None:
     Only partitions with problems are listed, the worst first; kraft partition list shows all. --format wide adds
     addresses and log files. Exit code 5 means that there is a problem.
 
-    It shows the cluster of -b or --command-config, else that in --data-dir, else that of the node at 127.0.0.1:8082.
-    The last line says which.
+    The command shows the cluster that -b or --command-config names. Without these it shows the cluster in --data-dir,
+    or else the cluster at 127.0.0.1:8082. The last line of the output says which cluster it is.
     """
     invocation = current()
     timeout_s = invocation.timeout_s or TIMEOUT_S
@@ -79,7 +79,8 @@ def status(*, data_directory: str, watch_s: float | None) -> None:
     client = HttpClient(servers(invocation), timeout_s=timeout_s)
     click.get_current_context().call_on_close(client.close)
     if watch_s is not None:
-        with contextlib.suppress(Failure):  # the first report says it better
+        # Ignore a failure here, because the first report runs into it too and explains it better.
+        with contextlib.suppress(Failure):
             add_nodes(invocation, client)
     watch(watch_s, lambda: _print(invocation, _gather_remote(invocation, directory, client)))
 
@@ -88,14 +89,15 @@ def _print(invocation: Invocation, document: Status) -> None:
     """Print the status; raises Failure if there is a problem."""
     print_document(invocation, document, lines(document, wide=invocation.format == "wide"))
     if not document["healthy"]:
-        # the text output has them already
+        # The text output already shows the reasons, so the failure needs a message only with JSON.
         raise Failure(document["reasons"][0] if invocation.is_machine_readable else "", ExitCode.UNAVAILABLE)
 
 
 def _local_cluster(invocation: Invocation, directory: Path) -> LocalCluster | None:
-    """The cluster of `kraft up` if that is the one that commands use now; None if the command must ask a node.
+    """Return the local cluster of `kraft up` if the command refers to it, or None if the status must come from a node.
 
-    The address of a node that does not run may belong to another cluster.
+    An address from the environment or `--command-config` refers to the local cluster only while the local node with
+    that address runs. Otherwise another cluster may be using the address.
     """
     if not names_servers(invocation):
         is_named = click.get_current_context().get_parameter_source("data_directory") is not ParameterSource.DEFAULT
@@ -107,7 +109,7 @@ def _local_cluster(invocation: Invocation, directory: Path) -> LocalCluster | No
 
 
 def gather(cluster: LocalCluster, *, timeout_s: float, chosen: ServerAccess = OPEN) -> Status:
-    """Collect the status of a local cluster; what no node answered is None."""
+    """Collect the status of a local cluster. Values that no node has supplied stay None."""
     nodes = [_node_row(node) for node in cluster.nodes]
     running = [(node, row) for node, row in zip(cluster.nodes, nodes, strict=True) if row["pid"]]
     answering = [node for node, _ in sorted(running, key=lambda pair: pair[1]["state"] != "ready")]
@@ -128,7 +130,10 @@ def gather(cluster: LocalCluster, *, timeout_s: float, chosen: ServerAccess = OP
 
 
 def _gather_remote(invocation: Invocation, directory: Path, client: HttpClient) -> Status:
-    """Collect the status from the first node that knows it; one that is cut off from the others is a problem."""
+    """Collect the status of a cluster over HTTP, trying its servers until one can list the nodes.
+
+    A server that answers but is not ready, for example because it is cut off from the others, is reported as a problem.
+    """
     documents: dict[str, Status] = {}
     failure: Failure | None = None
     for _ in range(len(client.servers)):
@@ -155,7 +160,7 @@ def _gather_remote(invocation: Invocation, directory: Path, client: HttpClient) 
 
 
 def _ask_node(client: HttpClient) -> Status:
-    """The status as the first node that answers has it; without nodes if it is not ready."""
+    """Return the status according to the first server that answers. If it is not ready, the status lists no nodes."""
     (found,) = client.api.list_clusters()["data"]
     document = _document(found["cluster_id"], None, [])
     try:
@@ -223,14 +228,17 @@ def _date(seconds: float) -> str:
 
 
 def _address_reasons(cluster: LocalCluster) -> list[str]:
-    """Whether this machine has lost the address that the nodes of a secure cluster use."""
+    """Return a problem if the nodes of a secure cluster use an address that is not this machine's current address."""
     if cluster.secure is None or (access := present_access(cluster.secure)) == cluster.secure:
         return []
     return [f"this machine has the address {access.host} now, but the nodes use {cluster.secure.host}: kraft up"]
 
 
 def _local_reasons(nodes: list[NodeStatus]) -> list[str]:
-    """Local nodes that are down or not ready, which the controller notices only after a timeout."""
+    """Return the problems of local nodes that are down, are not ready, or have a certificate that expires soon.
+
+    Checking the nodes directly finds them before the controller does, which notices them only after a timeout.
+    """
     down = [row["node_id"] for row in nodes if row["state"] == "down"]
     reasons = []
     if down:
@@ -249,13 +257,15 @@ def _local_reasons(nodes: list[NodeStatus]) -> list[str]:
 
 
 def _add_cluster_facts(document: Status, client: HttpClient) -> None:
+    """Fill in `document` with the cluster's own view of its quorum, health, brokers and troubled partitions."""
     quorum = _quorum_at_a_node_with_metadata(client)
     document["leader_id"] = leader = quorum.get("leader_id")
     voters = {voter["node_id"] for voter in quorum.get("voters", ())}
     health = client.api.get_health(limit=1)
     away = {row["node_id"] for row in document["nodes"] if row["state"] in ("down", "not ready")}
     for reason in health.get("reasons", ()):
-        if not (down := nodes_called_down(reason)) or not away.issuperset(down):  # else it is in the reasons already
+        # Skip a reason about nodes that `_local_reasons` already reports as down or not ready.
+        if not (down := nodes_called_down(reason)) or not away.issuperset(down):
             document["reasons"].append(reason)
     if quorum.get("last_applied") == 0:
         return  # no node has metadata, so none knows more
@@ -288,7 +298,7 @@ def _add_cluster_facts(document: Status, client: HttpClient) -> None:
 
 
 def _quorum_at_a_node_with_metadata(client: HttpClient) -> QuorumData:
-    """Turn the client to the first node that has any metadata, and return the quorum as that node sees it."""
+    """Switch the client to the first server that has applied any metadata, and return the quorum as it sees it."""
     quorum = client.api.get_quorum()
     for _ in client.servers[1:]:
         if quorum.get("last_applied") == 0:
@@ -298,7 +308,10 @@ def _quorum_at_a_node_with_metadata(client: HttpClient) -> QuorumData:
 
 
 def _hints(health: HealthData, brokers: Sequence[BrokerData]) -> list[str]:
-    """Advice that is no problem yet; an older node's health lacks it."""
+    """Return advice about partitions that have all replicas on one machine, which does not count as a problem.
+
+    The health of a node with an older release does not count such partitions.
+    """
     number: int = health.get("one_machine_partitions_count", 0)
     if not number:
         return []
@@ -310,7 +323,7 @@ def _hints(health: HealthData, brokers: Sequence[BrokerData]) -> list[str]:
 
 
 def _internal_topics(client: HttpClient) -> dict[str, int]:
-    """The number of partitions of each internal topic; the cluster's counts include them."""
+    """Return the number of partitions of each internal topic. The cluster's own totals include these."""
     return {
         topic["topic_name"]: topic["partitions_count"]
         for topic in list_topics(client, internal=True)
@@ -350,7 +363,7 @@ def _add_holdings(row: NodeStatus, broker: BrokerData) -> None:
 
 
 def _troubled_partitions(document: Status, client: HttpClient) -> list[PartitionData]:
-    """The first partitions with each problem: those of users before internal ones, the worst problem first."""
+    """Return up to SHOWN_MAX partitions for each problem, sorted with users' topics first and then by severity."""
     found: dict[tuple[str, int], PartitionData] = {}
     for trouble in TROUBLES:
         if document[trouble.counted_in]:
@@ -359,7 +372,10 @@ def _troubled_partitions(document: Status, client: HttpClient) -> list[Partition
 
 
 def _first_partitions(client: HttpClient, state: State) -> list[PartitionData]:
-    """Nodes list by name, so the many partitions of an internal topic can fill a page before those of users."""
+    """Return up to SHOWN_MAX partitions in this state, preferring users' topics to internal topics.
+
+    Nodes list partitions by name, so an internal topic can fill a whole page. A further request then skips that topic.
+    """
     api = client.api.using(first_page=True)
     rows = api.list_all_partitions(state=state, limit=SHOWN_MAX)["data"]
     for name in sorted(INTERNAL_TOPICS):
@@ -374,7 +390,10 @@ def _severity(row: PartitionData) -> tuple[bool, int, str, int]:
 
 
 def _mark_draining(nodes: list[NodeStatus], troubled: list[PartitionData]) -> None:
-    """Set the state of brokers whose replicas are all being moved away."""
+    """Set the state "draining" for each ready broker whose replicas are all being moved away.
+
+    `troubled` has only SHOWN_MAX partitions for each problem, so that many leaving replicas count as all.
+    """
     for row in nodes:
         leaving = [one for one in troubled if row["node_id"] in one["removing_replica_ids"]]
         if row["state"] == "ready" and leaving and (len(leaving) >= min(row["replicas_count"] or 0, SHOWN_MAX)):

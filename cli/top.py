@@ -15,7 +15,7 @@ from cli.terminal.screen import Screen, can_redraw
 from cli.terminal.watching import USUAL_S, interval
 
 REDRAW_S: Final = 1.0
-"""Readings that come late are shown after this time."""
+"""The longest time between two redraws of the screen, so that a reading which arrives late is shown soon."""
 
 
 @command(only_prints=True)
@@ -35,7 +35,7 @@ REDRAW_S: Final = 1.0
 )
 @internal_option
 def top(*, interval_s: float, reports_count: int | None, internal: bool) -> None:
-    """Watch the cluster: what is wrong, nodes, groups by lag, the busiest topics.
+    """Watch the cluster: its problems, its nodes, the groups with the most lag and the busiest topics.
 
     Keys: q quits, s sorts the topics by another column. Without a terminal it prints one report and ends.
 
@@ -43,8 +43,8 @@ def top(*, interval_s: float, reports_count: int | None, internal: bool) -> None
       kraft top
       kraft top --format ndjson -n 0 --interval 10 >> traffic.ndjson
 
-    It asks every node for its metrics, so all of them must be reachable from here. A group's lag grows or falls by the
-    last 30 seconds.
+    It asks every node for its metrics, so this machine must be able to reach all nodes. Whether a group's lag grows or
+    falls is judged from the last 30 seconds.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     if invocation.format == "json" and reports_count not in (None, 1):

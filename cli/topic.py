@@ -97,6 +97,7 @@ def create(
 
 
 def _create(client: HttpClient, request: NewTopic, *, if_not_exists: bool) -> tuple[TopicData, bool]:
+    """Create the topic, and return it together with whether it already existed."""
     name = request["topic_name"]
     try:
         return client.api.create_topic(request), False
@@ -114,7 +115,11 @@ def _create(client: HttpClient, request: NewTopic, *, if_not_exists: bool) -> tu
 
 
 def _existing(client: HttpClient, name: str) -> TopicData | None:
-    """The topic if it exists; the error code does not say so."""
+    """Return the topic, or None if it does not exist.
+
+    This request is needed because a refused creation has the same error code for an existing topic as for other
+    mistakes.
+    """
     try:
         return client.api.get_topic(name)
     except RequestFailure:
@@ -177,9 +182,10 @@ def list_topics(*, internal: bool) -> None:
 @click.argument("names", metavar="[NAME...]", nargs=-1, shell_complete=complete_topics)
 @internal_option
 def describe(*, names: tuple[str, ...], internal: bool) -> None:
-    """Show partitions with leaders and replicas, and non-default settings; without a name, of all topics.
+    """Show the partitions of topics with their leaders and replicas, and the settings that differ from the defaults.
 
-    A stored topic has its sizes on the leader's disk and in the store too. --format wide adds offsets and epochs.
+    Without a NAME, it shows all topics. For a topic with tiered storage, it also shows the sizes on the leader's disk
+    and in the store. --format wide adds offsets and epochs.
     """
     invocation, client = _start()
     wanted = names or [str(found["topic_name"]) for found in topics_of(client, internal=internal)]
@@ -226,7 +232,7 @@ def _read_only_text(mirror_source: str) -> str:
 
 
 def _describe_lines(description: _Description, *, wide: bool) -> list[str]:
-    """Lines as `kafka-topics --describe` prints them, with tabs unless on a terminal."""
+    """Return the lines that `kafka-topics --describe` would print. They have tabs unless stdout is a terminal."""
     found = description.topic
     configs = ",".join(f"{name}={value}" for name, value in description.configs.items())
     name = found["topic_name"]
@@ -268,7 +274,10 @@ def _describe_lines(description: _Description, *, wide: bool) -> list[str]:
 
 
 def _stored_facts(entry: PartitionData, *, wide: bool) -> list[str]:
-    """Of a stored partition: the sizes on the leader's disk and in the store, and what the store still lacks."""
+    """Return the sizes of a partition with tiered storage: on the leader's disk, in the store, and waiting for upload.
+
+    Return an empty list for any other partition.
+    """
     if (remote := entry.get("remote")) is None:
         return []
     sizes = {"Local": entry["size_bytes"], "Stored": remote["size_bytes"], "Waiting": remote["waiting_bytes"]}
@@ -283,7 +292,7 @@ def _ids(ids: Sequence[int]) -> str:
 
 
 def _fact_text(fact: int | None) -> str:
-    """The fact, or "-" if the leader did not answer."""
+    """Return the number as text, or "-" if it is unknown because the leader did not answer."""
     return "-" if fact is None else str(fact)
 
 
@@ -309,7 +318,7 @@ def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) ->
 @click.option("-p", "--partitions", type=click.IntRange(min=1), metavar="N", help="New total, as in Kafka.")
 @click.option("-n", "--num", "added", type=click.IntRange(min=1), metavar="N", help="Number of partitions to add.")
 def add_partitions(*, name: str, partitions: int | None, added: int | None) -> None:
-    """Add partitions to a topic. Afterwards keys may belong to other partitions."""
+    """Add partitions to a topic. Afterwards, new records of a key may go to another partition than its old records."""
     invocation, client = _start()
     if (partitions is None) == (added is None):
         raise click.UsageError("Give either -p (the new total) or -n (the number to add).")

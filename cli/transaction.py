@@ -65,9 +65,9 @@ _HANGING_COLUMNS: Final[Columns[HangingTransactionData]] = (
 @click.option("--hanging", is_flag=True, help="Show the transactions that do not end by themselves, and what helps.")
 @click.option("--limit", type=click.IntRange(min=1), default=PAGE_MAX, show_default=True, help="How many to show.")
 def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit: int) -> None:
-    """List transactional ids, or those that contain TEXT; with -q the ids only.
+    """List all transactional ids, or only the ids that contain TEXT. With -q, print nothing but the ids.
 
-    If a broker can't be asked, the rest is shown and the exit code is 5.
+    If a broker does not answer, the command shows the ids of the other brokers and ends with exit code 5.
     """
     if hanging and (only_open or text):
         raise click.UsageError("--hanging takes neither --open nor TEXT.")
@@ -96,7 +96,7 @@ def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit
 def _read_pages(
     client: HttpClient, text: str | None, *, only_open: bool, limit: int
 ) -> tuple[list[TransactionData], int, list[str]]:
-    """Return the first rows, how many there are, and why some may be missing."""
+    """Return up to `limit` transactions, the total number of matches, and reasons why some may be missing."""
     rows: list[TransactionData] = []
     unanswered: set[str] = set()
     api, after = client.api.using(first_page=True), None
@@ -138,7 +138,10 @@ _PARTITION_COLUMNS: Final[Columns[TransactionPartitionData]] = (
 @command(only_prints=True)
 @click.argument("name", metavar="ID", shell_complete=complete_transactions)
 def describe(*, name: str) -> None:
-    """Show a transactional id, the partitions of its open transaction, and which of them take no marker now."""
+    """Show a transactional id and the partitions of its open transaction.
+
+    The column PROBLEM says why a partition can't take the transaction's commit or abort marker at present.
+    """
     invocation = current()
     found = without_links(HttpClient.of(invocation).api.get_transaction(_checked(name)))
     print_document(invocation, found, _description(found))
@@ -164,8 +167,9 @@ def abort(*, name: str | None, partition: str | None, producer_id: int | None) -
       kraft transaction abort billing-1
       kraft transaction abort --partition orders-0 --producer-id 7
 
-    The first form aborts all of an ongoing transaction, as its timeout would. The second is for an orphan, which
-    `kraft transaction list --hanging` shows; it is refused if a coordinator has the transaction or can't be asked.
+    The first form aborts an ongoing transaction in all its partitions, as its timeout would. The second form is for an
+    orphan: a transaction that is open in a partition although no coordinator knows it. `kraft transaction list
+    --hanging` shows orphans. The second form is refused if a coordinator knows the transaction or does not answer.
     """  # noqa: D301 - click's mark for "keep these lines"
     if name is not None and partition is None and producer_id is None:
         _abort_by_id(current(), name)

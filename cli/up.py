@@ -49,9 +49,9 @@ class _Options:
     """The command's options."""
 
     nodes: int | None
-    """None: as many as there are, or 1."""
+    """The number of nodes from `-n`. None means all nodes of an existing cluster, or 1 for a new cluster."""
     uses_cores: bool
-    """Whether a new cluster has a node for each core, and one replica of each partition."""
+    """Whether `-n auto` was given: a new cluster gets a node for each core, and one replica of each partition."""
     settings: Sequence[str]
     any_port: bool
     fresh: bool
@@ -126,17 +126,19 @@ def up(
     on. The first 1, 3 or 5 nodes vote in the metadata quorum. The nodes run in the background and log to the folder. An
     existing cluster keeps its nodes, ports and data.
 
-    With 3 nodes or more a topic has 3 replicas and a write needs 2 of them; with 2 nodes 2 and 1. To
-    change that use --set default.replication.factor=... and min.insync.replicas=...
+    With 3 nodes or more, a topic has 3 replicas and a write needs 2 of them. With 2 nodes, a topic has 2 replicas and a
+    write needs 1. To change that, use --set default.replication.factor=... and min.insync.replicas=...
 
-    With -n auto the cluster has a node for each core and a topic 1 replica, for throughput: all would be lost with the
-    machine anyway.
+    -n auto is for throughput. The cluster gets a node for each core, and each topic gets only 1 replica, because all
+    replicas would be lost together with the machine anyway.
 
-    With --secure other machines can reach the cluster, which lets in only users that it knows; the first is admin. This
-    machine's commands log in by themselves. With --host localhost only this machine can reach it.
+    With --secure, other machines can reach the cluster, and every client must log in. The first user is admin, and the
+    commands on this machine log in as admin automatically. With --host localhost, only this machine can reach the
+    cluster.
 
-    --add starts more nodes in a running cluster. With --add 2 --voters 3 a single node grows into a cluster that
-    outlasts the loss of one: all three vote, and topics get 3 replicas, unless their number was stated.
+    --add starts more nodes in a running cluster. With --add 2 --voters 3, a single node grows into a cluster that
+    survives the loss of any one node. All three nodes vote, and topics get 3 replicas unless they were created with an
+    explicit replication factor.
     """
     if added is not None and (nodes is not None or fresh or node_ids):
         raise click.UsageError("--add needs an existing cluster: leave out -n, --fresh and --node.")
@@ -162,7 +164,8 @@ def up(
             except PortTakenFailure:
                 if not any_port:
                     raise
-                # Another process was faster. The new cluster has its settings, and takes other ports.
+                # Another process took a port after it was checked. Try once more with other ports. The first attempt
+                # has already created the cluster and written its settings.
                 _up(invocation, directory, replace(options, settings=(), fresh=False), status_line)
     except BaseException as error:
         if was_created and not any(directory.iterdir()):
@@ -235,7 +238,7 @@ def _grow(
     environment: dict[str, str],
     status_line: StatusLine,
 ) -> tuple[LocalCluster, list[int] | None]:
-    """The cluster with the added nodes, and its voters if a number of them was asked for."""
+    """Carry out `--add` and `--voters`. Return the changed cluster, and its voters' ids if `--voters` was given."""
     growth = importlib.import_module("cli.membership.growth")
     chosen, timeout_s = chosen_access(invocation), invocation.timeout_s or TIMEOUT_S
     if options.voters is not None:
@@ -282,7 +285,7 @@ def _form(invocation: Invocation, directory: Path, options: _Options) -> LocalCl
 
 
 def _new_settings(settings: Sequence[str], *, uses_cores: bool) -> Sequence[str]:
-    """The settings of a new cluster beside the defaults; those of the command line win."""
+    """Return the settings of a new cluster: `ONE_REPLICA` for `-n auto`, followed by those of `--set`, which win."""
     return (*_formation().ONE_REPLICA, *settings) if uses_cores else settings
 
 
@@ -292,7 +295,10 @@ def _cores() -> int:
 
 
 def _with_security(invocation: Invocation, cluster: LocalCluster, options: _Options) -> LocalCluster:
-    """The existing cluster, as secure as it was, with its present address and valid certificates."""
+    """Return the existing cluster, after updating its address and certificates if it is a secure cluster.
+
+    Raise Failure if `--secure` or `--host` was given for an open cluster, because that can't be made secure.
+    """
     if cluster.secure is None:
         if options.secure or options.hosts:
             raise Failure(
@@ -322,7 +328,11 @@ def _check_nodes(cluster: LocalCluster, nodes: int | None, directory: Path) -> N
 
 
 def _overrides(invocation: Invocation, cluster: LocalCluster, options: _Options) -> Sequence[str]:
-    """The settings of an existing cluster's nodes for this start only; added nodes save theirs."""
+    """Return the `--set` settings that the nodes of an existing cluster get for this start only.
+
+    The result is empty if the settings are saved in files instead. That happens with `--add`, for the new nodes, and
+    when this function completes an interrupted formation.
+    """
     if not all((node.directory / "metadata").exists() for node in cluster.nodes):
         formation = _formation()
         if not formation.is_formed(cluster):
@@ -352,7 +362,7 @@ def _running_ids(cluster: LocalCluster) -> list[int]:
 
 
 def _environment() -> dict[str, str]:
-    """The nodes' environment, without settings that differ between nodes."""
+    """Return the environment for the nodes, without variables for settings that must differ between the nodes."""
     if any(name.startswith("KAFKA_") for name in os.environ):
         environment: dict[str, str] = _formation().node_environment()
         return environment

@@ -16,7 +16,7 @@ _COMMAND: str = "kraft.work.command"
 
 
 class _WorkCommand(KraftCommand):
-    """Keeps what follows `--` from click, which would add it to the topics."""
+    """A command that keeps the arguments after `--` apart, because click would take them for further topics."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         end = args.index("--") if "--" in args else len(args)
@@ -46,7 +46,7 @@ class _WorkCommand(KraftCommand):
 @click.option("--drain", is_flag=True, help="End when the group has finished all jobs of these topics.")
 @click.option("--call", "function", metavar="MODULE:FUNCTION", help="Call this Python function instead of a command.")
 def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool, function: str | None) -> None:
-    """Run a command or a function for each record of topics; every record goes to one worker of the group.
+    """Run a command or a function for each record of the topics. Each record goes to one worker of the group.
 
     \b
       kraft work mails -g senders -j 4 -- ./send-mail
@@ -69,15 +69,20 @@ def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool, fun
     A dead letter has the exit code and the last line of standard error as its reason. kraft group retry lists dead
     letters and tries them again.
 
-    A new group begins with the oldest record; kraft group config changes that and the delays. A job may run for any
-    time, and runs again if its worker dies. SIGTERM or Ctrl-C lets running jobs finish, a second one ends them. When a
-    job fails or is ended, all processes that it has started are ended too. The worker waits for a cluster that is
-    away, or with --timeout for that long.
+    A new group begins with the oldest record. kraft group config changes that and the delays. A job may run for any
+    length of time, and runs again if its worker dies. If the cluster becomes unavailable, the worker waits for it
+    without limit, or for as long as --timeout says.
 
-    With --call one interpreter imports the module from the working directory, and calls the function, blocking or
-    async, with each kraft_log.Job. A return accepts the job, kraft_log.Reject sends it to the dead letters, and after
-    any other exception it runs again, with the exception's text as the reason. If the lock of a job is lost, an async
-    function is cancelled. A blocking one can't be killed, and goes on while another worker may run the job too.
+    SIGTERM or Ctrl-C lets the running jobs finish, and a second signal ends them. When a job fails or is ended, all
+    processes that it has started are ended too.
+
+    With --call, a single Python interpreter imports the module from the working directory, and calls the function with
+    each kraft_log.Job. The function may be blocking or async. If it returns, the job is done. If it raises
+    kraft_log.Reject, the job becomes a dead letter. After any other exception the job runs again, and the exception's
+    text is kept as the reason.
+
+    If the worker loses the lock of a job, it cancels an async function. A blocking function can't be stopped, so it
+    goes on while another worker may run the same job.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, arguments = current(), click.get_current_context().meta[_COMMAND]
     if function is not None:

@@ -47,12 +47,13 @@ def acl_group() -> None:
       kraft acl check alice write orders
       kraft acl enforce report                     log what would be refused, then: on
 
-    A user may do what an ACL allows and none denies. read and write include describe, so that clients find the topic.
+    A user may do something if an ACL allows it and no ACL denies it. The rights read and write include describe, so
+    that clients can find the topic.
     """  # noqa: D301 - click's mark for "keep these lines"
 
 
 def resource_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the topics and the options that name other resources, and collect them as `resources`."""
+    """Add the argument TOPIC and the options that name groups, transactional ids and the cluster to a command."""
     for decorate in (
         click.option("--cluster", "on_cluster", is_flag=True, help="The cluster itself: brokers, users, ACLs."),
         click.option("--transactional-id", "transactional_ids", metavar="ID", multiple=True, help="Of a producer."),
@@ -142,7 +143,7 @@ def revoke(
     deny: bool,
     host: str | None,
 ) -> None:
-    """Take back what was granted, in the same words; without an operation, everything that is about the user.
+    """Take back rights, with the same arguments as for grant. Without an operation, remove all ACLs of the user.
 
     \b
       kraft acl revoke alice write orders
@@ -175,7 +176,7 @@ def revoke(
 
 
 def _delete(client: HttpClient, acl: NewAcl) -> list[NewAcl]:
-    """Delete the ACLs that equal this one; an empty name or host stands for any."""
+    """Delete the ACLs that equal `acl`, and return them. An empty resource name or host matches any."""
     answer = client.api.delete_acls(
         resource_type=acl["resource_type"],
         resource_name=acl["resource_name"] or None,
@@ -195,7 +196,7 @@ def _plain(acl: AclData) -> NewAcl:
 
 
 def _notice_remaining(invocation: Invocation, client: HttpClient, removed: Iterable[NewAcl]) -> None:
-    """Say which removed rights another ACL still gives."""
+    """Print a notice for each removed right that the user still has, for example through another ACL."""
     for one in removed:
         if one["permission"] == "ALLOW" and one["operation"] != "ALL" and one["pattern_type"] == "LITERAL":
             answer = _ask(client, one)
@@ -204,7 +205,7 @@ def _notice_remaining(invocation: Invocation, client: HttpClient, removed: Itera
 
 
 def notice_control(invocation: Invocation, client: HttpClient) -> None:
-    """Say so if the cluster does not apply the ACLs."""
+    """Print a notice if the cluster does not enforce the ACLs, because access control is `off` or `report`."""
     control = client.api.get_access_control()["control"]
     if control == "off":
         invocation.notice("Access control is off, so every client may do everything: kraft acl enforce report")
@@ -237,7 +238,7 @@ _COLUMNS: Final[Columns[NewAcl]] = (
 @click.option("-t", "--topic", metavar="TOPIC", shell_complete=complete_topics, help="All that is about this topic.")
 @click.option("-g", "--group", metavar="GROUP", shell_complete=complete_groups, help="All that is about this group.")
 def list_acls(*, subject: str | None, topic: str | None, group: str | None) -> None:
-    """List the ACLs, of one user if named. A name that ends with * is a prefix."""
+    """List all ACLs, or only those of USER. A resource name that ends with * is a prefix."""
     if topic is not None and group is not None:
         raise click.UsageError("-t and -g exclude each other.")
     invocation = current()
@@ -270,14 +271,14 @@ def check(
     on_cluster: bool,
     host: str,
 ) -> None:
-    """Say whether a user may do something, and by which ACL. Exit code 1: no.
+    """Say whether a user may do something, and which ACL decides that. The exit code is 1 if the user may not.
 
     \b
       kraft acl check alice write orders
       kraft acl check bob read orders -g billing
 
-    Without --host, ACLs for single addresses do not count. The answer is that of access control `on`, whatever it is
-    now.
+    Without --host, ACLs that apply to a single address are ignored. The answer assumes that access control is on, even
+    if it is not.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     resources = _resources(topics, groups, transactional_ids, on_cluster=on_cluster)

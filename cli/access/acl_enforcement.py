@@ -36,14 +36,14 @@ _COLUMNS: Final[Columns[Refusal]] = (
 @click.argument("control", metavar="[off|report|on]", type=click.Choice(list(MEANINGS)), required=False)
 @click.option("--force", is_flag=True, help="Switch on even if you can't switch off again.")
 def enforce(*, control: Control | None, force: bool) -> None:
-    """Set whether the cluster applies the ACLs; without an argument, show that, and recent refusals.
+    """Set whether the cluster enforces the ACLs. Without an argument, show the current mode and recent refusals.
 
     \b
       off      every client may do everything
       report   the same, but nodes log what they would refuse
       on       clients may do what an ACL allows, and nothing else
 
-    Begin with report. Grant what is missing until this command lists nothing more, then switch on.
+    Begin with report. Grant the missing rights until this command lists no more refusals, and then switch to on.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     client = HttpClient.of(invocation)

@@ -1,7 +1,8 @@
-"""ACLs in words: what `kraft acl` takes, and how it prints them.
+"""Translates between ACLs and the words that `kraft acl` accepts and prints.
 
-A resource that ends with `*` is a prefix, a lone `*` stands for all. Each operation is about those of the named
-resources that have it: `read,write orders -g billing` is READ and WRITE on the topic, and READ on the group.
+A resource name that ends with `*` is a prefix, and `*` alone stands for all names. Each operation applies to those of
+the named resources that support it. So `read,write orders -g billing` means READ and WRITE on the topic, and READ on
+the group.
 """
 
 from collections.abc import Mapping, Sequence
@@ -25,10 +26,10 @@ OPERATIONS: Final[Mapping[str, Sequence[str]]] = {
     ),
     "TRANSACTIONAL_ID": ("describe", "write", "two-phase-commit"),
 }
-"""What can be done with each type of resource, as Kafka has it; and `all`."""
+"""The operations that each type of resource supports, as in Kafka. Every type also supports `all`."""
 ALL: Final = "all"
 ADMIN: Final = "admin"
-"""In place of operations: everything, on everything."""
+"""The word that the operator gives instead of operations, to mean all operations on all resources."""
 NOUNS: Final = {
     "TOPIC": "topic",
     "GROUP": "group",
@@ -47,7 +48,7 @@ class Resource(NamedTuple):
 
     @classmethod
     def of(cls, resource_type: str, text: str) -> "Resource":
-        """`orders`, `orders-*` or `*`."""
+        """Parse a resource name: `orders` is a literal name, `orders-*` a prefix, and `*` the literal wildcard."""
         if text.endswith("*") and text != "*":
             return cls(resource_type, text[:-1], "PREFIXED")
         return cls(resource_type, text)
@@ -58,12 +59,15 @@ EVERYTHING: Final = (CLUSTER, *(Resource(one, "*") for one in ("TOPIC", "GROUP",
 
 
 def principal_of(user: str) -> str:
-    """`alice` is `User:alice`; a name with a colon has its type already."""
+    """Return a user's principal, such as `User:alice` for `alice`. A name with a colon is a principal already."""
     return user if ":" in user else f"User:{user}"
 
 
 def rights(operations: str, resources: Sequence[Resource]) -> list[tuple[str, Resource]]:
-    """The single rights that the words mean: an operation on a resource; raises UsageError if they make no sense."""
+    """Return the (operation, resource) pairs that a comma-separated list of operations means for these resources.
+
+    Raise UsageError if an operation is unknown or fits no resource, or if a resource gets no operation.
+    """
     if operations == ADMIN:
         if resources:
             raise click.UsageError("admin is about everything: name no topic or group with it.")
@@ -97,31 +101,31 @@ def new_acl(principal: str, operation: str, resource: Resource, *, host: str, de
 
 
 def who(principal: str) -> str:
-    """`alice`, `every user`, `anonymous clients`."""
+    """Return a principal in words, such as `alice`, `every user` or `anonymous clients`."""
     name = principal.removeprefix("User:")
     return {"*": "every user", "ANONYMOUS": "anonymous clients"}.get(name, name)
 
 
 def sentence(one: NewAcl) -> str:
-    """`alice may write topic orders`."""
+    """Return an ACL as a sentence, such as `alice may write topic orders`."""
     verb = "may" if one["permission"] == "ALLOW" else "may not"
     origin = "" if one["host"] == "*" else f" from {one['host']}"
     return f"{who(one['principal'])} {verb} {right_text(one)}{origin}"
 
 
 def right_text(one: NewAcl) -> str:
-    """`write topic orders-*`."""
+    """Return an ACL's operation and resource in words, such as `write topic orders-*`."""
     return wanted_text(one["operation"], Resource(one["resource_type"], one["resource_name"], one["pattern_type"]))
 
 
 def wanted_text(operation: str, resource: Resource) -> str:
-    """As `right_text`, for an operation as the HTTP API names it."""
+    """Return an operation, named as in the HTTP API, and its resource in words, such as `write topic orders`."""
     operation = operation.lower().replace("_", "-")
     return f"{'do everything with' if operation == ALL else operation} {_resource_text(resource)}"
 
 
 def name_text(one: NewAcl) -> str:
-    """The name as the commands take it."""
+    """Return an ACL's resource name as the operator types it, with a `*` at the end if it is a prefix."""
     return one["resource_name"] + ("*" if one["pattern_type"] == "PREFIXED" else "")
 
 

@@ -32,15 +32,15 @@ DEFAULTS: Final = {"user": "user", "client": "client_id", "address": "ip"}
 NO_LIMIT: Final = "none"
 
 Entity = dict[str, str | None]
-"""As the HTTP API names it; None is the default."""
+"""Whom a quota applies to, by the API's fields `user`, `client_id` and `ip`. A value of None means the default."""
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def quota() -> None:
     """Limit what users, applications and addresses may use.
 
-    A client above its limit is slowed down, not refused; over HTTP it gets 429 and the time to wait. Each node measures
-    for itself.
+    A Kafka client above its limit is slowed down, and not refused. An HTTP client gets status 429 with the time to
+    wait. A limit applies to each node separately.
     """
 
 
@@ -48,7 +48,7 @@ def quota() -> None:
 
 
 def _whom(function: Callable[..., None]) -> Callable[..., None]:
-    """The arguments that name the entity."""
+    """Add the argument and the options that say whom a quota applies to."""
     for decorate in (
         click.option(
             "--default",
@@ -80,7 +80,7 @@ def _entity(user: str | None, client: str | None, address: str | None, defaults:
 
 
 def _rate(text: str) -> int | None:
-    """A value of an option; None for `none`."""
+    """Parse a rate such as `10MB/s` to bytes per second. Return None for `none`, which removes the limit."""
     try:
         return None if text == NO_LIMIT else parse_bytes_per_s(text)
     except ValueError as error:
@@ -119,11 +119,13 @@ def _number(text: str) -> float | None:
 def set_quota(
     *, name: str | None, client: str | None, address: str | None, defaults: tuple[str, ...], **given: float | None
 ) -> None:
-    """Limit a user, an application or an address. Other limits of the same quota stay.
+    """Limit a user, an application or an address. Limits that you do not name stay as they are.
 
-    The most specific quota holds: that of a user's application before that of the user, and both before defaults.
+    The most specific quota applies. A quota for a user's application wins over the user's own quota, and both win over
+    the defaults.
     """
     entity = _entity(name, client, address, defaults)
+    # Both `none` and a missing option give None, so ask click which options were given.
     source = click.get_current_context().get_parameter_source
     limits = {key: value for key, value in given.items() if source(key) is not click.core.ParameterSource.DEFAULT}
     if not limits:
@@ -137,7 +139,7 @@ def set_quota(
 @command()
 @_whom
 def delete(*, name: str | None, client: str | None, address: str | None, defaults: tuple[str, ...]) -> None:
-    """Delete a quota with all its limits; then the next less specific one holds."""
+    """Delete a quota with all its limits. The next less specific quota then applies."""
     entity = _entity(name, client, address, defaults)
     invocation = current()
     http = HttpClient.of(invocation)
@@ -189,7 +191,7 @@ COLUMNS: Final[Columns[QuotaData]] = (
 
 @command(only_prints=True)
 def list_quotas() -> None:
-    """List the quotas. "(default)" stands for all without a quota of their own."""
+    """List the quotas. "(default)" stands for every user, client or address that has no quota of its own."""
     invocation = current()
     rows = _read(HttpClient.of(invocation))
     if not rows and not invocation.is_machine_readable:

@@ -1,7 +1,7 @@
 """`kraft user`: create, list and delete users, and set their passwords.
 
-Invariant: a new password is never an argument, which other users of the machine could see. It comes from a prompt, a
-file or stdin, or is random and printed once, alone on stdout.
+Invariant: a new password is never an argument, because other users of the machine could see it there. It comes from a
+prompt, a file or stdin. Or it is chosen at random and printed once, as the only output on stdout.
 """
 
 import contextlib
@@ -59,7 +59,7 @@ def user() -> None:
 @new_password_options[0]
 @new_password_options[1]
 def create(*, name: str, file: str | None, is_random: bool) -> None:
-    """Create a user, who can log in at once on every listener that asks for it.
+    """Create a user, who can at once log in on every listener that requires a login.
 
     The user may do nothing until you grant rights, unless access control is off.
     """
@@ -88,7 +88,10 @@ def password(*, name: str, file: str | None, is_random: bool) -> None:
 
 
 def _mention_stale_files(invocation: Invocation, name: str, password: str) -> None:
-    """Name the files that still have the user's old password: those in use, and those that kraft usually writes."""
+    """Print which client properties files still have the user's old password.
+
+    It checks the file of `--command-config`, and the files that `kraft` usually writes.
+    """
     from cli.client.client_properties import read_client_properties  # noqa: PLC0415 - slow to import
 
     usual = [Path(file) for file in (invocation.command_config, *CLIENT_FILES) if file is not None]

@@ -1,6 +1,7 @@
-"""The HTTP listeners of the cluster, from `-b`, the environment or the local cluster's folder.
+"""Chooses the HTTP listeners that a command talks to, from `-b`, the environment or the local cluster's folder.
 
-Those of a secure cluster on this machine come with its authority and its administrator's login.
+For a secure cluster on this machine, each listener comes with the cluster's certificate authority and with the
+administrator's login.
 """
 
 import os
@@ -21,7 +22,7 @@ LOOPBACK_HOSTS: Final = ("localhost", HOST, "::1")
 
 
 class Server(NamedTuple):
-    """One HTTP listener; `host` without brackets."""
+    """The address of one HTTP listener, and how to log in there. An IPv6 address in `host` has no brackets."""
 
     scheme: str
     host: str
@@ -39,7 +40,11 @@ class Server(NamedTuple):
 
 
 def servers(invocation: Invocation) -> list[Server]:
-    """The listeners to try, in this order; never empty. Every command chooses its cluster by this rule."""
+    """Return the HTTP listeners to try, in order. The list is never empty. Every command finds its cluster this way.
+
+    Servers that the operator has named come first (see `names_servers`). Without any, the result is the nodes of the
+    local cluster's folder, and without such a cluster it is the default address.
+    """
     chosen = chosen_access(invocation)
     if names_servers(invocation):
         found = with_access(_named_servers(invocation.bootstrap_servers, chosen), readable_cluster(), chosen)
@@ -53,25 +58,31 @@ def servers(invocation: Invocation) -> list[Server]:
 
 
 def names_servers(invocation: Invocation) -> bool:
-    """Whether addresses choose the cluster, and not a folder. Only a typed `-b` precedes a typed `--data-dir`."""
+    """Return whether the operator has chosen the cluster by addresses, and not by a data folder.
+
+    A typed `--data-dir` wins over addresses from the environment or `--command-config`, but not over a typed `-b`.
+    """
     if invocation.data_directory is not None:
         return "bootstrap_servers" in invocation.typed
     return invocation.bootstrap_servers is not None or chosen_access(invocation).kafka_servers is not None
 
 
 def folder_cluster(invocation: Invocation) -> LocalCluster | None:
-    """The cluster that a command means if it names no servers; raises Failure if `--data-dir` has none."""
+    """Return the local cluster that a command uses if it names no servers, or None if the default folder has none.
+
+    Raise Failure if the operator typed `--data-dir` and that folder has no cluster.
+    """
     return default_cluster() if invocation.data_directory is None else require_cluster(Path(invocation.data_directory))
 
 
 def default_cluster_of(found: Iterable[Server]) -> LocalCluster | None:
-    """The cluster that `kraft up` would start, if one of these servers has the address of one of its nodes."""
+    """Return the cluster in the default data folder if one of these servers is a node of it, and otherwise None."""
     cluster = readable_cluster()
     return cluster if cluster is not None and nodes_at(cluster, found) else None
 
 
 def nodes_at(cluster: LocalCluster, found: Iterable[Server]) -> list[LocalNode]:
-    """The nodes that have the address of one of these servers."""
+    """Return the cluster's nodes whose HTTP listener is among these servers."""
     places = {(server.host, server.port) for server in found}
     return [
         node for node in cluster.nodes if any((host, node.http_port) in places for host in (*LOOPBACK_HOSTS, node.host))
@@ -83,7 +94,7 @@ def is_default_address(found: Sequence[Server]) -> bool:
 
 
 def _named_servers(bootstrap_servers: str | None, chosen: ServerAccess) -> list[Server]:
-    """Those of `-b`, else those beside the Kafka listeners in `--command-config`."""
+    """Return the servers of `-b`, or else HTTP listeners derived from the Kafka addresses in `--command-config`."""
     text = bootstrap_servers if bootstrap_servers is not None else str(chosen.kafka_servers)
     scheme = "https" if chosen.is_encrypted else "http"
     found = [
@@ -96,7 +107,11 @@ def _named_servers(bootstrap_servers: str | None, chosen: ServerAccess) -> list[
 
 
 def _beside(kafka: Server, cluster: LocalCluster | None) -> Server:
-    """The HTTP listener beside a Kafka listener: that of a node on this machine, else at the usual distance."""
+    """Return the HTTP listener of the node that has this Kafka listener.
+
+    For a node of the local cluster the HTTP port is known. For any other node it is guessed from the default ports, so
+    9092 becomes 8082. A port that is not a default port stays unchanged.
+    """
     for node in () if cluster is None else cluster.nodes:
         if node.kafka_port == kafka.port and kafka.host in (*LOOPBACK_HOSTS, node.host):
             return kafka._replace(port=node.http_port)
@@ -104,12 +119,15 @@ def _beside(kafka: Server, cluster: LocalCluster | None) -> Server:
 
 
 def default_cluster() -> LocalCluster | None:
-    """The cluster that commands mean without `-b`."""
+    """Return the cluster in KRAFT_DATA_DIR or ./kraft-data, which commands use without `-b`. None if there is none."""
     return read_cluster(Path(os.environ.get("KRAFT_DATA_DIR", DEFAULT_DATA_DIRECTORY)))
 
 
 def readable_cluster() -> LocalCluster | None:
-    """The cluster on this machine; None also if it is another user's, who can still be asked by `-b`."""
+    """Return `default_cluster()`, or None if its `cluster.json` can't be read.
+
+    The folder may belong to another user. That must not stop a command that names its servers with `-b`.
+    """
     try:
         return default_cluster()
     except Failure:
@@ -119,7 +137,10 @@ def readable_cluster() -> LocalCluster | None:
 def local_servers(
     cluster: LocalCluster, nodes: Iterable[LocalNode] | None = None, *, chosen: ServerAccess = OPEN
 ) -> list[Server]:
-    """The listeners of these nodes of a cluster on this machine, else of all."""
+    """Return the HTTP listeners of the given nodes of a local cluster, or of all its nodes if `nodes` is None.
+
+    In a secure cluster, the servers log in as the administrator unless `chosen` has a login.
+    """
     if cluster.secure is not None:
         chosen = ServerAccess(chosen.login or Login(ADMIN, cluster.password_file), cluster.authority_file)
     return [
@@ -129,7 +150,11 @@ def local_servers(
 
 
 def with_access(found: Sequence[Server], cluster: LocalCluster | None, chosen: ServerAccess) -> list[Server]:
-    """Add what the operator chose, and to encrypted servers of the cluster on this machine what other commands use."""
+    """Return the servers with the login and certificate authority that each of them needs.
+
+    An HTTPS listener of the local `cluster` gets the same access as from `local_servers`. Every other server gets
+    `chosen`, which holds the operator's options.
+    """
     if cluster is None:
         return [server._replace(access=chosen) for server in found]
     hosts = {*LOOPBACK_HOSTS, *(node.host for node in cluster.nodes)}
@@ -143,7 +168,10 @@ def with_access(found: Sequence[Server], cluster: LocalCluster | None, chosen: S
 
 
 def keep_password(server: Server, user: str, password: str) -> None:
-    """Keep a new password of the administrator of the secure cluster on this machine, for the next commands."""
+    """Save a changed password in the local secure cluster's password file, so that later commands can still log in.
+
+    Do nothing unless `user` is the administrator and `server` belongs to that cluster.
+    """
     cluster = default_cluster()
     if cluster is None or cluster.secure is None or user != ADMIN:
         return
@@ -152,7 +180,7 @@ def keep_password(server: Server, user: str, password: str) -> None:
 
 
 def _trusting(access: ServerAccess, file: Path | None) -> ServerAccess:
-    """`access` with the file as authority, unless it has one."""
+    """Return `access` with `file` as its certificate authority, unless it already names an authority."""
     has_authority = access.authority is not None or access.authority_file is not None
     return access if file is None or has_authority else replace(access, authority_file=file)
 

@@ -15,24 +15,27 @@ _LOGIN: Final = re.compile(r"""\b(username|password)\s*=\s*(?:"((?:[^"\\]|\\.)*)
 _OF_LIBRDKAFKA: Final = re.compile(
     r"^[ \t]*(sasl\.username|sasl\.password|ssl\.ca\.location)[ \t]*=(.*)$", re.MULTILINE
 )
-"""Its files have no escapes."""
+"""Matches settings that only librdkafka has. They are read literally, because its files have no backslash escapes."""
 _CERTIFICATE: Final = re.compile(r"-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[^-]*-----END [A-Z0-9 ]*CERTIFICATE-----")
 _SYNONYMS: Final = {"metadata.broker.list": "bootstrap.servers", "sasl.mechanisms": "sasl.mechanism"}
 _NEEDED: Final = re.compile(r"\W*(bootstrap[._-]?servers?|security[._-]?protocol)\W*", re.IGNORECASE)
-"""If these were misspelled and ignored, a command would go to another cluster, or without encryption."""
+"""Matches `bootstrap.servers` and `security.protocol` and their misspellings, which are refused.
+
+If a misspelled key were ignored, a command would go to another cluster, or would connect without encryption.
+"""
 _LISTENER_NAME: Final = re.compile(r"(?<![^,])(?!https?:)([\w-]+)://")
 
 
 @dataclass(frozen=True, slots=True)
 class ClientProperties:
-    """What a file has of the settings that matter here."""
+    """The settings of a client properties file that the command line uses."""
 
     security_protocol: str = "PLAINTEXT"
     user: str | None = None
     password: str = field(default="", repr=False)
     authority_file: Path | None = None
     authority: str | None = None
-    """Certificates in PEM, in the file itself."""
+    """The certificates to trust, in PEM, if the properties file contains them instead of a path."""
     bootstrap_servers: str | None = None
 
     @property
@@ -41,7 +44,10 @@ class ClientProperties:
 
 
 def read_client_properties(path: Path) -> ClientProperties:
-    """Read the file; raises Failure for one that can't be used, without its content."""
+    """Read a client properties file.
+
+    Raise Failure if the file is unusable, with a message that reveals none of its secrets.
+    """
     found = read_properties(path)
     addresses = ",".join(found.get("bootstrap.servers", "").replace(",", " ").split())
     protocol = security_protocol_in(path, found, addresses=addresses)
@@ -63,7 +69,7 @@ def read_client_properties(path: Path) -> ClientProperties:
 
 
 def read_properties(path: Path) -> dict[str, str]:
-    """All settings of the file; raises as `read_client_properties`."""
+    """Return all settings of a client properties file. Raise Failure if the file can't be read or parsed."""
     try:
         return _read(path)
     except ConfigError as error:
@@ -71,7 +77,7 @@ def read_properties(path: Path) -> dict[str, str]:
 
 
 def security_protocol_in(path: Path, found: dict[str, str], *, addresses: str = "") -> str:
-    """That of the settings, else the one that addresses such as `SSL://host:9093` imply."""
+    """Return `security.protocol` from the settings `found`, or else what addresses like `SSL://host:9093` imply."""
     is_encrypted = any(name.upper().endswith("SSL") for name in _LISTENER_NAME.findall(addresses))
     implied = ("SASL_SSL" if "sasl.mechanism" in found else "SSL") if is_encrypted else "PLAINTEXT"
     protocol = found.get("security.protocol", implied).upper()
@@ -81,7 +87,10 @@ def security_protocol_in(path: Path, found: dict[str, str], *, addresses: str = 
 
 
 def certificates_in(text: str) -> str:
-    """The certificates in PEM alone: OpenSSL takes a byte-order mark or a comment beyond ASCII only from a file."""
+    """Return only the PEM certificate blocks of the text.
+
+    OpenSSL tolerates a byte-order mark or a non-ASCII comment in a file, but not in certificates given as a string.
+    """
     return "".join(f"{block}\n" for block in _CERTIFICATE.findall(text.replace("\r", "")))
 
 
@@ -98,7 +107,7 @@ def _read(path: Path) -> dict[str, str]:
 
 
 def login_in(path: Path, found: dict[str, str]) -> tuple[str, str]:
-    """The user and the password of the settings; raises Failure."""
+    """Return the user and password in the settings `found`. Raise Failure if they have no login with a password."""
     mechanism = found.get("sasl.mechanism", "GSSAPI").upper()
     if mechanism not in _MECHANISMS:
         known = ", ".join(_MECHANISMS)

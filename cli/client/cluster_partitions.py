@@ -1,6 +1,6 @@
-"""Requests about partitions and brokers, the options that name them, and the texts that describe their state.
+"""Requests about partitions and brokers, parsers for options that name them, and texts that describe their state.
 
-A topic, partition or broker that does not exist raises Failure, before a command changes anything.
+These functions raise Failure for a topic, partition or broker that does not exist, before a command changes anything.
 """
 
 from __future__ import annotations
@@ -29,12 +29,16 @@ State = Literal["unavailable", "under-min-isr", "under-replicated", "reassigning
 PAGE: Final = 10_000
 INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state"})
 SCHEMAS_TOPIC: Final = "__schemas"
-"""As in metadata/topic_names.py, which is slow to import."""
+"""The name of the schema registry's topic. It is repeated from metadata/topic_names.py, which is slow to import."""
 internal_option = click.option("--internal", is_flag=True, help="Include internal topics.")
 
 
 class Trouble(NamedTuple):
-    """A problem: its `state` in the partition list, its count in the health resource, and a text."""
+    """A kind of problem that a partition can have.
+
+    `state` is the filter that lists such partitions, `counted_in` is the field of the health resource that counts them,
+    and `words` describe the problem to the operator.
+    """
 
     state: State
     counted_in: Literal[
@@ -52,11 +56,11 @@ TROUBLES: Final = (
     Trouble("under-replicated", "under_replicated_partitions_count", "under-replicated"),
     Trouble("reassigning", "reassigning_partitions_count", "moving"),
 )
-"""The worst first."""
+"""All kinds of problems of partitions, the worst first."""
 
 
 class Selection(NamedTuple):
-    """Some partitions of a topic; None means all."""
+    """The partitions that the operator has selected in one topic. `partitions` is None for the whole topic."""
 
     topic: str
     partitions: tuple[int, ...] | None
@@ -95,7 +99,7 @@ def list_brokers(client: HttpClient, *, with_lag: bool = False) -> list[BrokerDa
 
 
 def endpoint_text(endpoint: EndpointData | None) -> str | None:
-    """`host:port`, with an address of IPv6 in brackets."""
+    """Format an endpoint as `host:port`, with an IPv6 address in brackets. None stays None."""
     if endpoint is None:
         return None
     host = endpoint["host"]
@@ -105,13 +109,13 @@ def endpoint_text(endpoint: EndpointData | None) -> str | None:
 def list_partitions(
     client: HttpClient, *, topic: str | None = None, state: State | None = None, broker_id: int | None = None
 ) -> list[PartitionData]:
-    """The partitions of all topics or of one, possibly only those in a state or on a broker."""
+    """Return the cluster's partitions, optionally only those of a topic, in a state, or with a replica on a broker."""
     listed = client.api.list_all_partitions(limit=PAGE, state=state, broker_id=broker_id, topic=topic)
     return [without_links(partition) for partition in listed["data"]]
 
 
 def partitions_of(client: HttpClient, selections: Sequence[Selection]) -> list[PartitionData]:
-    """The selected partitions; raises Failure if one does not exist."""
+    """Return the state of the selected partitions. Raise Failure if one of them does not exist."""
     found: list[PartitionData] = []
     for topic in dict.fromkeys(selection.topic for selection in selections):
         rows = {row["partition_id"]: row for row in list_partitions(client, topic=topic)}
@@ -141,7 +145,11 @@ def is_internal(topic: TopicData) -> bool:
 
 
 def internal_among(client: HttpClient, names: Iterable[str]) -> set[str]:
-    """The internal topics among existing ones. Only a node knows whether a topic is the log of the schema registry."""
+    """Return which of these names, all of existing topics, are internal topics.
+
+    A name that begins with `__schemas` costs a request, because only a node knows whether that topic is the log of the
+    schema registry.
+    """
     return {
         name
         for name in set(names)
@@ -150,7 +158,7 @@ def internal_among(client: HttpClient, names: Iterable[str]) -> set[str]:
 
 
 class OfPartition(TypedDict):
-    """Any answer that is about one partition."""
+    """The fields that identify a partition, which every API resource about a single partition has."""
 
     topic_name: str
     partition_id: int
@@ -161,17 +169,17 @@ def key_of(row: OfPartition) -> tuple[str, int]:
 
 
 def name_of(row: OfPartition) -> str:
-    """`orders-0`, as Kafka writes it."""
+    """Return the partition's name as Kafka writes it, such as `orders-0`."""
     return f"{row['topic_name']}-{row['partition_id']}"
 
 
 def target_of(row: PartitionData) -> list[int]:
-    """The replicas, after the reassignment if there is one; the preferred leader first."""
+    """Return the replicas that the partition will have when any reassignment has ended, the preferred leader first."""
     return [replica for replica in row["replica_ids"] if replica not in row["removing_replica_ids"]]
 
 
 def check_brokers(brokers: Sequence[BrokerData], ids: Collection[int], *, must_serve: bool) -> None:
-    """Raise Failure if a broker is not registered, or with `must_serve` not in service."""
+    """Raise Failure if one of `ids` is not a registered broker. With `must_serve`, each must also be in service."""
     known = {broker["broker_id"]: broker for broker in brokers}
     for broker_id in ids:
         if (broker := known.get(broker_id)) is None:
@@ -187,7 +195,7 @@ def in_service(broker: BrokerData) -> bool:
 
 
 def state_of(row: PartitionData) -> str:
-    """The partition's problems and moves, the worst first; `ok` if there are none."""
+    """Describe the partition's problems and its reassignment in a few words, the worst first, or return `ok`."""
     words = []
     replicas, in_sync = target_of(row), row["in_sync_replica_ids"]
     if row["leader_id"] is None:
@@ -202,13 +210,13 @@ def state_of(row: PartitionData) -> str:
 
 
 def moving_of(row: PartitionData) -> str:
-    """The replicas that a reassignment adds and removes, as `+4 -1`; empty without one."""
+    """Return the replicas that a reassignment adds and removes, such as `+4 -1`, or "" without a reassignment."""
     coming = [f"+{replica}" for replica in row["adding_replica_ids"]]
     return " ".join([*coming, *(f"-{replica}" for replica in row["removing_replica_ids"])])
 
 
 def behind_of(row: PartitionData) -> str:
-    """The replicas that are not in sync with their lag in records, as `2 by 1,234`; `?` if unknown."""
+    """List the replicas that are out of sync with their lag in records, such as `2 by 1,234`. An unknown lag is `?`."""
     followers = {follower["broker_id"]: follower["lag"] for follower in row["followers"] or ()}
     lacking = [replica for replica in row["replica_ids"] if replica not in row["in_sync_replica_ids"]]
     words = []
@@ -219,7 +227,10 @@ def behind_of(row: PartitionData) -> str:
 
 
 def without_links(resource: Resource) -> Resource:
-    """A resource of the HTTP API without its links, for printing. It keeps its type, since no command reads a link."""
+    """Return a resource of the HTTP API without `kind`, `metadata` and its links to other resources, for printing.
+
+    The result keeps the static type of the resource. That is safe because no command reads the removed fields.
+    """
     kept = {
         key: value
         for key, value in resource.items()
@@ -229,7 +240,7 @@ def without_links(resource: Resource) -> Resource:
 
 
 def failures_text(failures: Sequence[PartitionFailure], what: str) -> str:
-    """A message about partitions for which a request failed; it names the first five."""
+    """Return a message that counts the partitions for which a request failed, and names the first five."""
     lines = [f"{name_of(failure)}: {failure['message']}" for failure in failures[:5]]
     if len(failures) > len(lines):
         lines.append(f"and {len(failures) - len(lines):,} more")
@@ -237,5 +248,5 @@ def failures_text(failures: Sequence[PartitionFailure], what: str) -> str:
 
 
 def brokers_text(broker_ids: Sequence[int]) -> str:
-    """`broker 2`, `brokers 1 and 3`."""
+    """Name the brokers in words, such as `broker 2` or `brokers 1 and 3`."""
     return nodes_text(broker_ids, verb=False).replace("node", "broker", 1)

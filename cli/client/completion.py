@@ -19,6 +19,8 @@ Completer = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
 def _completer(names_of: Callable[["HttpClient"], Collection[str]]) -> Completer:
+    """Return a click completion callback that offers the names which `names_of` fetches from the cluster."""
+
     def complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
         from cli.client.bootstrap import servers  # noqa: PLC0415 - every command names its completer, only TAB needs it
         from cli.client.http_client import HttpClient  # noqa: PLC0415 - as above

@@ -22,7 +22,10 @@ _COLUMNS: Final[Columns[TopicConfigData | GroupConfigData]] = (
 def change_or_show(
     kind: Literal["topic", "group"], name: str, *, settings: Sequence[str], deleted: Sequence[str]
 ) -> None:
-    """Set `key=value` texts and delete keys, all or none; without either print all settings."""
+    """Apply the `key=value` settings and delete the keys in `deleted`, atomically. Without changes, print all settings.
+
+    With a JSON format, all settings are printed after a change too.
+    """
     invocation = current()
     client = HttpClient.of(invocation)
     changes: list[AlteredConfig] = [
@@ -40,7 +43,7 @@ def change_or_show(
 def alter_configs(
     client: HttpClient, kind: Literal["topic", "group"], name: str, changes: Sequence[AlteredConfig]
 ) -> None:
-    """Change settings of a topic or a group, all or none."""
+    """Change settings of a topic or a group in one request, so that either all changes apply or none."""
     alter = client.api.update_topic_config_batch if kind == "topic" else client.api.update_group_config_batch
     alter(name, {"data": changes})
 
@@ -55,7 +58,7 @@ def list_configs(
 
 
 def split_setting(text: str) -> tuple[str, str]:
-    """The name and the value of `key=value`."""
+    """Split `key=value` into the key and the value. Raise UsageError for any other text."""
     key, equals, value = text.partition("=")
     if not equals or not key:
         raise click.UsageError(f"-c {text}: expected key=value.")

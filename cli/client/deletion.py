@@ -14,7 +14,11 @@ from cli.terminal.rendering import print_rows
 def delete_each(
     kind: str, names: Iterable[str], delete: Callable[[str], object], *, field: str, if_exists: bool
 ) -> None:
-    """Delete the named resources; stops at the first failure. `field`: the field of the name in JSON."""
+    """Call `delete` for each name and report the deletions. Stop at the first failure.
+
+    `kind` is the noun for messages, such as "topic". `field` is the key of the name in JSON output. With `if_exists`, a
+    name that does not exist is skipped.
+    """
     invocation, deleted = current(), []
     for name in names:
         try:

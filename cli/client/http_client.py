@@ -1,7 +1,7 @@
-"""The command line's use of `kraft_log`: its own logins, and an exit code and advice for each error.
+"""The command line's HTTP client: `kraft_log` with the command's logins, and an exit code and advice for each error.
 
-The rules for retries and unknown outcomes are those of `kraft_log/core/retries.py`. Invariant: a password goes only to
-the server that it is for.
+Retries and unknown outcomes follow the rules in `kraft_log/core/retries.py`. Invariant: a password is sent only to the
+server that it is meant for.
 """
 
 import http.client
@@ -34,7 +34,10 @@ if TYPE_CHECKING:
 
 DEFAULT_TIMEOUT_S: Final = 30.0
 _NAME_MISMATCHES: Final = frozenset({62, 64})
-"""OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH."""
+"""OpenSSL's error codes for a certificate that does not name the host.
+
+They are X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH.
+"""
 _WRONG_TIMES: Final = frozenset({9, 10})
 """OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
 EXIT_CODES: Final = {
@@ -67,26 +70,26 @@ class RequestFailure(Failure):
 
     @property
     def replicas_hint(self) -> str:
-        """What a command with the option -r adds to the message; empty unless the replication factor was refused."""
+        """A hint at the option -r to append to the message if the replication factor was refused, and otherwise ""."""
         return "; -r sets it" if self.document.get("field") == "replication_factor" else ""
 
 
 class OutcomeUnknown(Failure):
-    """The connection broke after the request was sent, and a retry could repeat the change."""
+    """A request got no answer after it was sent, and is not retried because a retry could make the change twice."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, ExitCode.UNAVAILABLE)
 
 
 class NoAnswer(Failure):
-    """A repeatable request got no answer; the cluster may have carried it out."""
+    """A request that is safe to repeat got no answer. The cluster may or may not have carried it out."""
 
     def __init__(self, message: str, *, advice: str = "") -> None:
         super().__init__(message, ExitCode.UNAVAILABLE, advice=advice)
 
 
 class _Credentials:
-    """Each server has its own login and authority."""
+    """Supplies the `Authorization` header and TLS context for each server, which has its own login and authority."""
 
     def __init__(self) -> None:
         self._contexts: dict[tuple[Path | None, str | None], ssl.SSLContext] = {}
@@ -102,7 +105,10 @@ class _Credentials:
 
 
 class HttpClient:
-    """Sends requests to the first server that answers, until that one fails. Its methods raise Failure."""
+    """Sends requests to the first server that answers, and stays with that server until it fails.
+
+    All methods report errors by raising Failure.
+    """
 
     def __init__(self, servers: Sequence[Server], *, timeout_s: float = DEFAULT_TIMEOUT_S) -> None:
         self.timeout_s = timeout_s
@@ -127,7 +133,7 @@ class HttpClient:
 
     @property
     def servers(self) -> list[Server]:
-        """In the order in which they are tried."""
+        """The servers in the order in which they are tried."""
         return self._requester.servers
 
     @servers.setter
@@ -140,14 +146,17 @@ class HttpClient:
         return self.servers[0]
 
     def empty_text(self, things: str, advice: str = "") -> str:
-        """The message for an empty list of topics, groups and so on: a user finds only what an ACL lets it see."""
+        """Return the message for an empty list of `things`, such as "topics".
+
+        For a user other than the administrator, the message does not claim that none exist, because ACLs may hide them.
+        """
         login = self.server.access.login
         if login is None or login.user == ADMIN:
             return f"No {things} yet{advice}"
         return f"There are no {things} that {login.user} may see."
 
     def ask(self, call: Call[T], **options: Unpack[Options]) -> T:
-        """Make a call as `api` does, for a caller that has built or changed it."""
+        """Send a `Call` that the caller has built or changed, and return its parsed answer as `api` would."""
 
         async def request(page: Call[T]) -> Answer:
             return self.request(page, **options)
@@ -164,7 +173,8 @@ class HttpClient:
         reachable.
         """
         if (login := self.server.access.login) is not None:
-            login.read_password()  # it may ask the operator, whose time does not count against the timeout
+            # Read the password before the timeout starts, because it may be typed at a prompt.
+            login.read_password()
         self._requester.timeout_s, self._requester.user_agent = self.timeout_s, self.user_agent
         try:
             return run(self._requester.request(call, options))
@@ -185,14 +195,18 @@ class HttpClient:
         self._runtime.release()
 
     def stop_waiting(self) -> None:
-        """Let the server end a long poll, from a signal handler or a thread; an answer on its way still arrives."""
+        """Make the server end the running long poll early. An answer that is already on its way still arrives.
+
+        This may be called from a signal handler or from another thread.
+        """
         self._runtime.stop_waiting()
 
     def next_server(self) -> None:
-        """Put the present server last."""
+        """Move the current server to the end of the list, so that the next request goes to another server."""
         self._requester.put_last(self.server)
 
     def _silence_failure(self, error: errors.KraftError, silence: NoAnswerError, *, is_repeatable: bool) -> Failure:
+        """Return the Failure for a request that got no answer, with a hint at the likely cause."""
         cause, server = silence.__cause__, self.servers[-1]
         if not silence.is_sent:
             if isinstance(cause, ssl.SSLCertVerificationError):
@@ -219,6 +233,7 @@ class HttpClient:
         return Failure(problem, ExitCode.UNAVAILABLE, advice=advice)
 
     def _port_hint(self) -> str:
+        """Suggest the HTTP port if a server's port is a default Kafka or peer port. Otherwise return ""."""
         for server in self.servers:
             if (port := usual_http_port(server.port)) is not None:
                 meant = server._replace(port=port)
@@ -227,6 +242,10 @@ class HttpClient:
 
 
 def trusting_context(authority_file: Path | None, authority: str | None) -> ssl.SSLContext:
+    """Return a TLS context that trusts the given certificate file or PEM text.
+
+    If neither is given, it trusts the system's authorities.
+    """
     if not (authority_file or authority):
         return public_client_context()
     context = client_context()
@@ -239,7 +258,10 @@ def trusting_context(authority_file: Path | None, authority: str | None) -> ssl.
 
 
 def _trust_hint(error: ssl.SSLCertVerificationError, *, is_local: bool) -> str:
-    """How to trust a private authority: OpenSSL reads SSL_CERT_FILE, and ignores a missing file."""
+    """Return advice to append to the error for a certificate that was refused.
+
+    The advice checks that SSL_CERT_FILE exists, because OpenSSL silently ignores a missing file.
+    """
     if error.verify_code in _NAME_MISMATCHES:
         return ""
     if error.verify_code in _WRONG_TIMES:

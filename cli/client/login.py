@@ -1,6 +1,6 @@
-"""How the command line proves to a server who it is, and which certificate authority it trusts there.
+"""The login of the command line at a server, and the certificate authority that it trusts there.
 
-Invariant: a password is never an argument of a command. It is read when the first request needs it, and nothing prints
+Invariant: a password is never an argument of a command, and nothing prints it. It is read when the first request needs
 it.
 """
 
@@ -31,7 +31,7 @@ class Login:
     _marked_password: str | None = field(default=None, repr=False)
 
     def read_password(self) -> str:
-        """The password, read once; raises Failure if there is none."""
+        """Return the password, reading it at the first call. Raise Failure if no source has a password."""
         if self._password is None:
             read = self._read()
             self._password = read.removeprefix(BYTE_ORDER_MARK)
@@ -39,9 +39,10 @@ class Login:
         return self._password
 
     def try_with_mark(self) -> bool:
-        """Go on with the byte-order mark of the password's file, if it has one and that was not tried.
+        """Switch to the password with its file's byte-order mark in front, and return whether to retry the login.
 
-        A user that an older release created from such a file has the mark in the password.
+        Return False if the file has no such mark, or if that password was already tried. The retry is for users that an
+        older release created from such a file, because their password includes the mark.
         """
         if self._marked_password is None:
             return False
@@ -73,20 +74,20 @@ class ServerAccess:
 
     login: Login | None = None
     authority_file: Path | None = None
-    """The authority to trust; without it and `authority` those of the system and of SSL_CERT_FILE."""
+    """The certificate authority to trust. If this and `authority` are None, the system's and SSL_CERT_FILE count."""
     authority: str | None = None
-    """Its certificate itself, in PEM."""
+    """The certificate of the authority to trust as PEM text, instead of a file."""
     is_encrypted: bool = False
     """Whether the operator said that the cluster uses TLS."""
     kafka_servers: str | None = None
-    """The Kafka listeners in `--command-config`; the HTTP listeners are at the usual distance."""
+    """The Kafka listeners that `--command-config` names, from which the HTTP listeners are derived."""
 
 
 OPEN = ServerAccess()
 
 
 def read_password_file(path: Path, *, keeps_mark: bool = False) -> str:
-    """The first line of the file; `keeps_mark`: with the byte-order mark of UTF-8, if it has one."""
+    """Return the first line of the file. With `keeps_mark`, a UTF-8 byte-order mark stays in front of the line."""
     try:
         content = path.read_bytes()
         lines = decode_text(content).splitlines()
@@ -99,7 +100,7 @@ def read_password_file(path: Path, *, keeps_mark: bool = False) -> str:
 
 
 def chosen_access(invocation: Invocation) -> ServerAccess:
-    """What the operator chose with `--user`, `--command-config` and so on."""
+    """Return the login and authority that follow from `--user`, `--password-file` and `--command-config`."""
     access = OPEN
     if invocation.command_config is not None:
         access = _configured(Path(invocation.command_config))

@@ -18,9 +18,10 @@ if TYPE_CHECKING:
 
 
 def node_servers(invocation: Invocation, reached: Server, brokers: Sequence[BrokerData]) -> dict[int, Server]:
-    """Return the listener of each broker, with the same login as `reached`, the node that listed them.
+    """Return the HTTP listener of each broker by id, with the login of `reached`, the server that listed the brokers.
 
-    Leaves out those that would get the password unencrypted over a network that it has not crossed yet.
+    If `reached` is on this machine, a plain HTTP listener on another machine is left out when there is a login. The
+    password would otherwise cross a network unencrypted, although the operator only sent it over loopback.
     """
     cluster, access = readable_cluster(), reached.access
     if cluster is None or cluster.secure is None:  # else one authority has signed all certificates
@@ -40,7 +41,7 @@ def _may_have_password(server: Server, reached: Server) -> bool:
 
 
 def add_nodes(invocation: Invocation, client: HttpClient, brokers: Sequence[BrokerData] | None = None) -> None:
-    """Let the client go on with the cluster's other nodes if those that it knows go away."""
+    """Add the cluster's other nodes to the client's servers, so that it can go on when its own servers fail."""
     listed = node_servers(invocation, client.server, list_brokers(client) if brokers is None else brokers)
     places = {(server.host, server.port) for server in client.servers}
     client.servers += [server for server in listed.values() if (server.host, server.port) not in places]

@@ -1,4 +1,4 @@
-"""The client of another schema registry, from its URL."""
+"""Creates an HTTP client for a schema registry that is given by its URL, such as the registry of another cluster."""
 
 from urllib.parse import urlsplit
 
@@ -10,7 +10,10 @@ from cli.client.login import ServerAccess
 
 
 def registry_client(url: str, access: ServerAccess, *, option: str, login_option: str) -> tuple[HttpClient, str]:
-    """The client, which is closed with the command, and the path before the registry's routes."""
+    """Return a client for the registry at `url`, and the URL's path, which goes in front of the registry's routes.
+
+    The client is closed when the command ends. `option` and `login_option` are the option names for the error message.
+    """
     try:
         parts = urlsplit(url if "://" in url else f"http://{url}")
         port = parts.port or (443 if parts.scheme == "https" else 80)

@@ -1,4 +1,4 @@
-"""Asks a cluster for a number of voters or to let a voter go, and waits until that is so."""
+"""Changes the number of a cluster's voters or removes voters, and waits until the change is committed."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from kraft_log.api_types import QuorumData
 
 CHANGING_VOTERS_VERSION: Final = 4
+"""The first metadata version in which a cluster can change its voters."""
 POLL_S: Final = 0.1
 PATIENCE_S: Final = 30.0
 
@@ -26,22 +27,26 @@ def voter_ids(quorum: QuorumData) -> list[int]:
 
 
 def can_change_voters(client: HttpClient) -> bool:
-    """Whether the cluster's metadata version allows it."""
+    """Return whether the cluster's metadata version is high enough to change the voters."""
     try:
         return client.api.get_metadata_version()["version"] >= CHANGING_VOTERS_VERSION
     except RequestFailure as failure:
-        if failure.exit_code is ExitCode.NOT_FOUND:  # the first release
+        # A node of the first release does not have this route.
+        if failure.exit_code is ExitCode.NOT_FOUND:
             return False
         raise
 
 
 def keep_voters(client: HttpClient, wanted: int) -> None:
-    """Let the cluster keep this many voters; with 0 they change only on request."""
+    """Have the cluster maintain `wanted` voters by itself. With 0, the voters change only when an operator asks."""
     client.api.update_keeping({"wanted_voters": cast("Literal[0, 1, 3, 5]", wanted)})  # the node checks the number
 
 
 def wait_for_voters(client: HttpClient, wanted: int, *, timeout_s: float = PATIENCE_S) -> list[int]:
-    """The voters, once they are as many as `wanted` and the running nodes allow; raises Failure after the timeout."""
+    """Wait until the cluster has `wanted` voters, or as many as its nodes allow, and return their ids.
+
+    Raise Failure after the timeout.
+    """
     brokers = list_brokers(client)
     running = {one["broker_id"] for one in brokers if not one["is_fenced"]}
     drained = {one["broker_id"] for one in brokers if one.get("is_drained")}
@@ -49,19 +54,26 @@ def wait_for_voters(client: HttpClient, wanted: int, *, timeout_s: float = PATIE
     def is_reached(quorum: QuorumData) -> bool:
         barred = {one["node_id"] for one in quorum["observers"] if not one["may_vote"]}
         able = min(wanted, len({*voter_ids(quorum), *(running - barred)} - drained)) or 1
+        # Round down to an odd number, because the cluster only aims at odd numbers of voters.
         return len(quorum["voters"]) == able - 1 + able % 2
 
     return _wait(client, is_reached, timeout_s)
 
 
 def mark_drained(client: HttpClient, broker_ids: Collection[int]) -> None:
-    """Keep the cluster from giving these brokers replicas or votes by itself."""
+    """Mark the brokers as drained, so that the cluster gives them no replicas or votes by itself.
+
+    Do nothing if the cluster's metadata version is too old for that.
+    """
     for broker_id in broker_ids if can_change_voters(client) else ():
         client.api.mark_broker_drained(broker_id)
 
 
 def release_votes(client: HttpClient, node_ids: Collection[int]) -> list[int]:
-    """Return the voters once none of these nodes is one. The cluster replaces them if it keeps its voters."""
+    """Take the vote from each of these nodes that has one, wait for the change, and return the remaining voters.
+
+    If the cluster maintains its number of voters, the nodes are only marked as drained, and the cluster replaces them.
+    """
     quorum = client.api.get_quorum()
     if not (leaving := sorted(set(node_ids).intersection(voter_ids(quorum)))):
         return voter_ids(quorum)
@@ -80,7 +92,7 @@ def warn_if_even(ids: Collection[int]) -> None:
 
 
 def _wait(client: HttpClient, is_reached: Callable[[QuorumData], bool], timeout_s: float) -> list[int]:
-    """Wait until the leader has committed voters that fit."""
+    """Wait until the quorum satisfies `is_reached` and its leader has committed the whole log. Return the voters."""
     deadline_s = time.monotonic() + timeout_s
     while True:
         quorum = client.api.get_quorum()

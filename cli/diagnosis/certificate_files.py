@@ -1,4 +1,4 @@
-"""Whether the certificates that a configuration names are valid, soon end, and have the names that others ask for."""
+"""Checks that a node's certificates are valid, do not expire soon, and have the names by which others reach it."""
 
 import datetime as dt
 from collections.abc import Iterator, Sequence
@@ -15,7 +15,7 @@ DAYS_MIN: Final = 30
 
 
 def certificate_findings(config: NodeConfig) -> Iterator[Finding]:
-    """Examine each certificate once."""
+    """Yield the problems of the node's certificates. A certificate that several listeners share is examined once."""
     wanted: dict[tuple[Path, Path], set[str]] = {}
     if config.peer_tls is not None:
         wanted.setdefault((config.peer_tls.certificate, config.peer_tls.key), set()).add(f"node-{config.node_id}")
@@ -56,7 +56,10 @@ def _examine(file: Path, key_file: Path, names: Sequence[str], node_id: int) -> 
 
 
 def lifetime_text(begins: dt.datetime, ends: dt.datetime) -> str | None:
-    """What is wrong with these times now; None: nothing."""
+    """Describe the problem if a certificate with these dates is not yet valid, has expired or expires soon.
+
+    Return None if there is no problem.
+    """
     now = dt.datetime.now(dt.UTC)
     if now < begins:
         return f"is valid only from {begins:%Y-%m-%d} on; is the clock right?"

@@ -29,14 +29,14 @@ _SAMPLE: Final = re.compile(
 
 
 class ClusterReport(NamedTuple):
-    """`addresses` are those that the nodes give to clients and to each other."""
+    """The problems that a running cluster reports, and the addresses that its nodes advertise to clients and peers."""
 
     findings: list[Finding]
     addresses: list[Address]
 
 
 def read_cluster_report(client: HttpClient) -> ClusterReport:
-    """Ask the cluster; raises Failure if it does not answer or the login may not see it."""
+    """Ask the cluster for its problems and addresses. Raise Failure if it does not answer or denies access."""
     health = client.api.get_health(limit=0)
     findings = [Finding.of_text("cluster", reason) for reason in health["reasons"]]
     version = read_version(client)
@@ -64,7 +64,10 @@ def _addresses(broker: BrokerData, protocols: Mapping[str, str], context: ssl.SS
 
 
 def _loopback_findings(addresses: Sequence[Address]) -> Iterator[Finding]:
-    """Addresses that lead other machines to themselves, in a cluster of several machines."""
+    """Yield a finding for each advertised loopback address, unless all addresses of the cluster are loopback.
+
+    Another machine that uses such an address connects to itself, and not to the node.
+    """
     if all(is_loopback(address.host) for address in addresses):
         return
     for address in addresses:
@@ -78,7 +81,10 @@ def _loopback_findings(addresses: Sequence[Address]) -> Iterator[Finding]:
 
 
 def _node_findings(broker: BrokerData, scheme: str, access: ServerAccess) -> Iterator[Finding]:
-    """What a node reports of its settings, space and limits. A node that does not answer is a finding elsewhere."""
+    """Yield the problems that a node's metrics show: unenforced settings, low disk space and a low open-file limit.
+
+    A node that does not answer yields nothing here, because the check of the network reports that.
+    """
     node_id, at = broker["broker_id"], broker["http"]
     client = HttpClient([Server(scheme, at["host"], at["port"], access)], timeout_s=NODE_ANSWER_S)
     try:

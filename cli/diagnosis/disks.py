@@ -1,4 +1,4 @@
-"""Whether the directories of a node suit a log: enough space, a disk of their own, and not in memory."""
+"""Checks that a node's directories suit a log: each needs enough space and a local disk of its own, not memory."""
 
 import os
 import shutil
@@ -18,7 +18,10 @@ REMOTE: Final = ("nfs", "nfs4", "cifs", "smb3")
 def disk_findings(
     log_directories: Sequence[Path], metadata_directory: Path, *, reserved_bytes: int, node_id: int
 ) -> Iterator[Finding]:
-    """Examine a node's directories; one that does not exist yet counts as its nearest parent."""
+    """Yield the problems of a node's directories.
+
+    For a directory that does not exist yet, examine the nearest parent that exists.
+    """
     devices: dict[int, Path] = {}
     for directory in dict.fromkeys((*log_directories, metadata_directory)):
         try:
@@ -39,9 +42,9 @@ def disk_findings(
 
 
 def owner_findings(directory: Path, node_id: int) -> Iterator[Finding]:
-    """Whether all that the node keeps in its directory belongs to the directory's owner, as whom the node runs.
+    """Yield a finding if a file in the node's directory does not belong to the owner of that directory.
 
-    A start as root by hand leaves files that the service can't write.
+    The node runs as that owner. If an operator starts it by hand as root, it leaves files that the service can't write.
     """
     try:
         owner = directory.stat().st_uid
@@ -54,7 +57,7 @@ def owner_findings(directory: Path, node_id: int) -> Iterator[Finding]:
 
 
 def space_finding(directory: object, free: float, total: float, *, reserved_bytes: int, node_id: int) -> Finding | None:
-    """Whether a disk is full, or soon will be."""
+    """Return a finding if less than 10 % of the disk or less than the reserve is free, and otherwise None."""
     if free >= max(FREE_SHARE_MIN * total, reserved_bytes):
         return None
     consequence = "writes are refused: " if free < reserved_bytes else ""

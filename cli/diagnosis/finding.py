@@ -1,4 +1,4 @@
-"""A problem that an operator can solve, and how."""
+"""The problems that `kraft doctor` reports, each with advice on how to solve it."""
 
 from typing import Any, NamedTuple
 
@@ -6,7 +6,10 @@ RENEWAL = "renew it where the authority is, with the command that made the clust
 
 
 class Finding(NamedTuple):
-    """`check` is one of `CHECKS`; `node_id` None: it is about the cluster or this machine."""
+    """One problem, with advice for the operator.
+
+    `check` is one of `CHECKS`. `node_id` is None if the problem concerns the whole cluster or this machine.
+    """
 
     check: str
     problem: str
@@ -15,7 +18,7 @@ class Finding(NamedTuple):
 
     @classmethod
     def of_text(cls, check: str, text: str, node_id: int | None = None) -> "Finding":
-        """From a message as nodes write them: `what is wrong: what to do`."""
+        """Create a finding from a node's message, which has the form `what is wrong: what to do`."""
         problem, _, advice = text.partition(": ")
         return cls(check, problem, advice, node_id)
 
@@ -25,7 +28,10 @@ class Finding(NamedTuple):
 
     @property
     def subject(self) -> tuple[int | None, str]:
-        """The node and the first word, which is the key for a finding about a setting."""
+        """The node's id and the problem's first word, which for a finding about a setting is the setting's key.
+
+        `kraft doctor` compares subjects to report a setting only once if both the file and the running node show it.
+        """
         return self.node_id, self.problem.partition(" ")[0].partition("=")[0]
 
     def document(self) -> dict[str, Any]:
@@ -33,4 +39,4 @@ class Finding(NamedTuple):
 
 
 CHECKS = ("settings", "names", "listeners", "clocks", "limits", "disks", "certificates", "versions", "cluster")
-"""In the order of the report: the first often explain the later ones."""
+"""The names of the checks, in the order of the report. Findings of the earlier checks often explain the later ones."""

@@ -1,6 +1,7 @@
-"""Visits the addresses that nodes give to clients and to each other, as this machine knows them.
+"""Connects from this machine to the addresses that the nodes advertise to clients and to each other.
 
-For each address: is the name known, does the port answer, is the certificate valid for the name, what time is it there.
+For each address it checks that the name resolves, that the port answers, and that the certificate is valid for the
+name. It also compares the node's clock with this machine's clock.
 """
 
 import datetime as dt
@@ -20,7 +21,7 @@ from kraft_log.core.session import CALLS
 
 CONNECT_S: Final = 2.0
 CLOCKS_APART_S: Final = 2.0
-"""The Date header has whole seconds."""
+"""How far clocks may differ without a finding. The measurement is coarse, because the Date header has whole seconds."""
 DAYS_MIN: Final = 30
 AT_ONCE: Final = 32
 HTTP: Final = "HTTP"
@@ -29,7 +30,7 @@ PEER: Final = "other nodes"
 
 
 class Address(NamedTuple):
-    """Where a node is reached, and by whom; `context` None: without TLS."""
+    """An address of a node. `use` says who connects to it: HTTP, KAFKA or PEER. `context` is None without TLS."""
 
     node_id: int
     use: str
@@ -42,7 +43,10 @@ class Address(NamedTuple):
 
 
 class Trouble(NamedTuple):
-    """Why an address does not work: `what` has a place for the addresses with the same trouble."""
+    """The reason why an address does not work.
+
+    `what` is a message with `{}` in place of the addresses that have this trouble.
+    """
 
     check: str
     what: str
@@ -50,7 +54,11 @@ class Trouble(NamedTuple):
 
 
 class Visit(NamedTuple):
-    """`trouble` None: the address works. `ahead_s`: how far the node's clock is ahead of this machine's."""
+    """The result of connecting to an address.
+
+    `trouble` is None if the address works. `ahead_s` is how far the node's clock is ahead of this machine's clock, and
+    is known only for an HTTP address.
+    """
 
     address: Address
     trouble: Trouble | None = None
@@ -63,13 +71,16 @@ UNKNOWN_NAME: Final = Trouble(
 
 
 def visit_all(addresses: Sequence[Address]) -> list[Visit]:
-    """Visit all at once."""
+    """Connect to all addresses in parallel, and return the results in the same order."""
     with ThreadPoolExecutor(AT_ONCE) as threads:
         return list(threads.map(_visit, addresses))
 
 
 def network_findings(visits: Sequence[Visit]) -> Iterator[Finding]:
-    """The problems: addresses of a node with the same trouble are one."""
+    """Yield the problems that the visits have shown, including wrong clocks.
+
+    Addresses of one node that have the same trouble share a finding.
+    """
     found: dict[tuple[int, Trouble], list[Address]] = {}
     for visit in visits:
         if visit.trouble is not None:
@@ -102,7 +113,7 @@ def _visit(address: Address) -> Visit:
 
 
 def _visit_http(address: Address) -> Visit:
-    """Ask the node whether it is alive, which needs no login; its answer has the time."""
+    """Request the node's liveness route, which needs no login, and read the node's time from the Date header."""
     connection: Any = (
         http.client.HTTPConnection(address.host, address.port, timeout=CONNECT_S)
         if address.context is None
@@ -117,6 +128,7 @@ def _visit_http(address: Address) -> Visit:
         here_s = (asked_s + time.time()) / 2
     finally:
         connection.close()
+    # The Date header is rounded down to a whole second, so on average it is half a second early.
     ahead_s = None if date is None else parsedate_to_datetime(date).timestamp() + 0.5 - here_s
     return Visit(address, trouble, ahead_s)
 
@@ -141,7 +153,7 @@ def _lifetime_trouble(certificate: Any) -> Trouble | None:
 
 
 def _clock_findings(ahead_s: dict[int, float]) -> Iterator[Finding]:
-    """Clocks that differ from most others; this machine's counts too."""
+    """Yield a finding for each clock that is far from the median of all clocks, including this machine's clock."""
     if not ahead_s:
         return
     usual_s = statistics.median_low([0.0, *ahead_s.values()])

@@ -1,4 +1,4 @@
-"""What a node's configuration file shows, whether the node starts or not."""
+"""The checks of `kraft doctor` that need only a node's configuration file, and so work even if it can't start."""
 
 import os
 import resource
@@ -17,7 +17,10 @@ from cli.local.ports import holder_of
 
 
 def read_node_file(path: Path) -> tuple[NodeConfig | None, list[Finding]]:
-    """The configuration, or None with the reason why a node refuses it."""
+    """Load a node's configuration, and return it with an empty list of findings.
+
+    If a node would refuse the file, return None and a finding with the reason.
+    """
     try:
         config, _ = load_config(path, os.environ, [])
         if (identity := read_meta_properties(config.node_directory)) is not None:
@@ -30,9 +33,10 @@ def read_node_file(path: Path) -> tuple[NodeConfig | None, list[Finding]]:
 
 
 def file_findings(path: Path, config: NodeConfig, *, starts_from_here: bool) -> Iterator[Finding]:
-    """Examine settings, limits, disks, certificates and addresses.
+    """Yield the problems of the node's settings, addresses, ports, limits, disks and certificates.
 
-    `starts_from_here`: the node gets the limits of this shell.
+    `starts_from_here` says that the node would be started from this shell, and so inherit its limit on open files. Only
+    then is that limit checked.
     """
     yield from (Finding.of_text("settings", text, config.node_id) for text in config.unmet_prohibitions)
     yield from _addresses(config)
@@ -52,7 +56,10 @@ def file_findings(path: Path, config: NodeConfig, *, starts_from_here: bool) -> 
 
 
 def limit_finding(limit: float, wanted: int, node_id: int) -> Finding | None:
-    """Whether the node may open too few files; a node that runs has lowered its settings to just that number."""
+    """Return a finding unless the open-file `limit` is above the number `wanted` by the node's settings.
+
+    An equal number is a problem too, because a running node lowers its settings until they just fit the limit.
+    """
     if limit < 0 or limit > wanted:  # negative: there is no limit
         return None
     return Finding(
@@ -64,7 +71,7 @@ def limit_finding(limit: float, wanted: int, node_id: int) -> Finding | None:
 
 
 def _ports(path: Path, config: NodeConfig) -> Iterator[Finding]:
-    """Ports of the node that another process uses."""
+    """Yield a finding for each port of the node on which another process listens."""
     listeners = (*config.http_listeners, *config.kafka_listeners)
     for port in (config.peer_listener[1], *(listener.port for listener in listeners)):
         holder = holder_of(port) if port else None
@@ -73,7 +80,7 @@ def _ports(path: Path, config: NodeConfig) -> Iterator[Finding]:
 
 
 def _addresses(config: NodeConfig) -> Iterator[Finding]:
-    """Addresses for clients and nodes that only this machine reaches, in a cluster of several machines."""
+    """Yield a finding for each loopback address that the node advertises, if the cluster spans several machines."""
     elsewhere = [host for host, _ in config.voters.values() if not is_loopback(host)]
     if not elsewhere:
         return

@@ -1,4 +1,4 @@
-"""What `kraft status` finds out, as `--format json` prints it. A value is None if no node has answered it."""
+"""The types of the document that `kraft status --format json` prints. A value is None if no node has supplied it."""
 
 from typing import NotRequired, TypedDict
 
@@ -11,7 +11,7 @@ class NodeStatus(TypedDict):
     state: str
     reasons: list[str]
     role: str
-    """`leader` (the controller), `voter` or `observer`."""
+    """The node's role in the quorum: `leader` (the active controller), `voter` or `observer`."""
     is_local: bool
     pid: int | None
     http: str
@@ -44,5 +44,5 @@ class Status(TypedDict):
     under_replicated_partitions_count: int | None
     reassigning_partitions_count: int | None
     internal_topics: dict[str, int]
-    """The number of partitions of each; the counts above include them."""
+    """The number of partitions of each internal topic. The counts of topics and partitions above include these."""
     troubled_partitions: list[PartitionData]

@@ -1,6 +1,6 @@
-"""The text output of `kraft status`: verdict, reasons, nodes, troubled partitions.
+"""The text output of `kraft status`: verdict, reasons, nodes and troubled partitions.
 
-It fits into 80 columns if ids and names are short. Colours add no information.
+The text fits into 80 columns if ids and names are short. Colours only repeat what the words say.
 """
 
 import re
@@ -23,7 +23,10 @@ _STATE_COLOURS: Final = {"ready": "green", "down": "red"}
 
 
 def nodes_called_down(reason: str) -> list[int]:
-    """The nodes of a reason that says they are down, in the words of this release or of an older one."""
+    """Return the ids of the nodes that a health reason reports as down, or [] for any other reason.
+
+    The pattern matches the wording of this release and that of older releases.
+    """
     found = re.match(r"nodes? [\d, and]+ (is|are) down|brokers \[[\d, ]+\] are fenced", reason)
     return [] if found is None else [int(number) for number in re.findall(r"\d+", found[0])]
 
@@ -64,7 +67,7 @@ PARTITIONS: Final[Columns[PartitionData]] = (
 
 
 def lines(document: Status, *, wide: bool) -> Iterator[str]:
-    """The report, line by line."""
+    """Yield the lines of the text that `kraft status` prints."""
     word, facts = _verdict(document)
     first, *more = _wrap(f"{word}: {facts}", indent="")
     yield _style(word, "green" if document["healthy"] else "red") + first.removeprefix(word)
@@ -140,7 +143,7 @@ def _style(text: str, colour: str) -> str:
 
 
 def _total_text(document: Status) -> str | None:
-    """The number of troubled partitions, if the table does not list all."""
+    """Return a line that says how many partitions are troubled, or None if the table already lists them all."""
     most, state = max((document[trouble.counted_in] or 0, trouble.state) for trouble in TROUBLES)
     rows_count = len(document["troubled_partitions"])
     return f"... {most:,} in all: kraft partition list --{state}" if most > rows_count else None

@@ -1,7 +1,7 @@
-"""A cluster that ends with this process: its nodes are forks of it, and its data is in a temporary directory.
+"""A cluster that ends with this process. Its nodes are forks of this process, and its data is in a temporary directory.
 
-Invariants: no two clusters get the same port; after `mend` nothing is left of a fault; after `close` no process and no
-file is left.
+Invariants: no two clusters get the same port. After `mend`, no injected fault remains. After `close`, no process and no
+file remains.
 """
 
 import contextlib
@@ -23,10 +23,11 @@ from cli.terminal.installation import ForkNode
 
 PORTS_A_NODE: Final = 3
 TIMES_MAX: Final = 10_000
-"""A pipe has space for them."""
+"""The most requests that one `fail_next` can refuse. Each takes a byte in a pipe, and this many bytes fit into one."""
 SETTINGS: Final = (
     "group.initial.rebalance.delay.ms=0",  # a test starts its consumers one by one
-    "group.consumer.heartbeat.interval.ms=200",  # and the next one waits for the heartbeats of the others
+    # A new consumer gets its partitions only after the other members have sent a heartbeat.
+    "group.consumer.heartbeat.interval.ms=200",
     "offsets.topic.num.partitions=4",  # the first group waits until they all have a leader
     "transaction.state.log.num.partitions=4",
     "controller.quorum.wanted.voters=0",  # a test that kills a node finds the cluster as it left it
@@ -37,15 +38,16 @@ SETTINGS: Final = (
 class ReservedPorts:
     """Free ports for the nodes, each held by a socket that does not listen.
 
-    Other programs, and other clusters that start at the same time, never get one of them: neither before a node
-    listens nor while it is down.
+    The sockets keep other programs and other clusters from getting a node's port, both before the node listens and
+    while it is down.
     """
 
     def __init__(self, count: int) -> None:
         self.sockets = [socket.socket() for _ in range(count)]
         for reserved in self.sockets:
             reserved.bind((HOST, 0))
-            # Only now, so that the port was free; a node can listen there because both sockets have this option.
+            # Set the option after `bind`, so that the kernel has chosen a port that no other socket uses. A node can
+            # still listen on the port, because its socket has this option too.
             reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
 
     @property
@@ -54,9 +56,11 @@ class ReservedPorts:
 
 
 class Fault(NamedTuple):
+    """An order that makes the nodes refuse the next requests of an API."""
+
     order: dict[str, Any]
     pipe: int
-    """Has a byte for each request that must still fail."""
+    """The read end of a pipe that has one byte for each request that must still fail. All nodes share this count."""
 
 
 class EphemeralCluster:
@@ -88,7 +92,7 @@ class EphemeralCluster:
         return cluster
 
     def pid(self, node_id: int) -> int | None:
-        """The process of a node; None if it was killed."""
+        """Return the process id of a node, or None if the node was killed."""
         return self._members[node_id].pid
 
     def close(self) -> None:
@@ -112,7 +116,7 @@ class EphemeralCluster:
         self._run_if_possible()
 
     def pause(self, node: int) -> None:
-        """Stop a node's process: it keeps its connections, and answers nothing."""
+        """Freeze a node's process with SIGSTOP. The node keeps its connections open, and answers nothing."""
         member = self._running(node)
         if not member.is_paused:
             member.pause()
@@ -125,7 +129,7 @@ class EphemeralCluster:
             self._run_if_possible()
 
     def fail_next(self, api: str, error: str, times: int = 1) -> None:
-        """Refuse the next requests of an API, whichever node they reach."""
+        """Refuse the next `times` requests of an API with `error`, whichever nodes those requests reach."""
         if not 1 <= times <= TIMES_MAX:
             raise Failure(f"times={times}: expected 1 to {TIMES_MAX}", ExitCode.USAGE)
         pipe, end = os.pipe()
@@ -141,15 +145,16 @@ class EphemeralCluster:
             raise
 
     def move_time(self, ms: int) -> None:
-        """Move the nodes' clocks ahead, and delete what is too old by then."""
+        """Move the nodes' wall clocks ahead by `ms`, and let retention delete the records that are too old then."""
         if ms < 0:
             raise Failure(f"ms={ms}: time moves only ahead; mend sets it back", ExitCode.USAGE)
         self._ahead_ms += ms
         self._send_time(self._ready())
 
     def mend(self) -> None:
-        """Undo every fault, and wait until all nodes are ready; raises Failure if one had ended by itself."""
+        """Undo every fault, and wait until all nodes are ready. Raise Failure if a node had ended by itself."""
         for fault in self._faults:
+            # The nodes have the pipe open too, so only emptying it ends the fault.
             with contextlib.suppress(OSError):
                 os.read(fault.pipe, TIMES_MAX)
             os.close(fault.pipe)
@@ -164,7 +169,8 @@ class EphemeralCluster:
                 self._send_time(self._ready())
             self._run(self._members.values())
         except Failure:
-            self._run(self._members.values())  # starts it again, for the next test
+            # Start the node that has ended, so that the next test finds a whole cluster.
+            self._run(self._members.values())
             raise
 
     # -- nodes
@@ -185,14 +191,20 @@ class EphemeralCluster:
         return [member for member in self._members.values() if member.takes_orders]
 
     def _run_if_possible(self) -> None:
-        """Wait for the running nodes. Without a majority of the voters none can be in service, so wait for nothing."""
+        """Wait until the running nodes are in service.
+
+        Return at once if no majority of the voters runs, because then no node can be in service.
+        """
         running = self._ready()
         voters = [member for member in self._members.values() if member.node.is_voter]
         if 2 * len([member for member in voters if member in running]) > len(voters):
             self._run(running)
 
     def _run(self, members: Iterable[Member]) -> None:
-        """Start those that are down, and wait until these members and all other running ones are in service."""
+        """Start the given members that are down, and wait until all given members are ready and in service.
+
+        Then send them the faults and the moved time that are in force.
+        """
         members = list(members)
         stopped = [member for member in members if member.pid is None]
         for member in stopped:
@@ -213,6 +225,7 @@ class EphemeralCluster:
         for member in members:
             member.send(order, pipes)
         until_s = time.monotonic() + self._timeout_s
+        # Receive every answer before raising, or an unread answer would be taken for the answer to the next order.
         failures = []
         for member in members:
             try:
@@ -223,7 +236,7 @@ class EphemeralCluster:
             raise failures[0]
 
     def _catch_up(self, members: Sequence[Member]) -> None:
-        """Send these members the faults that they do not know."""
+        """Send each member the faults of `fail_next` that its process has not received yet."""
         for number, (order, pipe) in enumerate(self._faults, start=1):
             unaware = [member for member in members if member.faults_known < number]
             self._ask(unaware, order, [pipe])

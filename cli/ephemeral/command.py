@@ -1,4 +1,4 @@
-"""`kraft up --ephemeral`: a cluster for as long as standard input is open, and its faults for tests.
+"""`kraft up --ephemeral`: runs a cluster for tests while standard input is open, and injects faults on request.
 
 The first line of output says where the cluster is. After that each line of input is an order, such as
 `{"do": "kill", "node": 2}`, and gets a line of output: `{}`, or `{"error": text}`.
@@ -85,6 +85,10 @@ def _answer_line(cluster: EphemeralCluster, line: str) -> dict[str, Any]:
 
 
 def _answer(cluster: EphemeralCluster, order: dict[str, Any]) -> dict[str, Any]:
+    """Carry out an order by calling the `EphemeralCluster` method that `do` names, and return the answer.
+
+    The order's other keys are the method's arguments, and are checked against its signature and annotations.
+    """
     name = order.pop("do", None)
     if name not in ORDERS:
         return {"error": f'expected {{"do": ...}} with one of {", ".join(ORDERS)}'}

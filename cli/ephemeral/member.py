@@ -24,7 +24,7 @@ class Member:
         self.pid: int | None = None
         self.is_paused = False
         self.faults_known = 0
-        """How many of the cluster's faults this process has received."""
+        """How many of the cluster's `fail_next` faults the node's current process has received."""
         self.channel: socket.socket | None = None
 
     @property
@@ -36,7 +36,10 @@ class Member:
         return self.pid is not None and not self.is_paused
 
     def start(self, not_inherited: Iterable[socket.socket]) -> None:
-        """Fork the node's process; it is not ready yet."""
+        """Fork the node's process, without waiting until it is ready.
+
+        The new process closes the sockets in `not_inherited`.
+        """
         assert self.pid is None
         self.channel, its_channel = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         arguments = ["-c", str(self.node.config_file)]
@@ -56,7 +59,7 @@ class Member:
             self._reap()
 
     def _reap(self) -> int:
-        """Wait for the end of the process; returns its exit code, or minus its signal."""
+        """Wait until the process has ended. Return its exit code, or the negated number of the signal that ended it."""
         assert self.pid is not None
         return self._forget(os.waitpid(self.pid, 0)[1])
 
@@ -71,7 +74,7 @@ class Member:
         return Failure(f"node {self.node_id} has ended: {cause} (its log: {self.node.log_file})")
 
     def pause(self) -> None:
-        """Stop the process, which keeps its connections, and wait for that; raises Failure if it has ended."""
+        """Freeze the process with SIGSTOP, and wait until it has stopped. Raise Failure if it has ended instead."""
         assert self.pid is not None
         os.kill(self.pid, signal.SIGSTOP)
         _, status = os.waitpid(self.pid, os.WUNTRACED)

@@ -1,8 +1,9 @@
-"""The processes of jobs: their input and environment, and their end.
+"""Starts and ends the commands that `kraft work` runs for its jobs, and gives each its input and environment.
 
 Each command runs in a session of its own, so that Ctrl-C reaches only the worker.
-Invariant: no job outlives its worker, since another worker gets it then. A small shell, the guard, waits for the
-worker's end, however that comes, and has all processes of the unfinished jobs killed.
+
+Invariant: no job's process outlives its worker, because another worker then gets the job. A small shell process, the
+guard, waits for the worker to end in any way, and then has all processes of the unfinished jobs killed.
 """
 
 import contextlib
@@ -24,14 +25,18 @@ from cli.terminal.rendering import json_text
 
 SHELL: Final = "/bin/sh"
 VARIABLE_BYTES_MAX: Final = 120 * 1024
-"""Linux starts no process with a variable of 128 KiB."""
+"""A longer environment variable is left out, because Linux starts no process that has a variable of 128 KiB."""
 KILL_AFTER_S: Final = 3.0
 _GUARD: Final = """
 while read -r line; do runs=$line; done
 [ -z "$runs" ] || "$@" $runs || for run in $runs; do kill -s KILL -- "-${run%:*}"; done 2>/dev/null
 """
-"""Each line names all unfinished runs. The arguments are the program that ends runs; if it fails, for instance because
-Kraft was uninstalled meanwhile, the shell kills at least their process groups."""
+"""The shell script of the guard. It reads lines from the worker until the worker's end closes the pipe.
+
+Each line lists all unfinished runs, so only the last line counts. The script's arguments are the program that ends
+those runs. If that program fails, for instance because Kraft was uninstalled meanwhile, the shell at least kills the
+runs' process groups.
+"""
 
 
 @dataclass(eq=False, slots=True)
@@ -42,12 +47,15 @@ class Command:
     run: Run
     errors: ErrorOutput
     ending: threading.Lock = field(default_factory=threading.Lock)
-    """Held while a thread ends the command's processes."""
+    """The lock that a thread holds while it ends the command's processes."""
     is_ended: bool = False
 
 
 class Commands:
-    """Used by several threads."""
+    """Starts the worker's command for each job, and tracks the running processes.
+
+    Several threads may use it at once.
+    """
 
     def __init__(self, arguments: Sequence[str]) -> None:
         self._arguments = list(arguments)
@@ -65,14 +73,15 @@ class Commands:
             )
 
     def start(self, record: ConsumedRecord, delivery_count: int) -> Command | None:
-        """Start the command; None after `abort`. Raises OSError."""
+        """Start the command for a job. Return None if `abort` was called, and raise OSError if it can't be started."""
         environment = _environment(record, delivery_count)
         with _input_file() as value, self._lock:
             if self._is_aborted:
                 return None
             value.write(record.value or b"")
             value.seek(0)
-            self._inform_guard()  # notices a guard that has ended, at which the child would get SIGPIPE
+            # Find out now whether the guard has ended, because the child would get SIGPIPE when it writes to it.
+            self._inform_guard()
             try:
                 return self._spawn(self._arguments, value, environment)
             except OSError as error:
@@ -84,7 +93,10 @@ class Commands:
                 self._inform_guard()
 
     def _spawn(self, arguments: list[str], value: BinaryIO, environment: dict[bytes, bytes]) -> Command:
-        """The child names itself to the guard before the command runs: the worker may be killed at any moment."""
+        """Start the process. The child reports itself to the guard before it executes the command.
+
+        If the worker reported it afterwards, the worker could be killed in between, and the guard would miss the child.
+        """
         run_id = os.urandom(8).hex()
         process = subprocess.Popen(  # noqa: S603 - the user's command
             arguments,
@@ -100,16 +112,19 @@ class Commands:
         return command
 
     def wait(self, command: Command) -> int:
-        """Return the exit code; negative for a signal. Children of the command may still run."""
+        """Wait until the command exits, and return its exit code or negated signal number.
+
+        Its children may still run.
+        """
         # The command stays a zombie until `forget`, so that no other process gets its pid while `end` may use it.
         status = os.waitid(os.P_PID, command.run.pid, os.WEXITED | os.WNOWAIT)
         assert status is not None
         return status.si_status if status.si_code == os.CLD_EXITED else -status.si_status
 
     def end(self, command: Command) -> list[int]:
-        """End all processes of the command, with SIGTERM and then SIGKILL, and wait for that.
+        """End all processes of the command, with SIGTERM and then SIGKILL, and wait until they are gone.
 
-        Returns the pids of those that could not be ended. If another thread is ending them, this waits for it.
+        Return the pids of the processes that could not be ended. If another thread is already ending them, wait for it.
         """
         with command.ending:
             with self._lock:  # waits for an `abort` that is under way
@@ -119,7 +134,10 @@ class Commands:
             return end_runs([command.run], KILL_AFTER_S, lambda: self._is_aborted)
 
     def forget(self, command: Command) -> None:
-        """Let go of a command that has exited. Those of its processes that still run are left alone from now on."""
+        """Stop tracking a command that has exited, and reap it.
+
+        Any processes that it has left running are not killed.
+        """
         with command.ending, self._lock:
             command.is_ended = True
             self._running.remove(command)
@@ -139,6 +157,7 @@ class Commands:
             self._guard.communicate()
 
     def _inform_guard(self, *more_runs: Run) -> None:
+        """Send the guard the current list of unfinished runs, plus `more_runs`."""
         if self._guard is not None and self._guard.stdin is not None:
             line = " ".join(map(str, (*(command.run for command in self._running), *more_runs)))
             try:
@@ -148,7 +167,7 @@ class Commands:
 
 
 def _input_file() -> BinaryIO:
-    """Return a file without a name for a job's value. Unlike a pipe, it does not need the command to read it."""
+    """Return a nameless file for a job's value. A pipe would block the worker if the command did not read it."""
     try:
         return os.fdopen(os.memfd_create("job"), "w+b")  # in memory, so it needs no folder that we may write
     except (AttributeError, OSError):  # a Python that was built for an old C library, as conda-forge's is, lacks it

@@ -13,7 +13,10 @@ TAIL_BYTES: Final = 4096
 
 
 class ErrorOutput:
-    """Its thread ends when the last process has closed the pipe, which may be long after the job."""
+    """Copies a command's standard error to the worker's standard error in a thread, and keeps the last bytes.
+
+    The thread ends when the last process has closed the pipe, which may be long after the job has ended.
+    """
 
     def __init__(self, pipe: IO[bytes]) -> None:
         self._pipe = pipe
@@ -23,7 +26,7 @@ class ErrorOutput:
         threading.Thread(target=self._copy_all, daemon=True).start()
 
     def last_line(self) -> str:
-        """The last line with text that has been written until now; all output up to it has been passed on then."""
+        """Copy the output that is waiting in the pipe, and return its last line that is not blank."""
         self._copy_some()
         lines = self._tail.decode(errors="replace").strip().splitlines()
         return lines[-1].strip() if lines else ""
@@ -37,7 +40,7 @@ class ErrorOutput:
             self._pipe.close()
 
     def _copy_some(self) -> bool:
-        """Returns False at the end of the output."""
+        """Copy what the pipe holds without waiting. Return False if the pipe has reached its end."""
         with self._lock:
             try:
                 chunk = b"" if self._pipe.closed else os.read(self._pipe.fileno(), READ_BYTES)

@@ -1,4 +1,7 @@
-"""`kraft work --call`: replaces this process by an interpreter that has the application on its path, and not Kraft."""
+"""`kraft work --call`: replaces this process by a new interpreter that calls the application's function for each job.
+
+The new interpreter has the application on its import path, and not Kraft's server packages.
+"""
 
 import json
 import os
@@ -25,7 +28,10 @@ def become_worker(
     slots: int,
     drains: bool,
 ) -> NoReturn:
-    """The new interpreter keeps the pid, so it gets the signals that are meant for the command."""
+    """Replace this process by the interpreter that runs `function` for each job, and pass it the servers and login.
+
+    The new interpreter keeps the pid, so it gets the signals that are sent to the command.
+    """
     # The new client has one login for all its servers, so it gets only those servers that this login is for.
     servers = [server for server in client.servers if _login_of(server) == _login_of(client.server)]
     login, accesses = client.server.access.login, [server.access for server in servers]

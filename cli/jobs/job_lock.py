@@ -1,7 +1,7 @@
-"""The lock of one job: its renewals and its verdict, repeated while nodes restart and leaders change.
+"""Renews the lock of one job and sends its verdict, retrying while nodes restart and leaders change.
 
-A node that answers "try again" proves nothing against the lock, which begins again at a new leader. So a lock counts as
-lost only when the cluster says so, or when no node has answered for as long as the lock lasts.
+A node's answer "try again" does not mean that the lock is lost, because a new leader restarts the lock's time. So a
+lock counts as lost only when the cluster says so, or when no node has answered for as long as the lock lasts.
 """
 
 import threading
@@ -20,11 +20,11 @@ PAUSE_S: Final = 0.1
 ATTEMPT_S_MIN: Final = 1.0
 ATTEMPT_S_MAX: Final = 5.0
 SLOW_ANSWER_S: Final = 15.0
-"""For so long a node may hold a request while it waits for a leader or a coordinator."""
+"""How long a node may hold a request while it waits for a leader or a coordinator."""
 
 
 class LockLostError(Exception):
-    """The job may go to another worker; the argument says why."""
+    """The worker has lost a job's lock, so the job may go to another worker. The message says why."""
 
 
 class JobLock:
@@ -42,9 +42,10 @@ class JobLock:
         should_give_up: Callable[[], bool],
         more: AcknowledgeRequest | None = None,
     ) -> bool:
-        """Send `accept`, `release`, `reject` or `renew` until it is stored; False if it was given up.
+        """Send the verdict repeatedly until the cluster has stored it, and return True.
 
-        Raises LockLostError.
+        Return False if `should_give_up` returns true after a failed attempt. `more` has further fields for the request.
+        Raise LockLostError if the lock is lost.
         """
         client.timeout_s = min(max(self.renewal_s, ATTEMPT_S_MIN), ATTEMPT_S_MAX)
         request: AcknowledgeRequest = more or {}
@@ -61,6 +62,7 @@ class JobLock:
             self.send(client, "renew", has_ended.is_set)
 
     def _attempt(self, client: HttpClient, request: AcknowledgeRequest) -> bool:
+        """Send the request once. Return True if it was stored, and False if it should be tried again."""
         try:
             failures = client.api.using(retry=False).acknowledge_share_group_records(self._group_id, request)[
                 "failures"
@@ -73,6 +75,7 @@ class JobLock:
                 raise LockLostError(failure.message) from None
             if isinstance(failure, RequestFailure):
                 self._answered_s = time.monotonic()
+            # A node that took the request without answering may be waiting for a leader, so it gets extra time.
             elif time.monotonic() - self._answered_s > self._lock_s + SLOW_ANSWER_S * isinstance(failure, NoAnswer):
                 raise LockLostError(failure.message) from None
             return False

@@ -20,14 +20,14 @@ RUN_ID_VARIABLE: Final = b"KRAFT_RUN_ID"
 PROCESSES: Final = Path("/proc")
 POLL_S: Final = 0.05
 KILL_WAIT_S: Final = 5.0
-"""A process outlasts SIGKILL if it belongs to another user, or if it waits for a device that hangs."""
+"""How long to wait after SIGKILL. A process survives it if it belongs to another user or waits for a hung device."""
 
 
 class Run(NamedTuple):
-    """One start of the command."""
+    """One execution of the worker's command, identified by its pid and by the `KRAFT_RUN_ID` in its environment."""
 
     pid: int
-    """That of the command, which is also the id of its session and of its process group."""
+    """The pid of the command, which is also the id of its session and of its process group."""
     run_id: str
 
     def __str__(self) -> str:
@@ -39,13 +39,14 @@ class _Process(NamedTuple):
     parent_pid: int
     session_id: int
     start_ticks: int
-    """Distinguishes the process from a later one with the same pid."""
+    """The start time of the process, which distinguishes it from a later process with the same pid."""
 
 
 def end_runs(runs: Collection[Run], grace_s: float = 0.0, must_hurry: Callable[[], bool] = lambda: False) -> list[int]:
-    """End all processes of the runs, and return the pids of those that could not be ended.
+    """End all processes of the runs, and return the pids of the processes that could not be ended.
 
-    With `grace_s` they get SIGTERM first. SIGKILL follows after that time, or as soon as `must_hurry` says so.
+    With `grace_s`, the processes get SIGTERM first. SIGKILL follows after that time, or as soon as `must_hurry` returns
+    true.
     """
     search = _Search(runs)
     pids = search.living_pids()
@@ -73,7 +74,10 @@ def _send(pids: Collection[int], number: signal.Signals) -> None:
 
 
 class _Search:
-    """Remembers the processes that it has met, because a child can't be recognised by a parent that has ended."""
+    """Finds the living processes of some runs, repeatedly.
+
+    It remembers the processes that it has found, because a child can't be recognised by its parent once that has ended.
+    """
 
     def __init__(self, runs: Collection[Run]) -> None:
         self._session_ids = {run.pid for run in runs}

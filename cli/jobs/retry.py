@@ -1,4 +1,4 @@
-"""`kraft group retry`: make the records of dead letters jobs again, or discard the letters."""
+"""`kraft group retry`: turn the original records of dead letters into jobs again, or discard the letters."""
 
 import re
 import time
@@ -19,7 +19,7 @@ CHOSEN_MAX: Final = 1_000
 ANSWER_S: Final = 30.0
 SPACE_PAUSE_S: Final = 0.5
 SPACE_WAIT_S: Final = 15.0
-"""The command ends if workers have made space for no letter for so long."""
+"""The command gives up if the queue has been too full to take back any letter's job for this long."""
 _PLACE: Final = re.compile(r"(?:(\d{1,9}):)?(\d{1,18})", re.ASCII)
 
 
@@ -50,9 +50,11 @@ def retry(*, name: str, letters: tuple[str, ...], dry_run: bool, discard: bool) 
       kraft group retry senders
       kraft group retry senders 3 17
 
-    A LETTER is its offset in the topic of dead letters, or PARTITION:OFFSET. The original record becomes a job of this
-    group again, with all its deliveries; no topic is written. A letter that can't be tried, as when its record is gone,
-    is named and kept, and the exit code is 1. After an interruption, run the command again.
+    Name a LETTER by its offset in the topic of dead letters, or by PARTITION:OFFSET. The original record becomes a job
+    of this group again, and gets the full number of deliveries. Nothing is written to any topic.
+
+    If a letter can't be tried again, for example because its record is gone, the command lists and keeps it, and ends
+    with exit code 1. After an interruption, run the command again.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, chosen = current(), [_parse_place(text) for text in dict.fromkeys(letters)]
     if len(chosen) > CHOSEN_MAX:
@@ -90,7 +92,10 @@ def _list(invocation: Invocation, client: HttpClient, group: str, chosen: list[C
 
 
 def _send_all(client: HttpClient, group: str, request: RetryRequest) -> tuple[int, list[DeadLetter], RetryResponse]:
-    """Follow the cursor; returns the number of cleared letters, the kept ones, and the last answer."""
+    """Send the retry request page by page, until all letters are handled or the queue stays full.
+
+    Return how many letters were retried or discarded, the letters that had to be kept, and the last answer.
+    """
     cleared_count, kept, progress_s = 0, [], time.monotonic()
     while True:
         answer = client.ask(CALLS.retry_share_group_dead_letters(group, request)._replace(wait_s=ANSWER_S))
@@ -113,7 +118,7 @@ def _print_letters(invocation: Invocation, letters: list[DeadLetter]) -> None:
 
 
 def _check_rest(group: str, kept: list[DeadLetter], last: RetryResponse, *, is_all: bool) -> None:
-    """Raise Failure unless every letter that was asked for is cleared."""
+    """Raise Failure unless every requested letter was retried or discarded."""
     if last["waits_for_space"]:
         problem = "a partition has as many unfinished jobs as share.partition.max.record.locks allows"
         raise Failure(f"{problem}: let workers finish them, then run this again", ExitCode.CONFLICT)

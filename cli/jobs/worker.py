@@ -1,8 +1,8 @@
-"""The loop of `kraft work`: the main thread acquires jobs for the free slots, and each job has a thread.
+"""The loop of `kraft work`. The main thread acquires jobs for the free slots, and each job runs in its own thread.
 
-Invariants: a command starts only under a renewed lock, which outlives the partition's leader; it is ended when that
-lock is lost; a job is released only when all its processes have ended; a job at its last delivery runs with no other,
-so that a job which kills the worker takes no other along.
+Invariants: a command starts only after its job's lock was renewed, because only a renewed lock survives a change of the
+partition's leader. A command is ended when its lock is lost. A job is released only when all its processes have ended.
+A job at its last delivery runs alone, so that a job which kills the worker does not take another job with it.
 """
 
 import contextlib
@@ -26,19 +26,25 @@ from kraft_log.api_types import AcknowledgeRequest, AcquiredRecord, AcquiredReco
 
 SLOTS_MAX: Final = 256
 REJECT_CODE: Final = 65
-"""EX_DATAERR of sysexits.h."""
+"""The exit code with which a command rejects its job. It is EX_DATAERR of sysexits.h."""
 WAIT_MS: Final = 10_000
 DRAIN_WAIT_MS: Final = 250
 PAUSE_S: Final = 0.2
 ASK_AGAIN_S: Final = 0.5
-"""A busy worker takes nothing for so long if a last delivery waits, which another worker may take meanwhile. The time
-doubles until the worker is free, so that jobs of other partitions can't keep it busy for ever."""
+"""How long a busy worker stops asking for jobs when a job at its last delivery is waiting.
+
+Such a job must run alone, and another worker may take it during the pause. The pause doubles until this worker is idle,
+so that jobs of other partitions can't keep the worker busy for ever.
+"""
 SIGNAL_S: Final = 0.25
-"""A signal that reaches another thread, or comes just before a wait, is handled only when the main thread wakes."""
+"""The longest that the main thread waits for an event, and so the longest delay before it handles a signal.
+
+A signal that reaches another thread, or that comes just before a wait, is handled only when the main thread wakes.
+"""
 QUIET_S: Final = 5.0
-"""A shorter absence of the cluster is not reported."""
+"""The worker reports that the cluster is unavailable only when that has lasted this long."""
 LAST_VERDICTS_S: Final = 30.0
-"""How long a worker that stops tries to store a verdict."""
+"""How long a worker that is stopping keeps trying to store a job's verdict."""
 
 
 class Worker:
@@ -63,7 +69,7 @@ class Worker:
         self._has_begun = False
         """Whether the cluster has answered a request for jobs."""
         self._events: SimpleQueue[bool] = SimpleQueue()
-        """For the main thread: True when a job has ended, False for a signal."""
+        """Events that wake the main thread: True when a job has ended, and False when a signal has arrived."""
         self._spare_clients: SimpleQueue[HttpClient] = SimpleQueue()
         self._servers = list(client.servers)
         self._signals: list[int] = []
@@ -73,7 +79,10 @@ class Worker:
         self._has_reported_absence = False
 
     def run(self, *, drains: bool) -> None:
-        """Work until a signal or a failure, with `drains` until the lag is 0; then wait for the running jobs."""
+        """Run jobs until a signal or a failure, and then wait for the jobs that are still running.
+
+        With `drains`, also stop when the group has no unfinished job in the worker's topics.
+        """
         usual = {number: signal.signal(number, self._on_signal) for number in (signal.SIGTERM, signal.SIGINT)}
         try:
             self._acquire_all(drains=drains)
@@ -140,7 +149,7 @@ class Worker:
                 return
 
     def _advise(self) -> None:
-        """Name the settings of the group that will surprise the user."""
+        """Warn of group settings that may surprise the user, such as a missing topic for dead letters."""
         try:
             settings = self._client.api.using(retry=False).get_share_group(self._group_id)["settings"]
         except Failure:
@@ -163,7 +172,10 @@ class Worker:
             )
 
     def _count_ended(self, *, wait_s: float = 0.0) -> None:
-        """`wait_s`: how long to wait for the first event, at most `SIGNAL_S`."""
+        """Subtract the jobs that have ended from the running count.
+
+        Wait up to `wait_s` for the first event, but no longer than SIGNAL_S.
+        """
         with contextlib.suppress(Empty):
             self._running_count -= self._events.get(timeout=min(wait_s, SIGNAL_S))
             while True:
@@ -190,7 +202,11 @@ class Worker:
 
     @contextlib.contextmanager
     def _patiently(self) -> Iterator[None]:
-        """End the block with a pause if the cluster is unavailable."""
+        """Swallow a failure of the block that means the cluster is unavailable, then pause and change the server.
+
+        The failure is raised once the cluster has been unavailable for `--timeout`. While the worker is stopping, every
+        Failure is swallowed.
+        """
         began_s = time.monotonic()
         try:
             yield
@@ -232,7 +248,10 @@ class Worker:
             self._events.put(True)  # noqa: FBT003 - see `_events`
 
     def _run(self, client: HttpClient, lock: JobLock, record: ConsumedRecord, delivery_count: int) -> int:
-        """Run the command and send the verdict; returns the exit code. Raises LockLostError and OSError."""
+        """Run the job's command, send the verdict and return the exit code.
+
+        Raise LockLostError if the lock was lost, and OSError if the command could not be started.
+        """
         try:
             command = self._commands.start(record, delivery_count)
         except OSError:
@@ -249,20 +268,27 @@ class Worker:
             self._commands.forget(command)
 
     def _await_exit(self, lock: JobLock, command: Command) -> tuple[int, str]:
-        """Keep the lock while the command runs; returns its exit code and last line of errors. Raises LockLostError."""
+        """Renew the lock while the command runs, and return its exit code and the last line of its standard error.
+
+        Raise LockLostError if the lock was lost meanwhile.
+        """
         has_ended, losses = threading.Event(), list[LockLostError]()
         threading.Thread(target=self._keep, args=(lock, command, has_ended, losses), daemon=True).start()
         code = self._commands.wait(command)
         last_line = command.errors.last_line()
         if code:
-            self._end(command)  # under the lock, or its children would go on beside the next delivery
+            # End the command's children while the lock is still renewed, or they would run beside the next delivery.
+            self._end(command)
         has_ended.set()
         if losses:
             raise LockLostError(f"its command was ended: {losses[0]}")
         return code, last_line
 
     def _send_verdict(self, client: HttpClient, lock: JobLock, code: int, last_line: str) -> int:
-        """Store the verdict that the exit code means, and return the code. Raises LockLostError."""
+        """Send the verdict that the exit code stands for, and return the code.
+
+        Raise LockLostError if the cluster does not confirm the verdict.
+        """
         verdict: Verdict = "accept" if code == 0 else "reject" if code == REJECT_CODE else "release"
         ended_s = time.monotonic()
         more: AcknowledgeRequest = (
@@ -290,6 +316,10 @@ class Worker:
             self._invocation.notice(f"kraft: these processes of a job could not be killed, and may go on: {listed}")
 
     def _is_overdue(self, since_s: float = 0.0) -> bool:
+        """Return whether a stopping worker should give up a request: after a second signal, or after LAST_VERDICTS_S.
+
+        That time counts from the stop or from `since_s`, whichever is later.
+        """
         if self._stopped_s is None:
             return False
         return len(self._signals) > 1 or time.monotonic() - max(since_s, self._stopped_s) > LAST_VERDICTS_S

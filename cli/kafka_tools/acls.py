@@ -30,7 +30,7 @@ _RESOURCE_OPTIONS: Final = (
 
 
 class Pattern(NamedTuple):
-    """A resource pattern, or a filter for patterns; its text is Kafka's."""
+    """A resource pattern, or a filter for such patterns. `str` formats it as Kafka's tool does."""
 
     resource_type: str
     resource_name: str
@@ -133,7 +133,10 @@ def _patterns(*, pattern_type: str, cluster: bool, idempotent: bool, **options: 
 def _wanted(
     patterns: Sequence[Pattern], *, producer: bool, consumer: bool, **options: Any
 ) -> dict[Pattern, list[Entry]]:
-    """The entries by resource pattern; none: all of the pattern, for --remove."""
+    """Return the ACL entries that the options name for each resource pattern.
+
+    For --remove, an empty list means all entries of that pattern.
+    """
     if not patterns:
         raise click.UsageError("You must provide at least one resource: --topic, --group, --cluster...")
     if not producer and not consumer:
@@ -185,7 +188,7 @@ def _principal(text: str) -> str:
 
 
 def _operation(text: str) -> str:
-    """`DescribeConfigs` is DESCRIBE_CONFIGS."""
+    """Convert an operation's name to the API's spelling, such as `DescribeConfigs` to `DESCRIBE_CONFIGS`."""
     return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", text.strip()).upper().replace("-", "_")
 
 

@@ -1,7 +1,7 @@
-"""Finds the HTTP listeners of a cluster from the address of a Kafka listener, for the shims.
+"""Finds a cluster's HTTP listeners from the address of one of its Kafka listeners, for the shims.
 
-It looks into the local cluster's folder, then asks the broker over Kafka's protocol for its settings, then assumes the
-default distance between the two ports.
+It first looks in the local cluster's folder. Then it asks the broker for its settings over Kafka's protocol. As a last
+resort it assumes the default ports, so that 9092 leads to 8082.
 """
 
 import re
@@ -18,16 +18,17 @@ RESPONSE_BYTES_MAX: Final = 1 << 20
 METADATA_VERSION: Final = 1
 DESCRIBE_CONFIGS_VERSION: Final = 1
 BROKER: Final = 4
-"""A broker, as a resource of DescribeConfigs."""
+"""The resource type of a broker in a DescribeConfigs request."""
 HTTP_LISTENERS: Final = ("advertised.http.listeners", "http.listeners")
 _ANY_ADDRESS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - read, not bound
 
 
 def http_servers(bootstrap_servers: str, *, is_encrypted: bool = False, has_login: bool = False) -> list[Server]:
-    """The HTTP listeners behind `host[:port],...` of Kafka listeners; an address with a scheme is an HTTP listener.
+    """Return the HTTP listeners of the cluster whose Kafka listeners are `host[:port],...`.
 
-    An encrypted Kafka listener can't be asked without a login, so its HTTP listener is expected at the usual distance.
-    In the container image the settings name it.
+    An address with a scheme is taken as an HTTP listener itself. An encrypted Kafka listener can't be asked for its
+    settings without a login, so its HTTP port is guessed from the default ports. Inside the container image, the HTTP
+    listener is read from the node's settings instead.
     """
     given = [text.strip() for text in bootstrap_servers.split(",") if text.strip()]
     if not given:
@@ -50,7 +51,7 @@ def http_servers(bootstrap_servers: str, *, is_encrypted: bool = False, has_logi
 
 
 def kafka_address(text: str) -> tuple[str, int]:
-    """Host and port of a Kafka listener; `:9092` is on this machine, as for Java."""
+    """Parse the host and port of a Kafka listener. As in Java clients, `:9092` without a host means this machine."""
     try:
         server = parse_server(f"localhost{text}" if re.fullmatch(":[0-9]+", text) else text)
     except Failure:
@@ -72,7 +73,7 @@ def _find_servers(host: str, port: int, *, is_encrypted: bool) -> Iterator[Serve
 
 
 def _local_servers(host: str, port: int) -> Iterator[Server]:
-    """The node whose Kafka port this is, then the others of its cluster."""
+    """Yield the HTTP listeners of the local cluster if one of its nodes has this Kafka address, that node first."""
     cluster = readable_cluster()
     hosts = LOOPBACK_HOSTS if cluster is None or cluster.secure is None else (*LOOPBACK_HOSTS, cluster.secure.host)
     if cluster is None or host not in hosts or port not in {node.kafka_port for node in cluster.nodes}:
@@ -81,7 +82,7 @@ def _local_servers(host: str, port: int) -> Iterator[Server]:
 
 
 def _advertised_servers(host: str, port: int) -> Iterator[Server]:
-    """The HTTP listeners in the broker's settings; none without an answer, or from another software."""
+    """Ask the broker for its HTTP listeners and yield them. Yield nothing if it does not answer or is not Kraft."""
     try:
         listeners = _http_listeners(host, port)
     except (OSError, ValueError):  # a closed port, another protocol, an API that it does not have
@@ -92,7 +93,10 @@ def _advertised_servers(host: str, port: int) -> Iterator[Server]:
 
 
 def _http_listeners(host: str, port: int) -> str:
-    """The first of HTTP_LISTENERS that the broker has; raises OSError or ValueError."""
+    """Ask the broker over Kafka's protocol for the first setting in HTTP_LISTENERS that it has, and return the value.
+
+    Raise OSError if the connection fails, and ValueError if the answer is invalid or has neither setting.
+    """
     from wire.messages import ApiKey  # noqa: PLC0415 - slow to import, and rarely needed
     from wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource  # noqa: PLC0415 - as above
     from wire.messages.metadata import MetadataRequest  # noqa: PLC0415 - as above
@@ -113,7 +117,10 @@ def _http_listeners(host: str, port: int) -> str:
 
 
 def send_request(connection: socket.socket, api_key: int, version: int, request: Any) -> Any:
-    """Return the answer; raises OSError, or ValueError for one that is not Kafka's."""
+    """Send one Kafka request and return the response.
+
+    Raise OSError, or ValueError if the answer is not a Kafka response.
+    """
     from wire.connection import ClientConnection  # noqa: PLC0415 - as above
 
     wire = ClientConnection("kraft-shims", RESPONSE_BYTES_MAX)

@@ -26,7 +26,7 @@ EVERY: Final = ""
 Kind = Literal["topic", "group"]
 _KINDS: Final[Mapping[str, Kind]] = {"topics": "topic", "groups": "group"}
 Entities = dict[str, str | None]
-"""Names by type: None is the default entity, `EVERY` stands for a type without a name."""
+"""Maps each entity type to a name. None means the type's default entity, and `EVERY` that no name was given."""
 
 
 @click.command(context_settings=CONTEXT_SETTINGS | {"ignore_unknown_options": True})
@@ -75,7 +75,10 @@ def kafka_configs(
 
 
 def _entities(arguments: Sequence[str]) -> Entities:
-    """Click does not keep the order of options, by which names belong to types."""
+    """Parse the options that name entities, such as `--entity-type` and `--entity-name`.
+
+    They are parsed here because their order says which name belongs to which type, and click does not keep that order.
+    """
     words = iter([word for one in arguments for word in (one.split("=", 1) if one.startswith("--") else [one])])
     types: list[str] = []
     names: list[str | None] = []
@@ -112,7 +115,7 @@ def _check_types(entities: Entities) -> None:
 
 
 def _changes(added: Sequence[str], deleted: Sequence[str]) -> dict[str, str | None]:
-    """New values as they are written, in their brackets; None deletes."""
+    """Return the new value of each setting as it was typed, including any brackets. None means delete the setting."""
     changes: dict[str, str | None] = {key.strip(): None for text in deleted for key in text.split(",") if key.strip()}
     for text in added:
         position = 0
@@ -175,7 +178,10 @@ def _number(key: str, text: str) -> float:
 
 
 def _alter_credentials(client: HttpClient, user: str, changes: Mapping[str, str | None]) -> None:
-    """Add before deleting, so that a user who changes the mechanism exists all the time."""
+    """Set and delete a user's SCRAM credentials.
+
+    New credentials are added first, so that a user who changes from one mechanism to another exists all the time.
+    """
     added = [
         parse_scram("--add-config", f"{key}={value}", known=("password", "iterations"))
         for key, value in changes.items()

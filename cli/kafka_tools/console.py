@@ -52,7 +52,7 @@ def kafka_console_producer(
     linger_ms: str | None,  # noqa: ARG001 - accepted, as its help says
     batch_size: str | None,  # noqa: ARG001 - accepted, as its help says
 ) -> list[str]:
-    """Write lines from stdin to a topic: the options of Kafka's tool, done by kraft produce."""
+    """Write lines from stdin to a topic. This takes the options of Kafka's tool, and runs kraft produce."""
     reader = properties("--property", reader_texts)
     refuse_unknown("--property", reader, _READER_PROPERTIES)
     producer = properties("--producer-property", producer_texts)
@@ -105,7 +105,7 @@ def kafka_console_consumer(
     isolation_level: str | None,
     skip_message_on_error: bool,  # noqa: ARG001 - accepted, as its help says
 ) -> list[str]:
-    """Print the records of a topic: the options of Kafka's tool, done by kraft consume. Goes on until Ctrl-C."""
+    """Print the records of a topic until Ctrl-C. This takes the options of Kafka's tool, and runs kraft consume."""
     formatter = properties("--property", formatter_texts)
     refuse_unknown("--property", formatter, _FORMATTER_PROPERTIES)
     consumer = properties("--consumer-property", consumer_texts)
@@ -144,7 +144,7 @@ def _topics(chosen: Sequence[Server] | None, topic: str | None, include: str | N
 
 
 def _start(*, from_beginning: bool, offset: str | None, partition: int | None, consumer: dict[str, str]) -> str | None:
-    """The value of `-o`; None for new records only."""
+    """Return the value for `kraft consume -o` that Kafka's options mean, or None to read only new records."""
     if offset is not None:
         if partition is None or from_beginning:
             raise click.UsageError("--offset needs --partition, and excludes --from-beginning.")
@@ -158,7 +158,7 @@ def _start(*, from_beginning: bool, offset: str | None, partition: int | None, c
 
 
 def _template(formatter: dict[str, str]) -> str:
-    """What Kafka's DefaultMessageFormatter prints, in its order, as a template of `kraft consume -f`."""
+    """Return the `kraft consume -f` template that prints what Kafka's DefaultMessageFormatter would print."""
     separator = _literal(formatter.get("key.separator", "\t"))
     fields = [
         template

@@ -10,7 +10,7 @@ from cli.kafka_tools.options import bootstrap_arguments, bootstrap_options, chos
 from cli.terminal.invocation import CONTEXT_SETTINGS
 
 _DURATION: Final = re.compile(r"P(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)S)?)?")
-"""ISO 8601, as Kafka's `--by-duration` takes it."""
+"""Matches a duration in ISO 8601, such as `P1DT2H`, as Kafka's `--by-duration` takes it."""
 _DURATION_S: Final = (86_400, 3_600, 60, 1)
 
 
@@ -63,7 +63,7 @@ def kafka_consumer_groups(
     execute: bool,
     timeout: str | None,  # noqa: ARG001 - accepted: kraft has its own
 ) -> list[str]:
-    """List, describe, reset and delete consumer groups: the options of Kafka's tool, done by kraft group."""
+    """List, describe, reset and delete consumer groups. This takes Kafka's options, and runs kraft group."""
     if action is None:
         raise click.UsageError("Name an action: --list, --describe, --reset-offsets or --delete.")
     arguments = bootstrap_arguments(chosen_servers(bootstrap_server, zookeeper))
@@ -99,13 +99,16 @@ def kafka_consumer_groups(
 @click.option("--group-type", "kind", metavar="TYPE", help="Only those of the type classic, consumer or share.")
 @click.option("--share", is_flag=True, help="The same as --group-type share.")
 def kafka_groups(*, bootstrap_server: str | None, zookeeper: str | None, kind: str | None, share: bool) -> list[str]:
-    """List groups of all types: the options of Kafka's tool, done by kraft group list."""
+    """List groups of all types. This takes the options of Kafka's tool, and runs kraft group list."""
     arguments = bootstrap_arguments(chosen_servers(bootstrap_server, zookeeper))
     return [*arguments, *_list("", "share" if share else kind)]
 
 
 def _list(state: str | None, kind: str | None) -> list[str]:
-    """An empty text shows the column, and None of both only the names."""
+    """Return the arguments of `kraft group list` for Kafka's `--state` and `--type`.
+
+    A value filters the groups, and "" shows the table without filtering. If both are None, only names are listed.
+    """
     filters = [f"{option}={value}" for option, value in (("--state", state), ("--type", kind)) if value]
     return [*(["-q"] if state is None and kind is None else []), "group", "list", *filters]
 

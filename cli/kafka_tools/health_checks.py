@@ -1,7 +1,7 @@
-"""The tools that compose files use as health checks: each exits with 0 only if the cluster answers.
+"""Shims for the Kafka tools that compose files use as health checks. Each exits with 0 only if the cluster answers.
 
-`kafka-broker-api-versions` and `kafka-cluster` ask the Kafka listener itself, which needs no rights for that. With a
-login or TLS they get the brokers over HTTP, where the shims can log in.
+`kafka-broker-api-versions` and `kafka-cluster` ask the Kafka listener itself, which needs no rights for these requests.
+With a login or TLS they get the brokers over HTTP instead, because the shims can log in only there.
 """
 
 import re
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 TIMEOUT_S: Final = 10.0
 METADATA_VERSION: Final = 2
-"""The first with the cluster's id."""
+"""The first version of Kafka's Metadata request whose answer has the cluster's id."""
 
 
 class Broker(NamedTuple):
@@ -55,7 +55,8 @@ def kafka_broker_api_versions(*, bootstrap_server: str | None, zookeeper: str | 
         try:
             with _connected(broker.host, broker.port, access) as connection:
                 apis = send_request(connection, ApiKey.API_VERSIONS, 0, ApiVersionsRequest()).api_keys
-        except (OSError, ValueError) as error:  # as in Kafka no failure: the address may be one for the host
+        except (OSError, ValueError) as error:
+            # As in Kafka, this is no failure: the broker may advertise an address for clients outside the container.
             click.echo(f"{title} -> ERROR: {error}")
             continue
         lines = [
@@ -84,7 +85,7 @@ def kafka_cluster(*, bootstrap_server: str | None, zookeeper: str | None, short_
 def kafka_metadata_quorum(
     *, bootstrap_server: str | None, zookeeper: str | None, bootstrap_controller: str | None
 ) -> list[str]:
-    """Describe the metadata quorum: kraft quorum status. Fails while the quorum has no leader."""
+    """Describe the metadata quorum, as kraft quorum status does. This fails while the quorum has no leader."""
     if bootstrap_controller is not None:
         bootstrap_server = re.sub(r":[0-9]+\s*(?=,|$)", "", bootstrap_controller) or "localhost"
     chosen = chosen_servers(bootstrap_server, zookeeper)
@@ -113,7 +114,11 @@ def _cluster(bootstrap_server: str | None, zookeeper: str | None) -> tuple[str, 
 
 
 def _cluster_over_http(bootstrap_server: str | None, zookeeper: str | None) -> tuple[str, list[Broker]]:
-    """The brokers have the addresses of the listener whose port was named, else of their first."""
+    """Return the cluster's id and its brokers in service, asking over HTTP.
+
+    Each broker gets the address of the Kafka listener whose port `bootstrap_server` names, or else of its first
+    listener.
+    """
     with client_of(chosen_servers(bootstrap_server, zookeeper)) as client:
         found = [one for one in client.api.list_brokers()["data"] if not one["is_fenced"]]
     if not found:

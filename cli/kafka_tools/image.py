@@ -1,4 +1,4 @@
-"""What a shim knows when it runs in the container image: the settings of the node beside it."""
+"""Reads the settings of the container's own node, for shims that run inside the container image."""
 
 import os
 import socket
@@ -15,18 +15,21 @@ MOUNTED_SETTINGS: Final = Path("/mnt/shared/config/server.properties")
 
 
 def settings_file(named: Path | None = None) -> Path | None:
-    """Scripts name files that only the start script of Kafka's image would write; then the mounted one counts."""
+    """Return the file `named` if it exists, else the mounted settings file if that exists, else None.
+
+    Scripts often name a file that only the start script of Kafka's own image would have written.
+    """
     return next((one for one in (named, MOUNTED_SETTINGS) if one is not None and one.exists()), None)
 
 
 def node_settings(file: Path | None) -> ContainerSettings:
-    """Raises ConfigError."""
+    """Return the node's settings from the environment and `file`. Raise ConfigError if they are invalid."""
     in_file = {one.key: one.value for one in ([] if file is None else read_config_file(file))}
     return container_settings(os.environ, in_file, socket.gethostname())
 
 
 def own_server(host: str, port: int) -> Server | None:
-    """The HTTP listener of this container, if the address is that of one of its Kafka listeners."""
+    """Return the HTTP listener of this container's node if the address is one of its Kafka listeners, else None."""
     if not START_SCRIPT.exists():
         return None
     try:

@@ -45,18 +45,21 @@ def bootstrap_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def remember_config(context: click.Context, _: click.Parameter, value: str | None) -> None:
-    """The callback of each option that names the client properties; the first that is given counts."""
+    """Save the path of the client properties. This is the callback of all options for it, and the first value wins."""
     context.meta[_COMMAND_CONFIG] = context.meta.get(_COMMAND_CONFIG) or value
 
 
 def command_config() -> str | None:
-    """The client properties that the running tool was given."""
+    """Return the path of the client properties file that the running tool was given, or None."""
     value: str | None = click.get_current_context().meta.get(_COMMAND_CONFIG)
     return value
 
 
 def chosen_servers(bootstrap_server: str | None, zookeeper: str | None) -> list[Server] | None:
-    """The HTTP listeners behind `--bootstrap-server`; None for those that `kraft` finds by default."""
+    """Return the HTTP listeners that belong to the Kafka listeners in `--bootstrap-server`.
+
+    Return None if that option is missing, which means the servers that `kraft` finds by default.
+    """
     if zookeeper is not None:
         instead = "the cluster of --bootstrap-server" if bootstrap_server is not None else "the default cluster"
         click.echo(f"kraft: there is no ZooKeeper here: --zookeeper {zookeeper} means {instead}.", err=True)
@@ -68,7 +71,7 @@ def chosen_servers(bootstrap_server: str | None, zookeeper: str | None) -> list[
 
 
 def bootstrap_arguments(chosen: Sequence[Server] | None) -> list[str]:
-    """The options of `kraft` for these servers and for the `--command-config`."""
+    """Return the `kraft` options `-b` and `--command-config` that select these servers and the tool's login."""
     config = command_config()
     arguments = [] if config is None else ["--command-config", config]
     if chosen is not None:
@@ -77,7 +80,7 @@ def bootstrap_arguments(chosen: Sequence[Server] | None) -> list[str]:
 
 
 def client_of(chosen: Sequence[Server] | None) -> closing[HttpClient]:
-    """A client of these servers, or of those that `kraft` finds by default."""
+    """Return a context manager with a client for these servers, or for the default servers if `chosen` is None."""
     usual = Invocation(
         bootstrap_servers=os.environ.get("KRAFT_BOOTSTRAP_SERVER") or None, command_config=command_config()
     )
@@ -85,7 +88,10 @@ def client_of(chosen: Sequence[Server] | None) -> closing[HttpClient]:
 
 
 def matching_topics(chosen: Sequence[Server] | None, pattern_text: str, *, exclude_internal: bool = False) -> list[str]:
-    """The topics whose whole name matches, sorted: a regular expression in which a comma means "or", as in Kafka."""
+    """Return the sorted names of the topics that match the regular expression as a whole.
+
+    As in Kafka's tools, a comma in the expression means "or".
+    """
     try:
         pattern = re.compile(pattern_text.strip("'\"").replace(",", "|"))
     except re.error as error:
@@ -108,7 +114,7 @@ def properties(option: str, texts: Sequence[str]) -> dict[str, str]:
 
 
 def refuse_unknown(option: str, given: dict[str, str], known: Sequence[str]) -> None:
-    """Refuse unknown properties, since a user may rely on them."""
+    """Raise UsageError for a property that is not in `known`. Ignoring it would mislead a user who relies on it."""
     for key in given:
         if key not in known:
             raise click.UsageError(f"{option} {key}: not known here. There are {', '.join(sorted(known))}.")

@@ -1,4 +1,7 @@
-"""A credential as Kafka's tools take it: `SCRAM-SHA-512=[name=alice,password=secret]`. No message has a password."""
+"""Parses a SCRAM credential in the form that Kafka's tools take: `SCRAM-SHA-512=[name=alice,password=secret]`.
+
+Error messages never repeat the password.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -21,7 +24,10 @@ class ScramOption(NamedTuple):
 
 
 def parse_scram(option: str, text: str, *, known: Sequence[str]) -> ScramOption:
-    """Raises UsageError. A value with a comma stands in double quotes."""
+    """Parse a credential that may have the keys in `known`. Raise UsageError, naming `option`, if it is invalid.
+
+    A value that contains a comma must be in double quotes.
+    """
     mechanism, _, listed = text.strip().partition("=")
     if mechanism not in MECHANISMS:
         raise click.UsageError(f"{option}: a credential begins with {' or '.join(MECHANISMS)}, and then =[...].")

@@ -20,11 +20,11 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import CONTEXT_SETTINGS
 
 STOP_S: Final = 40.0
-"""Longer than a node takes to transfer its leaderships and to sync."""
+"""How long `kafka-server-stop` waits. This is longer than a node takes to transfer its leaderships and to sync."""
 READY_S: Final = 30.0
 POLL_INTERVAL_S: Final = 0.02
 _READY: Final = b'"event": "ready"'
-"""In the node's log, which is JSON unless on a terminal."""
+"""The text in a node's log that shows that the node is ready. The log is JSON unless it goes to a terminal."""
 
 
 @click.command(context_settings=CONTEXT_SETTINGS)
@@ -109,7 +109,10 @@ def _start_detached(config_file: Path, overrides: Sequence[str]) -> None:
 
 
 def _write_pid_file(pid: int) -> None:
-    """Write a pid file; the start time excludes a later process with the same pid."""
+    """Write the process's pid file.
+
+    It includes the start time, so that a later process with that pid is not stopped.
+    """
     identity = process_identity(pid)
     folder = _pid_folder()
     folder.mkdir(parents=True, exist_ok=True)
@@ -117,7 +120,7 @@ def _write_pid_file(pid: int) -> None:
 
 
 def _read_pid(pid_file: Path) -> int | None:
-    """The pid in the file, if that process still runs."""
+    """Return the pid in the file if that same process still runs, and otherwise None."""
     try:
         pid_text, _, started = pid_file.read_text(encoding="ascii").strip().partition(" ")
         identity = process_identity(int(pid_text))

@@ -42,7 +42,7 @@ def kafka_topics(
     force: bool,  # noqa: ARG001 - accepted, as Kafka's tools do
     disable_rack_aware: bool,  # noqa: ARG001 - accepted, as Kafka's tools do
 ) -> list[str] | None:
-    """Create, list, describe, alter and delete topics: the options of Kafka's tool, done by kraft topic."""
+    """Create, list, describe, alter and delete topics. This takes the options of Kafka's tool, and runs kraft topic."""
     if action is None:
         raise click.UsageError("Name an action: --create, --list, --describe, --alter or --delete.")
     if topic is None and action not in ("list", "describe"):
@@ -93,7 +93,10 @@ def _create(
 
 
 def _alter(topic: str, partitions: int | None, settings: Sequence[str], deleted: Sequence[str]) -> list[str]:
-    """Settings too: tutorials for Kafka before version 3 change them with this tool."""
+    """Return the `kraft` arguments for `--alter`, which either adds partitions or changes settings.
+
+    Settings are accepted because tutorials for Kafka before version 3 change them with this tool.
+    """
     if partitions is not None and not settings and not deleted:
         return ["topic", "add-partitions", "-p", str(partitions), "--", topic]
     if partitions is None and (settings or deleted):

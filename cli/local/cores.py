@@ -8,9 +8,9 @@ CPU_MAX: Final = Path("/sys/fs/cgroup/cpu.max")
 
 
 def usable_cores(cpu_max: Path = CPU_MAX) -> int:
-    """The number of cores, or fewer if the process is bound to some or its container has a limit; at least 1.
+    """Return how many cores this process can use, given its CPU affinity and its container's limit. At least 1.
 
-    `cpu_max`: the container's limit, as microseconds of CPU for each period of so many microseconds (cgroup v2).
+    `cpu_max` is the file with the container's limit (cgroup v2). It holds a quota and a period, both in microseconds.
     """
     cores = len(os.sched_getaffinity(0))
     try:

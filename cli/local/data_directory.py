@@ -1,9 +1,10 @@
 """The folder of a cluster on this machine: `cluster.json`, and a folder for each node.
 
-Layout: `kraft-data/cluster.json` and `kraft-data/node-1/` with server.properties, kraft.log, pid, meta.properties,
-metadata/ and data/. A secure cluster also has `kraft-data/security/` with its authority and the administrator's
-password. `kraft-data/remote/` is the store of its topics with `remote.storage.enable`, unless it has another.
-One `up`, `down` or `purge` at a time holds the folder's lock.
+Beside `kraft-data/cluster.json`, each folder such as `kraft-data/node-1/` has server.properties, kraft.log, pid,
+meta.properties, metadata/ and data/. A secure cluster also has `kraft-data/security/`, with its certificate authority
+and the administrator's password. `kraft-data/remote/` is the default store for topics with `remote.storage.enable`.
+
+A lock on the folder lets only one `up`, `down` or `purge` run at a time.
 """
 
 import fcntl
@@ -37,14 +38,14 @@ class LocalNode:
     kafka_port: int
     peer_port: int
     is_voter: bool
-    """Whether `controller.quorum.voters` names it. Only the cluster knows who votes now."""
+    """Whether `controller.quorum.voters` lists this node. Only the running cluster knows the actual voters."""
     directory: Path
     host: str = HOST
-    """Where clients and other nodes reach it."""
+    """The name or address at which clients and other nodes reach this node."""
     is_secure: bool = False
-    """The node is one of `kraft up --secure`."""
+    """Whether the node belongs to a secure cluster, with TLS and logins as `kraft up --secure` sets them up."""
     trusted_file: Path | None = None
-    """The certificates to trust at its HTTPS listener; None: it has plain HTTP."""
+    """The file of certificates that a client of the node's HTTPS listener trusts. None if the node has plain HTTP."""
 
     @property
     def config_file(self) -> Path:
@@ -59,12 +60,12 @@ class LocalNode:
         return self.directory / "pid"
 
     def reached_by(self, host: str) -> "LocalNode":
-        """This node as one of a secure cluster."""
+        """Return a copy of this node that is marked as secure, and that others reach at `host`."""
         return replace(self, host=host, is_secure=True, trusted_file=self.authority_file)
 
     @property
     def certificate_file(self) -> Path:
-        """Of a secure node, with the chain to its authority."""
+        """The file with a secure node's certificate, followed by the certificate of its authority."""
         return self.directory / "certificate.pem"
 
     @property
@@ -77,7 +78,7 @@ class LocalNode:
 
     @property
     def first_user_file(self) -> Path:
-        """The node deletes it once the cluster has its first user."""
+        """The file from which the node creates the cluster's first user. The node deletes it when that user exists."""
         return self.directory / "first-user.json"
 
     @property
@@ -102,7 +103,7 @@ class LocalNode:
 
     @property
     def bind_host(self) -> str:
-        """Where it listens: on loopback, or with an empty name on all addresses."""
+        """The address on which the node listens: loopback, or "" for all addresses if other machines must reach it."""
         return HOST if self.host == HOST else ""
 
 
@@ -111,9 +112,9 @@ class SecureAccess:
     """How clients reach a secure cluster."""
 
     host: str
-    """The name or address of this machine for other machines; 127.0.0.1: they can't reach the nodes."""
+    """The name or address at which other machines reach this machine. With 127.0.0.1 they can't reach the nodes."""
     names: tuple[str, ...] = ()
-    """Names and addresses that the operator gave; without any, `host` follows the machine's address."""
+    """The names and addresses from `--host`. Without any, `host` is updated when the machine's address changes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,11 +125,11 @@ class LocalCluster:
     directory: Path
     nodes: tuple[LocalNode, ...]
     is_new: bool = False
-    """It has never started successfully, so no client knows its ports."""
+    """Whether the cluster has never started successfully, so that no client knows its ports yet."""
     secure: SecureAccess | None = None
-    """None: the nodes use no TLS and serve every client."""
+    """The addresses of a secure cluster. None for an open cluster, whose nodes use no TLS and serve every client."""
     adding: tuple[int, ...] = ()
-    """The nodes of a `kraft up --add` that has not ended."""
+    """The ids of the nodes that a `kraft up --add` has begun to add and has not finished with."""
 
     @property
     def may_change_ports(self) -> bool:
@@ -145,7 +146,7 @@ class LocalCluster:
 
     @property
     def authority_key_file(self) -> Path:
-        """With it a machine can pass for any node."""
+        """The file with the authority's private key. Any machine that has this key can impersonate any node."""
         return self.security_directory / "ca.key"
 
     @property
@@ -154,13 +155,13 @@ class LocalCluster:
         return self.security_directory / "admin-password"
 
     def reached_by(self, secure: SecureAccess) -> "LocalCluster":
-        """This cluster with another address for clients."""
+        """Return a copy of this cluster that is marked as secure, with all nodes at the address `secure.host`."""
         nodes = tuple(node.reached_by(secure.host) for node in self.nodes)
         return replace(self, nodes=nodes, secure=secure)
 
 
 def read_cluster(directory: Path) -> LocalCluster | None:
-    """The cluster in this folder, with absolute paths, or None."""
+    """Read the cluster in this folder, with absolute paths. Return None if the folder has no `cluster.json`."""
     path = directory / "cluster.json"
     try:
         document: Any = json.loads(path.read_text(encoding="utf-8"))
@@ -183,7 +184,7 @@ def read_cluster(directory: Path) -> LocalCluster | None:
 
 
 def _with_own_certificate(node: LocalNode) -> LocalNode:
-    """The node as its operator changed it: with HTTPS if its file says so."""
+    """Return the node with `trusted_file` set if the operator has turned on HTTPS in its file, and else unchanged."""
     found = _stated(node) or {}
     if not found.get("http.listeners", "").lower().startswith("https://") or "http.ssl.certificate" not in found:
         return node
@@ -191,7 +192,10 @@ def _with_own_certificate(node: LocalNode) -> LocalNode:
 
 
 def _stated(node: LocalNode) -> dict[str, str] | None:
-    """The settings in the node's file; None if it can't be read, which the node reports when it starts."""
+    """Return the settings in the node's file, or None if it can't be read.
+
+    The node itself reports that error when it starts.
+    """
     try:
         return {setting.key: setting.value for setting in read_config_file(node.config_file)}
     except ConfigError:
@@ -199,7 +203,7 @@ def _stated(node: LocalNode) -> dict[str, str] | None:
 
 
 def kafka_address(node: LocalNode) -> str | None:
-    """Where Kafka clients reach the node, as its file says now; None if it has no listener for them."""
+    """Return the address for Kafka clients that the node's file gives, or None if it has no listener for them."""
     found = _stated(node) or {}
     try:
         own = listeners()(found["listeners"])
@@ -211,6 +215,7 @@ def kafka_address(node: LocalNode) -> str | None:
     usable = [one for one in own if one.name.upper() not in of_controllers]
     if not usable:
         return None
+    # Prefer a listener that is not the one for traffic between brokers.
     chosen = min(usable, key=lambda one: one.name.upper() == of_brokers)
     chosen = next((one for one in public if one.name.upper() == chosen.name.upper()), chosen)
     return format_endpoint(chosen.host or node.host, chosen.port)
@@ -227,7 +232,7 @@ def require_cluster(directory: Path) -> LocalCluster:
 
 
 def nodes_of(cluster: LocalCluster, node_ids: Sequence[int]) -> list[LocalNode]:
-    """The nodes with these ids, or all without ids; raises Failure for an unknown id."""
+    """Return the nodes with these ids, or all nodes if `node_ids` is empty. Raise Failure for an unknown id."""
     by_id = {node.node_id: node for node in cluster.nodes}
     for node_id in node_ids:
         if node_id not in by_id:
@@ -252,11 +257,12 @@ def write_cluster(cluster: LocalCluster) -> None:
         temporary.write_text(json.dumps(document, indent=2) + "\n", encoding="utf-8")
         temporary.replace(path)
     finally:
-        temporary.unlink(missing_ok=True)  # `up` refuses a folder that has files and no cluster
+        # Leave no temporary file behind, because `up` refuses a folder that has files but no cluster.
+        temporary.unlink(missing_ok=True)
 
 
 def add_kafka_listener(node: LocalNode) -> None:
-    """Add `listeners` to a node's file that lacks it."""
+    """Add the setting `listeners` to the node's file if the file does not have that setting."""
     found = _stated(node)
     if found is not None and "listeners" not in found:
         text = with_lines(read_text(node.config_file), [f"listeners=PLAINTEXT://{node.kafka}"])
@@ -265,7 +271,10 @@ def add_kafka_listener(node: LocalNode) -> None:
 
 @contextmanager
 def exclusive(directory: Path) -> Iterator[None]:
-    """Hold the folder's lock, so that only one `up`, `down` or `purge` runs; it ends with the process."""
+    """Lock the folder for the block, so that only one `up`, `down` or `purge` runs. Raise Failure if it is locked.
+
+    The operating system releases the lock if the process dies.
+    """
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -293,7 +302,7 @@ def delete_node(cluster: LocalCluster, node: LocalNode) -> LocalCluster:
 
 
 def delete_cluster(cluster: LocalCluster, *, keep_folder: bool = False) -> None:
-    """Delete the cluster's files, and the folder itself if it is empty then."""
+    """Delete the cluster's files. Delete the folder too if it is empty afterwards, unless `keep_folder` is set."""
     for node in cluster.nodes:
         if node.directory.exists():
             shutil.rmtree(node.directory)
@@ -301,13 +310,14 @@ def delete_cluster(cluster: LocalCluster, *, keep_folder: bool = False) -> None:
         shutil.rmtree(store)
     if cluster.secure is not None and cluster.security_directory.exists():
         shutil.rmtree(cluster.security_directory)
-    (cluster.directory / "cluster.json").unlink()  # last: an interrupted purge can be repeated
+    # This file goes last, so that an interrupted purge can be run again.
+    (cluster.directory / "cluster.json").unlink()
     if not keep_folder and not any(cluster.directory.iterdir()):
         cluster.directory.rmdir()
 
 
 def create_directory(directory: Path) -> bool:
-    """Create the folder; returns False if it exists. Raises Failure if it can't."""
+    """Create the folder and return True, or return False if it already exists. Raise Failure if it can't be created."""
     try:
         directory.mkdir(parents=True)
     except FileExistsError:
@@ -320,7 +330,7 @@ def create_directory(directory: Path) -> bool:
 
 
 def require_empty(directory: Path) -> None:
-    """Raise Failure if the folder has other files."""
+    """Raise Failure if the folder contains anything but hidden files and `lost+found`."""
     others = [
         entry.name for entry in directory.iterdir() if not entry.name.startswith(".") and entry.name != "lost+found"
     ]
@@ -332,7 +342,7 @@ def require_empty(directory: Path) -> None:
 
 
 def display_path(path: Path) -> str:
-    """The path, relative to the working directory if it is inside."""
+    """Return the path for a message: relative to the working directory if it lies inside, and otherwise as given."""
     try:
         relative = path.resolve().relative_to(Path.cwd())
     except ValueError:

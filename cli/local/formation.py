@@ -28,19 +28,20 @@ OWNED_KEYS: Final = frozenset(
     listeners advertised.listeners controller.listener.names
     """.split()  # noqa: SIM905 - reads better than a column of quotes
 )
+"""The settings that `kraft up` chooses for each node itself. Neither `--set` nor the environment may override them."""
 
 
 ONE_REPLICA: Final = ("default.replication.factor=1", "offsets.topic.replication.factor=1", "min.insync.replicas=1")
-"""Settings for nodes that share a machine for its cores only: further replicas would not survive more."""
+"""The settings for nodes that share a machine only to use its cores. There, more replicas would add no safety."""
 
 
 def cluster_defaults(nodes: int) -> dict[str, str]:
-    """Settings of a new cluster that differ from a single node's defaults.
+    """Return the settings that a new cluster of this many nodes gets in place of the built-in defaults.
 
-    Clients create topics by using them, as on Kafka, since quickstarts and many frameworks rely on it. With three nodes
-    or more a topic has three replicas and a write needs two, so one node can fail. With two nodes it has two replicas
-    and a write needs one: if it needed two, the loss of either node would stop all writes. The topics of a single
-    node get their replicas when the cluster grows.
+    Clients create topics by using them, as on Kafka, because quickstarts and many frameworks rely on that. With three
+    nodes or more, a topic has three replicas and a write needs two, so one node can fail. With two nodes, a topic has
+    two replicas and a write needs one, because otherwise the loss of either node would stop all writes. The topics of a
+    single node get more replicas when the cluster grows.
     """
     if nodes == 1:
         return {"default.replication.factor": "-1", "auto.create.topics.enable": "true"}
@@ -53,16 +54,16 @@ def cluster_defaults(nodes: int) -> dict[str, str]:
 
 
 def voter_count(nodes: int) -> int:
-    """The number of voters: odd, and at most five."""
+    """Return how many of this many nodes become voters: 1, 3 or 5."""
     return 1 if nodes < 3 else 3 if nodes < 5 else 5
 
 
 def plan(
     directory: Path, nodes: int, *, any_port: bool, hosts: Sequence[str] | None = None, voters_max: int | None = None
 ) -> LocalCluster:
-    """Choose ids, ports and voters of a new cluster, without writing anything.
+    """Choose the ids, ports and voters of a new cluster, without writing anything.
 
-    `hosts`: names of this machine for clients of a secure cluster; None: the cluster is open.
+    If `hosts` is None, the cluster is open. Otherwise it is secure, and `hosts` are this machine's names for clients.
     """
     ports = free_node_ports(nodes) if any_port else [usual_ports(node_id) for node_id in range(1, nodes + 1)]
     voters = voter_count(min(nodes, voters_max or nodes))
@@ -90,16 +91,19 @@ def form(cluster: LocalCluster, settings: Sequence[str]) -> None:
     for node in cluster.nodes:
         node.directory.mkdir(exist_ok=True)
         node.config_file.write_text(config_text(cluster, node, settings), encoding="utf-8")
-        (node.directory / META_PROPERTIES).unlink(missing_ok=True)  # of an interrupted formation
+        # An interrupted formation may have left this file.
+        (node.directory / META_PROPERTIES).unlink(missing_ok=True)
         format_directory(
             node.directory, cluster_id=cluster.cluster_id, node_id=node.node_id, voter_directories=directories
         )
 
 
 def with_store(settings: Sequence[str]) -> list[str]:
-    """The settings with a store: a folder beside the nodes' own, for the topics that ask for it, unless they name one.
+    """Return the settings plus a default store for tiered storage: a folder beside the folders of the nodes.
 
-    A relative path of the command line starts at the working directory, not at a node's file.
+    The default store is used only by topics that ask for it, and is not added if the settings or the environment name a
+    store. A relative path in `settings` is made absolute, because the operator means it relative to the working
+    directory, while a node would resolve it relative to its configuration file.
     """
     named = [
         setting.partition("=")[2].strip() for setting in settings if setting.partition("=")[0].strip() == STORE_URL
@@ -127,10 +131,14 @@ def with_free_ports(cluster: LocalCluster) -> LocalCluster:
 
 
 def is_formed(cluster: LocalCluster) -> bool:
-    """Whether all nodes' folders are formatted; raises Failure if a cluster that has run lacks one."""
+    """Return whether the folders of all nodes are formatted.
+
+    Raise Failure if a node's folder is unformatted although the cluster has run, because that node has lost its data.
+    """
     lacking = [node for node in cluster.nodes if not (node.directory / META_PROPERTIES).exists()]
     was_started = any(any((node.directory / "metadata").glob("*")) for node in cluster.nodes)
     if lacking and was_started:
+        # The message below advises a command that needs the node's configuration file, so write that file again.
         lacking[0].directory.mkdir(exist_ok=True)
         if not lacking[0].config_file.exists():
             settings = common_settings(cluster)
@@ -143,7 +151,10 @@ def is_formed(cluster: LocalCluster) -> bool:
 
 
 def node_settings(cluster: LocalCluster, node: LocalNode) -> list[str]:
-    """The settings that `up` chooses for a node, as key=value; paths are relative to its file."""
+    """Return the settings that `kraft up` chooses for one node, as `key=value`.
+
+    Paths are relative to the node's configuration file.
+    """
     protocol = "SASL_SSL" if node.is_secure else "PLAINTEXT"
     return [
         f"node.id={node.node_id}",
@@ -165,9 +176,11 @@ def _voters_line(cluster: LocalCluster) -> str:
 
 
 def with_contacts(cluster: LocalCluster, node_ids: Sequence[int], *, without: Collection[int] = ()) -> LocalCluster:
-    """Make these nodes the first contacts in all files, for a cluster whose voters are in its log.
+    """Rewrite `controller.quorum.voters` in every node's file to list `node_ids`, and return the changed cluster.
 
-    They are as many as a new cluster may have voters. A line that the operator has changed stays.
+    This is for a cluster that keeps its voters in the quorum's log, where the setting only says which nodes to contact
+    first. The list leaves out the nodes in `without`, and is cut to 1, 3 or 5 nodes as in a new cluster. A line that
+    the operator has edited is not changed.
     """
     staying = [node.node_id for node in cluster.nodes if node.node_id not in without]
     chosen = [node_id for node_id in node_ids if node_id in staying] or staying[:1]
@@ -183,7 +196,10 @@ def with_contacts(cluster: LocalCluster, node_ids: Sequence[int], *, without: Co
 
 
 def _advertised(node: LocalNode) -> list[str]:
-    """The addresses for clients and other nodes; an open cluster has only those of its listeners."""
+    """Return the `advertised.*` settings of a secure node.
+
+    An open node needs none, because it advertises the addresses on which it listens.
+    """
     if not node.is_secure:
         return []
     return [
@@ -194,7 +210,7 @@ def _advertised(node: LocalNode) -> list[str]:
 
 
 def config_text(cluster: LocalCluster, node: LocalNode, settings: Sequence[str]) -> str:
-    """The node's server.properties."""
+    """Return the content of the node's server.properties: its own settings, and then the shared `settings`."""
     lines = ["# Written by `kraft up`. Edit it, then `kraft down` and `kraft up`.", *node_settings(cluster, node)]
     if settings:
         lines += ["", "# the same for all nodes", *settings]
@@ -202,9 +218,10 @@ def config_text(cluster: LocalCluster, node: LocalNode, settings: Sequence[str])
 
 
 def common_settings(cluster: LocalCluster) -> list[str]:
-    """The nodes' other settings, as lines of their files, from the first file that exists.
+    """Return the settings that all nodes share, as lines from the first configuration file that exists.
 
-    A new node needs them too, since a leader applies its own `min.insync.replicas`.
+    These are all settings outside `OWNED_KEYS`. A new node needs them too, because a leader applies the
+    `min.insync.replicas` of its own file.
     """
     for node in cluster.nodes:
         if not node.config_file.exists():
@@ -231,23 +248,23 @@ def check_settings(settings: Sequence[str], environ: Mapping[str, str], config_f
 
 
 def check_local_settings(settings: Sequence[str], environ: Mapping[str, str]) -> list[str]:
-    """As `check_settings`, for a cluster that gets a store (`with_store`)."""
+    """Check settings as `check_settings` does, but assume the default store that `with_store` will add."""
     return check_settings([f"{STORE_URL}={STORE_FOLDER}", *settings], environ)
 
 
 def node_environment() -> dict[str, str]:
-    """The environment for the nodes, without settings that must differ between them."""
+    """Return this process's environment for the nodes, without the `KAFKA_*` variables that set `OWNED_KEYS`."""
     owned = {"KAFKA_" + key.upper().replace(".", "_") for key in OWNED_KEYS}
     return {name: value for name, value in os.environ.items() if name not in owned}
 
 
 def as_written(settings: Sequence[str]) -> list[str]:
-    """Settings of the command line as a properties file has them, where a backslash escapes the next character."""
+    """Escape settings from the command line for a properties file, in which a backslash escapes the next character."""
     return [escaped(setting) for setting in settings]
 
 
 def normalise_settings(settings: Sequence[str]) -> list[str]:
-    """The settings with each key once; the last value wins."""
+    """Return the `key=value` settings with each key only once. The last value of a key wins."""
     found: dict[str, str] = {}
     for setting in settings:
         key, _, value = setting.partition("=")

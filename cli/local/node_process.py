@@ -20,14 +20,14 @@ POLL_INTERVAL_S: Final = 0.01
 
 
 class ProcessIdentity(NamedTuple):
-    """Distinguishes a process from a later one with the same pid."""
+    """The start time and command line of a process, which distinguish it from a later process with the same pid."""
 
     started: str
     arguments: tuple[str, ...]
-    """Its command line; empty while the process is ending."""
+    """The command line of the process. It is empty while the process is ending."""
 
     def names(self, file: Path) -> bool:
-        """Whether one of the arguments is this file, by any path."""
+        """Return whether one of the process's arguments is a path to `file`, however that path is spelled."""
         if str(file) in " ".join(self.arguments):  # ps splits a path with blanks
             return True
         wanted = file.resolve()
@@ -35,17 +35,21 @@ class ProcessIdentity(NamedTuple):
 
 
 def node_command(arguments: Sequence[str]) -> list[str]:
-    """The command that runs one node in the foreground; `-P` keeps the working directory out of its imports."""
+    """Return the command line that runs one node in the foreground.
+
+    Python's `-P` keeps the working directory off the node's import path.
+    """
     return [sys.executable, "-P", "-m", "kraft_bundle.server", *arguments]
 
 
 def start(node: LocalNode, settings: Sequence[str], environment: Mapping[str, str]) -> subprocess.Popen[bytes]:
-    """Start a node in its own session, which outlives this command, with its output in the log file.
+    """Start a node in its own session, so that it outlives this command. Its output goes to its log file.
 
-    Raises OSError, and then leaves no process.
+    If this function raises OSError, it leaves no process behind.
     """
     overrides = [text for setting in settings for text in ("--set", setting)]
-    # It is for the service that runs this command, if any: a node in the background is none.
+    # NOTIFY_SOCKET belongs to the systemd service that runs this command, if there is one. A node in the background is
+    # not that service, so it must not send notifications there.
     environment = {name: value for name, value in environment.items() if name != "NOTIFY_SOCKET"}
     with node.log_file.open("ab") as log:
         process = subprocess.Popen(  # noqa: S603 - our own command, no shell
@@ -64,7 +68,10 @@ def start(node: LocalNode, settings: Sequence[str], environment: Mapping[str, st
 
 @contextmanager
 def killed_on_error(process: subprocess.Popen[bytes]) -> Iterator[None]:
-    """Around the writing of a new process's pid file: without it no command would find the process."""
+    """Kill the process if the block fails.
+
+    The block writes the process's pid file, without which no command could find the process.
+    """
     try:
         yield
     except BaseException:
@@ -107,7 +114,7 @@ def process_identity(pid: int) -> ProcessIdentity | None:
 
 
 def _has_ended(folder: Path, state: str) -> bool:
-    """Whether all threads have ended; until then its sockets may be open."""
+    """Return whether the process has ended with all its threads. While a thread runs, its sockets may still be open."""
     if state == "X":
         return True
     try:
@@ -117,7 +124,7 @@ def _has_ended(folder: Path, state: str) -> bool:
 
 
 def _identity_from_ps(pid: int) -> ProcessIdentity | None:
-    """For systems without /proc."""
+    """Return a process's identity according to `ps`, for systems without /proc. Return None if it has ended."""
     command = ["ps", "-ww", "-o", "lstart=,command=", "-p", str(pid)]
     answer = subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()  # noqa: S603 - as above
     words = answer.split()
@@ -136,7 +143,10 @@ def send_signal(node: LocalNode, number: signal.Signals) -> bool:
 
 
 def stop(nodes: Sequence[LocalNode], *, timeout_s: float) -> tuple[list[LocalNode], list[LocalNode]]:
-    """Send SIGTERM to all nodes, and SIGKILL to those that run after the timeout; returns (stopped, killed)."""
+    """Stop the nodes with SIGTERM, and send SIGKILL to those that still run after the timeout.
+
+    Return the nodes that stopped in time, and the nodes that were killed.
+    """
     signalled = [node for node in nodes if send_signal(node, signal.SIGTERM)]
     left = _wait_until_gone(signalled, timeout_s)
     for node in left:

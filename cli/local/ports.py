@@ -12,17 +12,21 @@ FIRST_PEER_PORT: Final = 9093
 FIRST_HTTP_PORT: Final = 8082
 PORTS_A_NODE: Final = 10
 _LISTENING: Final = "0A"
+"""The state of a listening socket in /proc/net/tcp."""
 _TRIES_A_PORT: Final = 1000
 
 
 def usual_ports(node_id: int) -> tuple[int, int, int]:
-    """(HTTP, Kafka, peer) of node 1, 2, ...: 8082, 9092, 9093 and ten more for each node."""
+    """Return a node's default HTTP, Kafka and peer ports.
+
+    Node 1 has 8082, 9092 and 9093, and each further id adds 10.
+    """
     step = PORTS_A_NODE * (node_id - 1)
     return FIRST_HTTP_PORT + step, FIRST_KAFKA_PORT + step, FIRST_PEER_PORT + step
 
 
 def usual_http_port(port: int) -> int | None:
-    """The HTTP port of the node whose Kafka or peer port this usually is."""
+    """Return the default HTTP port that goes with a default Kafka or peer port, such as 8082 for 9092, or else None."""
     for first in (FIRST_KAFKA_PORT, FIRST_PEER_PORT):
         if 0 <= port - first < 1000 and (port - first) % PORTS_A_NODE == 0:
             return FIRST_HTTP_PORT + port - first
@@ -41,7 +45,11 @@ def is_free(port: int, host: str = HOST) -> bool:
 
 
 def free_ports(number: int) -> list[int]:
-    """Choose free ports below the range of outgoing connections, which could use them while a node is down."""
+    """Return `number` free ports, chosen at random.
+
+    They lie below the range that the kernel uses for outgoing connections, because such a connection could take a
+    node's port while the node is down.
+    """
     try:
         lowest_outgoing = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text(encoding="ascii").split()[0])
     except (OSError, ValueError):
@@ -58,13 +66,16 @@ def free_ports(number: int) -> list[int]:
 
 
 def free_node_ports(nodes: int) -> list[tuple[int, int, int]]:
-    """Free ports (HTTP, Kafka, peer) for each node."""
+    """Return three free ports (HTTP, Kafka, peer) for each of `nodes` nodes."""
     free = iter(free_ports(3 * nodes))
     return list(zip(free, free, free, strict=True))
 
 
 def holder_of(port: int) -> str | None:
-    """The process that listens on a port, as `name (pid N)`; None if unknown (other user, or not Linux)."""
+    """Return the process that listens on the port, as `name (pid N)`.
+
+    Return None if there is none or it can't be found, which is the case for another user's process and outside Linux.
+    """
     inodes = {inode for file in ("tcp", "tcp6") for inode in _listening_inodes(Path("/proc/net", file), port)}
     sockets = {f"socket:[{inode}]" for inode in inodes}
     if not sockets:
@@ -88,7 +99,7 @@ def _listening_inodes(table: Path, port: int) -> list[str]:
 
 
 def _program_name(words: list[str]) -> str:
-    """The program's name; a node of kraft is named by its configuration file."""
+    """Return a name for the process with this command line. A Kraft node is named by its configuration file."""
     if "kraft_bundle.server" in words and "-c" in words:
         return f"the node of {words[words.index('-c') + 1]}"
     return Path(words[0]).name or "a process"

@@ -16,7 +16,10 @@ TIMEOUT_S: Final = 1.0
 
 
 class Readiness(NamedTuple):
-    """`answers` is False if the port is closed; `reasons` say what the node still waits for."""
+    """The result of asking a node whether it is ready.
+
+    `answers` is False if the node's HTTP port does not answer. `reasons` say why the node is not ready.
+    """
 
     answers: bool
     ready: bool
@@ -24,7 +27,7 @@ class Readiness(NamedTuple):
 
 
 def ask(node: LocalNode) -> Readiness:
-    """Ask once, and without a login, since the node's first user may not exist yet."""
+    """Ask the node once whether it is ready. The request has no login, because the first user may not exist yet."""
     # These are slow to import, and `kraft up` starts its nodes first.
     from http.client import HTTPException  # noqa: PLC0415 - see above
 
@@ -57,7 +60,7 @@ def ask(node: LocalNode) -> Readiness:
 
 
 def certificate_end_s(node: LocalNode) -> float | None:
-    """When the certificate that a running node shows expires, in seconds since 1970; None if it shows no valid one."""
+    """Return when the certificate of a running node expires, in seconds since 1970. None if it shows no valid one."""
     if node.trusted_file is None:
         return None
     import ssl  # noqa: PLC0415 - slow to import

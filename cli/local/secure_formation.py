@@ -1,7 +1,8 @@
-"""Makes a cluster on this machine secure: its authority, its nodes' certificates and its administrator.
+"""Makes a cluster on this machine secure by creating its certificate authority, certificates and administrator.
 
-Invariant: no node of a secure cluster ever runs open. Its files have TLS, logins and access control before the first
-start, and the first node creates the administrator itself (`broker/access/first_user.py`), so no other client can.
+Invariant: no node of a secure cluster ever runs unprotected. Each node's file turns on TLS, logins and access control
+before the first start. The first node creates the administrator itself (`broker/access/first_user.py`), so no client
+can create that user first.
 """
 
 import secrets
@@ -39,7 +40,10 @@ def create_authority(cluster: LocalCluster) -> Authority:
 
 
 def create_administrator(cluster: LocalCluster, *, may_exist: bool = False) -> None:
-    """Have node 1 create the administrator with a new password, or replace a lost one, at its next start."""
+    """Generate a password for the administrator, save it, and have node 1 create that user at its next start.
+
+    With `may_exist`, an existing administrator gets the new password, which is how a lost password is replaced.
+    """
     password = plan_administrator(cluster.nodes[0].directory, may_exist=may_exist)
     write_file(cluster.password_file, f"{password}\n".encode(), is_private=True)
 
@@ -53,7 +57,7 @@ def plan_administrator(directory: Path, *, may_exist: bool = False) -> str:
 
 
 def certify_nodes(cluster: LocalCluster, nodes: Sequence[LocalNode]) -> list[LocalNode]:
-    """Give a new certificate to those nodes that need one; returns them."""
+    """Give a new certificate to each of these nodes that needs one, and return the nodes that got one."""
     authority = read_authority(cluster)
     hosts = _hosts(cluster)
     renewed = [node for node in nodes if authority.must_renew(node.certificate_file, hosts)]

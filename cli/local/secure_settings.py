@@ -1,4 +1,4 @@
-"""What makes the nodes of a cluster on this machine secure: their address for clients, and their settings."""
+"""The address and the settings of the nodes in a secure cluster on this machine."""
 
 import socket
 from collections.abc import Sequence
@@ -9,14 +9,17 @@ from cli.terminal.failure import ExitCode, Failure
 
 
 def secure_access(names: Sequence[str]) -> SecureAccess:
-    """How clients reach this machine: by the first of `names`, else by its main address."""
+    """Choose the address at which clients reach this machine: the first of `names`, or else its main address."""
     if not names:
         return SecureAccess(main_address() or HOST)
     return SecureAccess(HOST if names[0] in LOOPBACK_HOSTS else names[0], tuple(names))
 
 
 def check_hosts(names: Sequence[str]) -> None:
-    """Raise Failure for what is no host, and if this machine does not know the first: its own nodes use that too."""
+    """Raise Failure if a value of `--host` is not a host name or address, or if the first value can't be resolved.
+
+    The first name must resolve on this machine because the nodes use it to reach each other.
+    """
     for name in names:
         if not is_host(name):
             raise Failure(f"--host {name}: expected a host name or an address, without a port", ExitCode.USAGE)
@@ -31,14 +34,21 @@ def check_hosts(names: Sequence[str]) -> None:
 
 
 def present_access(access: SecureAccess) -> SecureAccess:
-    """`access` while this machine still has its address, or the operator chose it; else with the present address."""
+    """Return `access`, updated to the machine's current main address if the stored address is out of date.
+
+    The stored address is out of date if the machine has lost it, or if it is only loopback. An address that the
+    operator chose with `--host` is never replaced.
+    """
     if access.names or (access.host != HOST and access.host in machine_hosts()):
         return access
     return secure_access(())
 
 
 def secure_settings(cluster: LocalCluster) -> list[str]:
-    """The settings that make a node secure, the same for all nodes; paths are relative to the node's file."""
+    """Return the settings that turn on TLS and access control in every node, or [] for an open cluster.
+
+    Their paths are relative to each node's configuration file.
+    """
     if cluster.secure is None:
         return []
     node = cluster.nodes[0]

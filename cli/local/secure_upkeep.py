@@ -15,10 +15,11 @@ STOP_TIMEOUT_S: Final = 30.0
 
 
 def refresh(cluster: LocalCluster, names: Sequence[str], *, may_restart: bool = True) -> tuple[LocalCluster, list[str]]:
-    """Give the nodes a present address and valid certificates; returns messages too.
+    """Bring a secure cluster's address and certificates up to date. Return the cluster and messages for the operator.
 
-    Nodes that run with an address that this machine no longer has can't reach each other, so they are stopped, and the
-    caller starts them again. `names` are those of the operator.
+    `names` are the values of `--host`. If the address changes, the running nodes are stopped, because with a lost
+    address they can't reach each other. The caller then starts them again. A missing password of the administrator is
+    replaced too. If `may_restart` is false, only the certificates are renewed.
     """
     assert cluster.secure is not None, "an open cluster has no certificates"
     access = secure_access(names) if names else present_access(cluster.secure)
@@ -43,7 +44,10 @@ def refresh(cluster: LocalCluster, names: Sequence[str], *, may_restart: bool = 
 
 
 def _moved(cluster: LocalCluster, access: SecureAccess) -> LocalCluster:
-    """Change the nodes' address, also in their files, where a line that the operator changed stays."""
+    """Write the new address to `cluster.json` and to the nodes' files.
+
+    Lines that the operator has edited stay unchanged.
+    """
     moved = cluster.reached_by(access)
     for old, new in zip(cluster.nodes, moved.nodes, strict=True):
         if not old.config_file.exists():

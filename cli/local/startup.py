@@ -1,6 +1,6 @@
-"""Starts nodes and waits until they are ready; a failure names the cause from the node's log.
+"""Starts nodes and waits until they are ready. If a node fails, the error gives the cause from the node's log.
 
-Invariant: when `start_all` returns all nodes are ready; otherwise its exception names those that are not.
+Invariant: when `start_all` returns, all nodes are ready. Otherwise its exception names the nodes that are not ready.
 """
 
 import errno
@@ -29,9 +29,12 @@ STOP_TIMEOUT_S: Final = 10.0
 LOG_TAIL_BYTES: Final = 64 * 1024
 OUT_OF_SPACE: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 FULL_BYTES: Final = 64 * 1024
-"""A node that has ended may have freed a few blocks."""
+"""A disk with less free space counts as full. The limit is above 0 because a node may free a few blocks as it ends."""
 PORT_TAKEN: Final = os.strerror(errno.EADDRINUSE).lower()
-"""The system's own words. A node that has ended leaves only its log, and its exit code is that of many failures."""
+"""The system's message for a port that is in use.
+
+It is looked for in the log of a node that has ended, because the node's exit code is the same for many failures.
+"""
 
 
 class PortTakenFailure(Failure):
@@ -39,7 +42,11 @@ class PortTakenFailure(Failure):
 
 
 class Startup:
-    """Nodes `started` by this command, nodes `waiting` to be ready, and those that have `ended`, with the cause."""
+    """The progress of nodes that are starting.
+
+    `started` has the processes that this command has started. `waiting` has the nodes that are not ready yet, each with
+    its reasons. `ended` has the nodes that have failed, each with the cause.
+    """
 
     def __init__(self, nodes: Sequence[LocalNode], settings: Sequence[str], environment: Mapping[str, str]) -> None:
         self.started: dict[LocalNode, Popen[bytes]] = {}
@@ -50,7 +57,7 @@ class Startup:
         self._environment = environment
 
     def start(self, node: LocalNode) -> None:
-        """Start one node."""
+        """Start one node. If the disk is full, record the node as ended instead of raising the error."""
         self._log_offsets[node] = _size(node.log_file)
         try:
             self.started[node] = node_process.start(node, self._settings, self._environment)
@@ -61,7 +68,10 @@ class Startup:
             del self.waiting[node]
 
     def update(self) -> None:
-        """Update `waiting` and `ended`, and start a node that was still ending at the first update."""
+        """Check each waiting node once, and remove it from `waiting` if it is ready or has ended.
+
+        A node that this command did not start may have been shutting down. It is started here once its process is gone.
+        """
         for node in list(self.waiting):
             process = self.started.get(node)
             if process is not None and process.poll() is not None:
@@ -76,7 +86,7 @@ class Startup:
 
 
 def check_ports(nodes: Sequence[LocalNode], *, advice: str, patience_s: float = 0.0) -> None:
-    """Raise Failure if another process uses a node's port, also after `patience_s`."""
+    """Raise Failure if one of the nodes' ports is in use, and does not become free within `patience_s`."""
     deadline = time.monotonic() + patience_s
     for node in nodes:
         for name, port in (("HTTP", node.http_port), ("Kafka", node.kafka_port), ("peer", node.peer_port)):
@@ -100,9 +110,9 @@ def start_all(
     all_or_none: bool,
     status_line: StatusLine,
 ) -> None:
-    """Start those of `nodes` that are down, all at once, and wait until every one of `nodes` is ready.
+    """Start the nodes in `down`, all at once, and wait until every node in `nodes` is ready.
 
-    `all_or_none`: if one node fails, stop the others too.
+    With `all_or_none`, the failure of one node stops all nodes that this call has started.
     """
     startup = Startup(nodes, settings, environment)
     try:
@@ -129,7 +139,9 @@ def _wait(startup: Startup, *, timeout_s: float, all_or_none: bool, status_line:
         if not startup.waiting:
             return
         held = [reason for reasons in startup.waiting.values() for reason in reasons if RECOVER_COMMAND in reason]
-        if held and all(readiness.ask(node).answers for node in startup.waiting):  # a recovery needs them all
+        # A cluster on hold won't become ready without a recovery. Wait until all nodes answer before saying so, because
+        # the recovery needs them all.
+        if held and all(readiness.ask(node).answers for node in startup.waiting):
             raise Failure(f"the nodes run, but {held[0]}", ExitCode.UNAVAILABLE)
         if time.monotonic() > deadline:
             raise (
@@ -164,7 +176,10 @@ def _waiting_text(waiting: Mapping[LocalNode, Sequence[str]]) -> str:
 
 
 def exit_cause(node: LocalNode, log_offset: int, return_code: int) -> str:
-    """The last message in the node's log, or its exit code; a log on a full disk lacks the last messages."""
+    """Return why a node has ended: the last message in its log after `log_offset`, or else its exit code.
+
+    A full disk is reported first, because then the log lacks the last messages.
+    """
     if shutil.disk_usage(node.directory).free < FULL_BYTES:
         return full_disk_text(node.directory)
     size = _size(node.log_file)
@@ -184,7 +199,7 @@ def full_disk_text(directory: Path) -> str:
 
 
 def _log_text(line: str) -> str:
-    """The text of a log line; of a JSON line its event and error, and nothing below that level."""
+    """Return the message of a log line. For a JSON line, return "" unless its level is error or worse."""
     if not line.startswith("{"):
         return line.removeprefix("kraft node: ").removeprefix("kraft: ")
     try:

@@ -32,7 +32,7 @@ def report(
     voters: Sequence[int] | None,
     seconds: float,
 ) -> None:
-    """Print the nodes and, unless the output is machine-readable, the next steps. `voters`: None if unknown."""
+    """Print the nodes and, unless the output is JSON, commands to try next. `voters` is None if they are unknown."""
     nodes = [
         {
             "node_id": node.node_id,
@@ -110,7 +110,10 @@ def _next_steps_after_adding(
 
 
 def _cluster_options(cluster: LocalCluster, directory: Path) -> tuple[str, str, str]:
-    """The program's name, and for other than the default cluster its -b and --data-dir options."""
+    """Return the program's name, a `-b` option and a `--data-dir` option, for the commands that `up` suggests.
+
+    Both options are empty for the cluster in the default folder.
+    """
     is_default = str(directory) == DEFAULT_DATA_DIRECTORY
     server = "" if is_default else f" -b {HOST}:{cluster.nodes[0].http_port}"
     return _program_name(), server, "" if is_default else f" --data-dir {directory}"

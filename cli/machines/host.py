@@ -1,4 +1,4 @@
-"""A host as `kraft init --nodes` names it: `kafka1`, `10.0.0.1`, `fd00::1`, or with further names `kafka1=10.0.0.1`."""
+"""Parses the hosts of `kraft init --nodes`: `kafka1`, `10.0.0.1`, `fd00::1`, or with more names `kafka1=10.0.0.1`."""
 
 import ipaddress
 from typing import NamedTuple
@@ -9,19 +9,22 @@ from cli.terminal.failure import ExitCode, Failure
 
 
 class Host(NamedTuple):
-    """One machine. Its node gives `name` to clients and other nodes; its certificate has `others` too."""
+    """One machine. Its node advertises `name` to clients and other nodes, and its certificate also lists `others`."""
 
     name: str
     others: tuple[str, ...] = ()
 
     @property
     def folder(self) -> str:
-        """The name of its folder, which `scp` doesn't take for that of a remote one."""
+        """The name of the host's folder.
+
+        Colons are replaced, because `scp` would take a name with a colon for a remote path.
+        """
         return self.name.replace(":", "-")
 
 
 def parse_hosts(text: str) -> list[Host]:
-    """Parse the list; raises Failure for what is no host, for one that others can't reach, and for one named twice."""
+    """Parse the value of `--nodes`. Raise Failure for a host that is invalid, named twice or unreachable for others."""
     found = [_parse_host(item.strip()) for item in text.split(",") if item.strip()]
     if not found:
         raise Failure("--nodes is empty: name each host, such as --nodes kafka1,kafka2,kafka3", ExitCode.USAGE)
@@ -52,7 +55,7 @@ def _is_only_here(name: str) -> bool:
 
 
 def _canonical(name: str) -> str:
-    """An address of IPv6 in its short form, so that one host is never taken for two."""
+    """Return an IPv6 address in its short form, so that two spellings are not taken for two hosts. Keep other names."""
     try:
         return str(ipaddress.ip_address(name))
     except ValueError:

@@ -1,7 +1,8 @@
 """The folder of `kraft init`: one folder for each host, the cluster's authority, and the administrator's login.
 
-Layout: `kraft-hosts/HOST/` with all that its `install` needs, `kraft-hosts/security/` with `ca.pem` and `ca.key`, and
-`kraft-hosts/client.properties`. The hosts' `server.properties` are the only record of ids and addresses.
+`kraft-hosts/HOST/` has the script `install` and everything that it needs. `kraft-hosts/security/` has `ca.pem` and
+`ca.key`, and `kraft-hosts/client.properties` has the login. The hosts' `server.properties` are the only record of ids
+and addresses.
 
 Invariants: a folder appears whole or not at all. An existing host keeps its settings.
 """
@@ -55,19 +56,19 @@ PLACES: Final = {
     "log.dirs": f"{DATA}/data",
     "metadata.log.dir": f"{DATA}/metadata",
 }
-"""Where the data belongs; --set can change all but the first."""
+"""The default directories of a node on its host. `--set` can change all of them except `node.directory`."""
 FIRST_START_FILES: Final = (META_PROPERTIES, FORMATION_PROPERTIES, FIRST_USER)
-"""A host has them until the cluster runs."""
+"""The files that only a cluster's first start needs. They are deleted from the hosts' folders once the cluster runs."""
 ANSWER_S: Final = 2.0
 
 
 def client_settings_file(cluster: LocalCluster) -> Path:
-    """Kafka's client properties with which `kraft` and Kafka's tools log in as the administrator."""
+    """Return the path of the client properties with which `kraft` and Kafka's tools log in as the administrator."""
     return cluster.directory / "client.properties"
 
 
 def read_hosts(directory: Path) -> LocalCluster | None:
-    """The cluster whose hosts have folders here, by node id; None if there is none yet."""
+    """Read the cluster from the hosts' folders, with its nodes sorted by id. Return None if there are no hosts."""
     if not directory.exists():
         return None
     nodes = sorted(map(_read_node, directory.resolve().glob("*/server.properties")), key=lambda node: node.node_id)
@@ -121,9 +122,10 @@ def add(cluster: LocalCluster, hosts: Sequence[Host]) -> LocalCluster:
 
 
 def ask_voters(cluster: LocalCluster, wanted: int | None, *, timeout_s: float) -> list[int] | None:
-    """The running cluster's voters, which it is to keep `wanted` of; None if they can't change.
+    """Return the ids of the running cluster's voters. If `wanted` is given, first ask the cluster to keep that many.
 
-    Without `wanted`, also None if the cluster does not answer; with it that raises Failure.
+    Return None if the cluster's metadata version does not let the voters change. If a request fails, raise Failure when
+    `wanted` is given, and otherwise return None.
     """
     invocation = replace(current(), command_config=str(client_settings_file(cluster)))
     access = chosen_access(invocation)
@@ -142,7 +144,10 @@ def ask_voters(cluster: LocalCluster, wanted: int | None, *, timeout_s: float) -
 
 
 def with_all_contacts(cluster: LocalCluster, voters_now: Sequence[int]) -> LocalCluster:
-    """Name the voters and further hosts as first contacts in all files, so that a new node finds one that runs."""
+    """List the current voters and then other hosts in every `controller.quorum.voters`. Return the changed cluster.
+
+    A new node contacts the listed nodes first, so a longer list helps it to find a node that runs.
+    """
     others = [node.node_id for node in cluster.nodes if node.node_id not in voters_now]
     changed = with_contacts(cluster, [*voters_now, *others])
     update_service_files(changed)
@@ -150,7 +155,7 @@ def with_all_contacts(cluster: LocalCluster, voters_now: Sequence[int]) -> Local
 
 
 def renew(cluster: LocalCluster, hosts: Sequence[Host]) -> list[LocalNode]:
-    """Give a new certificate to each node whose own ends within a year or lacks a name in `hosts`; returns them."""
+    """Renew each node's certificate that expires within a year or lacks a name in `hosts`. Return the renewed nodes."""
     authority = read_authority(cluster)
     named = {host.name: host for host in hosts}
     renewed = []
@@ -167,15 +172,15 @@ def renew(cluster: LocalCluster, hosts: Sequence[Host]) -> list[LocalNode]:
 
 
 def update_service_files(cluster: LocalCluster) -> None:
-    """Give each host the unit and the installer of this release."""
+    """Rewrite the systemd unit and the installer in each host's folder, so that they match this release."""
     for node in cluster.nodes:
         _write_service_files(cluster, node)
 
 
 def replace_lost_password(cluster: LocalCluster) -> bool:
-    """Give the administrator a new password if the file with the old one is gone; returns whether it was.
+    """Generate a new password for the administrator if client.properties is missing, and return whether it was missing.
 
-    The first node sets it at its next start, with the file that this function adds to its folder.
+    This adds a file to the first node's folder. That node sets the password from the file at its next start.
     """
     if client_settings_file(cluster).exists():
         return False
@@ -184,7 +189,7 @@ def replace_lost_password(cluster: LocalCluster) -> bool:
 
 
 def forget_first_start(cluster: LocalCluster) -> None:
-    """Delete what only a new cluster needs if this one runs, so that no host ever gets it again."""
+    """Delete `FIRST_START_FILES` from the hosts' folders if the cluster runs, so that no host gets them again."""
     files = [node.directory / name for node in cluster.nodes for name in FIRST_START_FILES]
     present = [file for file in files if file.exists()]
     access = ServerAccess(authority_file=cluster.authority_file)
@@ -198,7 +203,7 @@ def forget_first_start(cluster: LocalCluster) -> None:
 
 @contextmanager
 def _appearing(folder: Path) -> Iterator[Path]:
-    """A temporary folder that gets its name at the end of the block, and vanishes if that fails."""
+    """Yield a temporary folder that is renamed to `folder` when the block ends, or deleted if the block fails."""
     building = folder.with_name(f".{folder.name}.tmp")
     if building.exists():
         shutil.rmtree(building)
@@ -266,7 +271,7 @@ def _reread(directory: Path) -> LocalCluster:
 
 
 def _read_node(file: Path) -> LocalNode:
-    """The node of a host's folder, with the addresses in its file."""
+    """Read a host's server.properties, and return its node with the addresses that the file advertises."""
     try:
         found = {setting.key: setting.value for setting in read_config_file(file)}
         http = listeners("https")(found["advertised.http.listeners"])[0]
@@ -285,7 +290,7 @@ def _settings(node: LocalNode) -> dict[str, str]:
 
 
 def has_ready_node(servers: Iterable[Server]) -> bool:
-    """Whether one of these nodes is ready, as it can only be in a cluster that has formed."""
+    """Return whether any of these servers is ready, which proves that the cluster has formed."""
     for server in servers:
         client = HttpClient([server], timeout_s=ANSWER_S)
         try:

@@ -1,4 +1,4 @@
-"""The systemd unit of a host, and the script that installs its node: text only, with the paths that both use."""
+"""The texts of a host's systemd unit and of the script that installs its node, and the paths that both use."""
 
 import shlex
 from collections.abc import Sequence
@@ -7,7 +7,7 @@ from typing import Final
 CONFIGURATION: Final = "/etc/kraft"
 DATA: Final = "/var/lib/kraft"
 PROGRAM: Final = "/opt/kraft"
-"""The virtual environment with the package."""
+"""The virtual environment on a host in which Kraft is installed."""
 USER: Final = "kraft"
 UNIT: Final = "kraft.service"
 
@@ -111,12 +111,16 @@ systemctl start {UNIT} || {{{{
 
 
 def unit_text(node_id: int, *, may_format: bool, directories: Sequence[str]) -> str:
-    """The unit. `may_format`: the node may start with an empty disk; `directories`: data outside `DATA`."""
+    """Return the text of a node's systemd unit.
+
+    With `may_format`, the node may start with an empty disk. `directories` are its data directories outside `DATA`.
+    """
+    # The unit's ProtectSystem=full makes /usr and /etc read-only, so folders there need an exception.
     protected = [folder for folder in directories if folder.startswith(("/usr/", "/etc/"))]
     writable = "".join(f'ReadWritePaths="-{folder}"\n' for folder in protected)
     return _UNIT_TEXT.format(node_id=node_id, options=" --format" if may_format else "", writable=writable)
 
 
 def installer_text(node_id: int, *, directories: Sequence[str]) -> str:
-    """The script `install`; it needs the other files of the host's folder beside it."""
+    """Return the text of the script `install`, which expects the other files of the host's folder beside it."""
     return _INSTALLER_TEXT.format(node_id=node_id, data=shlex.join([DATA, *directories]))

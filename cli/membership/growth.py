@@ -1,8 +1,9 @@
-"""Adds nodes to a cluster on this machine, and lets it keep a number of voters.
+"""Adds nodes to a cluster on this machine, and sets the number of voters that the cluster maintains.
 
-Invariant: a new id is above those of all brokers, on any machine. `cluster.json` lists a node only if its folder is
-complete. A new node is removed again only if it failed before it could register, since the cluster may give it a vote
-and replicas from then on; `LocalCluster.adding` lets the same command finish with the others.
+Invariants: a new node's id is above the ids of all brokers, on any machine. `cluster.json` lists a node only if its
+folder is complete. A new node that fails is removed again only if it can't have registered yet, because after that the
+cluster may give it a vote and replicas. The other new nodes stay in `LocalCluster.adding`, so that running the same
+command again finishes the addition.
 """
 
 import contextlib
@@ -34,9 +35,9 @@ def grow(
     status_line: StatusLine,
     chosen: ServerAccess,
 ) -> LocalCluster:
-    """Start `added` more nodes of a running cluster and return it with them.
+    """Add `added` nodes to a running cluster, start them, and return the larger cluster.
 
-    Those of an interrupted addition count among them. `chosen` is the login of the operator.
+    Nodes that are left from an interrupted addition count toward `added`. `chosen` is the operator's login.
     """
     if (added := added - len(cluster.adding)) <= 0:
         return cluster
@@ -60,7 +61,8 @@ def grow(
     except BaseException:
         left = grown
         for node in nodes:
-            if not (node.directory / "data").exists():  # a node creates it before it registers
+            # A node creates its data folder before it registers, so without the folder it can't have registered.
+            if not (node.directory / "data").exists():
                 left = delete_node(left, node)
         raise
     return grown
@@ -69,7 +71,10 @@ def grow(
 def with_voters(
     cluster: LocalCluster, wanted: int, chosen: ServerAccess, *, timeout_s: float
 ) -> tuple[LocalCluster, list[int]]:
-    """Let the running cluster keep this many voters; returns it and its voters when it has them."""
+    """Have the running cluster keep `wanted` voters, and wait until it has them.
+
+    Return the updated cluster and the ids of the voters.
+    """
     with contextlib.closing(HttpClient(local_servers(cluster, chosen=chosen), timeout_s=timeout_s)) as client:
         keep_voters(client, wanted)
         voters = wait_for_voters(client, wanted, timeout_s=timeout_s)
@@ -77,14 +82,18 @@ def with_voters(
 
 
 def check_voters_can_change(cluster: LocalCluster, chosen: ServerAccess, *, timeout_s: float) -> None:
-    """Raise Failure if the cluster's metadata version does not allow it."""
+    """Raise Failure if the cluster's metadata version is too old to change the voters."""
     with contextlib.closing(HttpClient(local_servers(cluster, chosen=chosen), timeout_s=timeout_s)) as client:
         if not can_change_voters(client):
             raise Failure("--voters needs a complete upgrade: kraft cluster upgrade", ExitCode.CONFLICT)
 
 
 def plan(cluster: LocalCluster, added: int, taken: Sequence[int], *, any_port: bool) -> list[LocalNode]:
-    """Choose ids above all that are taken, and default ports if the cluster uses them, otherwise free ones."""
+    """Return the new nodes, with ids above all ids that are in use.
+
+    They get the default ports if all existing nodes have default ports and `any_port` is false, and otherwise free
+    ports.
+    """
     first = 1 + max(*taken, *(node.node_id for node in cluster.nodes), 0)
     ids = range(first, first + added)
     if any_port or any(_ports(node) != usual_ports(node.node_id) for node in cluster.nodes):
@@ -110,7 +119,10 @@ def _broker_ids(cluster: LocalCluster, chosen: ServerAccess, timeout_s: float) -
 
 
 def _format(cluster: LocalCluster, node: LocalNode, settings: Sequence[str]) -> None:
-    """Create the folder of a new node, again after an interruption; refuses a folder with data."""
+    """Create a new node's folder, overwriting what an interrupted addition has left.
+
+    Raise Failure if the folder has data.
+    """
     if (node.directory / "data").exists():
         raise Failure(
             f"{display_path(node.directory)} exists and has data: move it away, then add the node",

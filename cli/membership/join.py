@@ -1,8 +1,8 @@
 """`kraft node --join`: add a node to a running cluster, from this machine or another one.
 
-The cluster's id, its voters and the defaults that all nodes share go into the node's file, so that later starts need no
-other node. Before writing it, this module refuses a file or directory of another cluster, the id of a voter or of a
-broker in service, and a cluster that only its own machine can reach.
+The cluster's id, its voters and the defaults that all nodes share are written to the node's file, so that later starts
+need not ask another node. Before writing the file, this module refuses a file or directory of another cluster, a node
+id that a voter or a broker in service already has, and a cluster that only its own machine can reach.
 """
 
 import json
@@ -39,7 +39,7 @@ OF_CONTROLLERS: Final = frozenset(
     controller.quorum.wanted.voters auto.replica.moves auto.replica.moves.max.disk.percent broker.lost.after.ms
     """.split()  # noqa: SIM905 - reads better than a column of quotes
 )
-"""Settings by which the active controller decides, which the new node may become."""
+"""The settings that the active controller uses for its decisions. A new node copies them, since it may become that."""
 
 
 class JoinedCluster(NamedTuple):
@@ -48,19 +48,19 @@ class JoinedCluster(NamedTuple):
     cluster_id: str
     voters: Mapping[int, tuple[str, int]]
     brokers: Mapping[int, bool]
-    """By id: whether it is in service."""
+    """Maps the id of each registered broker to whether that broker is in service."""
     shared: Mapping[str, str] | None
-    """The nodes' values of `SHARED`; None if the cluster has no topic that shows them."""
+    """The values that the nodes' files give to the `SHARED` settings. None if there is no topic to read them from."""
     own_address: str
-    """The address of this machine that reaches the cluster."""
+    """The local address from which this machine connects to the cluster."""
     is_encrypted: bool
     of_controllers: Mapping[str, str] = MappingProxyType({})
-    """The values of `OF_CONTROLLERS` that the leader's file states, and its store."""
+    """The `OF_CONTROLLERS` settings and the store's settings, as far as the file of the quorum's leader sets them."""
     can_change_voters: bool = False
 
     @property
     def voters_text(self) -> str:
-        """The first contacts: a file names 1, 3 or 5."""
+        """The value of `controller.quorum.voters` for the new node: the first 1, 3 or 5 voters, as a file must have."""
         first = sorted(self.voters.items())[: voter_count(len(self.voters))]
         return ",".join(f"{node_id}@{format_endpoint(*at)}" for node_id, at in first)
 
@@ -120,7 +120,10 @@ def describe_cluster(servers: Sequence[Server]) -> JoinedCluster:
 
 
 def _of_all_nodes(stated: Mapping[str, str]) -> dict[str, str]:
-    """The settings of a controller, and the store unless its path is relative to another node's file."""
+    """Return those settings of another node that the new node copies: `OF_CONTROLLERS`, and the store's settings.
+
+    The store is left out if its path is relative, because that path starts at the other node's file.
+    """
     url = stated.get(STORE_URL) or ""
     of_store = (STORE_URL, "log.remote.storage.enable") if url.startswith("/") or "://" in url else ()
     return {name: value for name, value in stated.items() if name in OF_CONTROLLERS or name in of_store}
@@ -130,13 +133,14 @@ def _configs_of(client: HttpClient, broker_id: int) -> list[BrokerConfigData]:
     try:
         return client.api.list_broker_configs(broker_id)["data"]
     except RequestFailure as failure:
-        if failure.exit_code is ExitCode.NOT_FOUND:  # the first release
+        # A node of the first release does not have this route.
+        if failure.exit_code is ExitCode.NOT_FOUND:
             return []
         raise
 
 
 def _shared(client: HttpClient) -> dict[str, str] | None:
-    """The nodes' values of `SHARED`, which the settings of any topic include."""
+    """Return the nodes' values of the `SHARED` settings, read from the settings of a topic. None without any topic."""
     topics = client.api.list_topics()["data"]
     if not topics:
         return None
@@ -145,7 +149,7 @@ def _shared(client: HttpClient) -> dict[str, str] | None:
 
 
 def _stated(configs: Sequence[BrokerConfigData | TopicConfigData]) -> dict[str, str]:
-    """The values that a node's file gives to these settings."""
+    """Return the values that come from a node's configuration file (STATIC_BROKER_CONFIG), by setting name."""
     return {
         config["name"]: one["value"]
         for config in configs
@@ -174,7 +178,7 @@ def _settings(config_file: Path) -> dict[str, str]:
 
 
 def _missing_lines(config_file: Path, cluster: JoinedCluster) -> list[str]:
-    """The lines that an existing file lacks; raises Failure if it contradicts the cluster."""
+    """Return the lines to add to an existing file. Raise Failure if the file contradicts the cluster."""
     found = _settings(config_file)
     if found.get("cluster.id", cluster.cluster_id) != cluster.cluster_id:
         raise Failure(
@@ -200,7 +204,7 @@ def _voters(text: str) -> dict[int, tuple[str, int]]:
 
 
 def _initial_lines(config_file: Path, cluster: JoinedCluster, settings: Sequence[str]) -> list[str]:
-    """The lines of a new file: everything that a node needs, where `settings` override the defaults."""
+    """Return the lines of a new file: defaults for everything that a node needs, overridden by `settings`."""
     if config_file.suffix.lower() == ".toml":
         raise Failure(f"{config_file}: no such file; name one that ends in .properties to have it written")
     if cluster.is_encrypted:
@@ -259,13 +263,13 @@ def _check(config_file: Path, cluster: JoinedCluster, settings: Sequence[str]) -
 
 
 def _from_folder(setting: str, folder: Path) -> str:
-    """Resolve a path relative to the folder of the new file."""
+    """Return the setting with its path resolved against `folder` if it is `node.directory` or `log.dirs`."""
     key, _, value = setting.partition("=")
     return f"{key}={folder / value}" if key in ("node.directory", "log.dirs") else setting
 
 
 def _write(config_file: Path, lines: Sequence[str]) -> None:
-    """Add the lines to the file; in TOML before the first table."""
+    """Add the `key=value` lines to the file. In a TOML file they go at the top, so that they are not inside a table."""
     if not lines:
         return
     config_file.parent.mkdir(parents=True, exist_ok=True)

@@ -22,14 +22,16 @@ from cli.terminal.rendering import print_document
 def certificate(*, hosts: tuple[str, ...], output: str | None, node_id: int | None, data_directory: str) -> None:
     """Write a file with which a node on another machine joins this secure cluster.
 
-    HOST is that machine's address or name; more than one may be given. Copy the file there, and start the node:
+    HOST is the address or name of the other machine. You may give several. Copy the file to that machine, and start the
+    node:
 
     \b
       kraft node certificate 10.0.0.6
       kraft node -c kraft/server.properties --join node-4.pem        # on 10.0.0.6
 
-    The file contains the node's private key: delete it afterwards. To renew a certificate, give the node's --id, and
-    join again. Run this on the machine of kraft up --secure.
+    Run this command on the machine where you ran kraft up --secure. Delete the file after the node has joined, because
+    it contains the node's private key. To renew a certificate, write a new file with the node's --id, and join again
+    with that file.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     if unusable := [host for host in hosts if not is_host(host)]:

@@ -28,7 +28,7 @@ _IDENTITY: Final = ("node.id", "cluster.id")
 
 
 def next_node_id(cluster: LocalCluster, chosen: ServerAccess, *, timeout_s: float) -> int:
-    """An id that no broker and no earlier file has; `chosen` is the login of the operator."""
+    """Return an id above those of all brokers, local nodes and issued node files. `chosen` is the operator's login."""
     client = HttpClient(local_servers(cluster, chosen=chosen), timeout_s=timeout_s)
     try:
         brokers = [int(broker["broker_id"]) for broker in list_brokers(client)]
@@ -39,7 +39,10 @@ def next_node_id(cluster: LocalCluster, chosen: ServerAccess, *, timeout_s: floa
 
 
 def write_node_file(cluster: LocalCluster, node_id: int, hosts: Sequence[str], path: Path) -> None:
-    """Write the file for a node with these names and addresses, the first of which others use."""
+    """Write the join file of a new node to `path`.
+
+    All `hosts` go into the node's certificate. The first is the address at which clients and other nodes reach it.
+    """
     assert cluster.secure is not None, "an open cluster has no authority"
     if is_loopback(cluster.secure.host):
         raise Failure(
@@ -52,13 +55,15 @@ def write_node_file(cluster: LocalCluster, node_id: int, hosts: Sequence[str], p
     title = f"# Node {node_id} on {hosts[0]}, by `kraft node certificate`. It contains a private key."
     text = "\n".join([title, *settings, ""]).encode() + signed.key + signed.chain
     write_file(path, text, is_private=True)
+    # Keep a copy without the key, so that `next_node_id` does not give out this id again.
     write_file(cluster.security_directory / f"node-{node_id}.pem", signed.chain, is_private=False)
 
 
 def unpack_node_file(path: Path, config_file: Path, settings: Sequence[str]) -> bool:
-    """Write the node's configuration and certificates; returns whether a running node must be restarted.
+    """Write a node's configuration and certificates from a join file. Return whether a running node needs a restart.
 
-    If the node has a configuration already, only its certificates and the addresses of the cluster are replaced.
+    If the node already has a configuration, only its certificates and the addresses of the voters are replaced. The
+    node needs a restart if those addresses have changed.
     """
     try:
         text = read_text(path)
@@ -90,7 +95,7 @@ def unpack_node_file(path: Path, config_file: Path, settings: Sequence[str]) -> 
 
 
 def _follow_voters(config_file: Path, before: str | None, after: str) -> bool:
-    """Write the present addresses of the voters to the node's file; returns whether they have changed."""
+    """Replace the voters `before` by `after` in the node's file, and return whether that changed the file."""
     if not before or before == after:
         return False
     config_file.write_text(read_text(config_file).replace(before, after), encoding="utf-8")

@@ -1,1 +1,1 @@
-"""Readings of a running cluster over HTTP, again and again, and the rates between them."""
+"""The parts of `kraft top`, which poll a running cluster over HTTP and compute rates between the readings."""

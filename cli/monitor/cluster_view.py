@@ -1,6 +1,6 @@
-"""A running cluster as `kraft top` shows it: the last readings of its health, groups and nodes, as one report.
+"""Combines the latest readings of a cluster's health, groups and nodes into the report that `kraft top` shows.
 
-Each node is asked for its own metrics. What does not answer is named in the report, which goes on with the others.
+Each node is asked for its own metrics. If a node does not answer, the report says so and still shows the other nodes.
 """
 
 import time
@@ -21,7 +21,7 @@ Row = dict[str, object]
 """A part of the report, as it is printed in JSON."""
 TIMEOUT_S: Final = 5.0
 LISTED_MAX: Final = 100
-"""Topics and groups in a report."""
+"""The most topics, and the most groups, that a report lists."""
 
 
 class _ClusterState(NamedTuple):
@@ -30,10 +30,10 @@ class _ClusterState(NamedTuple):
 
 
 class ClusterView:
-    """Reads from its creation on until `close`."""
+    """Polls a cluster in background threads from its creation until `close`, and builds reports from the readings."""
 
     def __init__(self, invocation: Invocation, interval_s: float, *, internal: bool) -> None:
-        """Raise Failure if no node answers."""
+        """Read the cluster's state once, and start the pollers. Raise Failure if no node answers."""
         self._invocation = invocation
         self._interval_s = interval_s
         self._internal = internal
@@ -51,7 +51,7 @@ class ClusterView:
         self._watch_nodes(state.brokers)
 
     def wait(self, readings: int, timeout_s: float = TIMEOUT_S) -> None:
-        """Wait until each part was read so often (1 or 2 times), has failed, or is late by the timeout."""
+        """Wait until each poller has `readings` readings (1 or 2), has failed, or is more than `timeout_s` late."""
         deadline = time.monotonic() + self._interval_s * (readings - 1) + timeout_s
         for poller in self._feeds():
             poller.wait(readings, max(0.0, deadline - time.monotonic()))
@@ -61,7 +61,7 @@ class ClusterView:
             poller.close()
 
     def report(self) -> Row:
-        """Return the newest readings; rates that are not known yet are None."""
+        """Return a report made from the newest readings. Rates that are not known yet are None."""
         reading = self._cluster.latest
         state = reading.value if reading is not None else _ClusterState(None, ())
         self._watch_nodes(state.brokers)

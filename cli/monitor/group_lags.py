@@ -1,7 +1,7 @@
 """The lag of consumer groups, and whether it grows.
 
-A summary costs a request a group. So each reading asks for the groups that are furthest behind and for those that were
-not asked for the longest time.
+Each group's lag costs one request. So if there are many groups, a reading asks only for the groups that are furthest
+behind, and for the groups whose lag is most out of date.
 """
 
 import time
@@ -23,13 +23,13 @@ class GroupLag(NamedTuple):
     state: str
     members_count: int
     lag: int | None
-    """None if it is not known yet, or if nothing is committed."""
+    """The group's total lag in records. None if it has not been read yet, or if the group has committed nothing."""
     growth_per_s: float | None
-    """Of the last 30 s; None after one reading."""
+    """By how many records a second the lag has grown in the last 30 s. None until there are two readings."""
     behind_most: tuple[str, int] | None
     """The partition with the largest lag."""
     queue: QueueCounts | None
-    """The jobs of a share group by state."""
+    """For a share group, the number of its jobs in each state. None for other groups."""
 
 
 class _Summary(NamedTuple):
@@ -81,7 +81,10 @@ def _lag(known: Sequence[_Summary]) -> int:
 
 
 def _growth_per_s(known: Sequence[_Summary]) -> float | None:
-    """Compare the smallest lags of both halves of the time: between two commits the lag of each group grows."""
+    """Return how fast the lag grows, by comparing the smallest lags of the first and second half of the readings.
+
+    The smallest lags are used because the lag of every group rises between two commits, even if the group keeps up.
+    """
     if len(known) < 2:
         return None
     middle = len(known) // 2

@@ -18,11 +18,11 @@ _MEMORY: Final = "process_resident_memory_bytes"
 _FREE: Final = "kraft_log_directory_free_bytes"
 _WANTED: Final = frozenset({*_TRAFFIC, *_REQUESTS, _CPU, _MEMORY, _FREE})
 _OF_FOLLOWERS: Final = ("FetchFollower", "Fetch")
-"""The second is the sum of the first and `FetchConsumer`."""
+"""The request labels that do not count as requests of clients. `Fetch` is `FetchFollower` plus `FetchConsumer`."""
 
 
 class Traffic(NamedTuple):
-    """Counts, or rates per second."""
+    """Records written, bytes written and bytes read, either as running totals or as rates per second."""
 
     records_in: float = 0.0
     bytes_in: float = 0.0
@@ -32,19 +32,19 @@ class Traffic(NamedTuple):
 class NodeCounts(NamedTuple):
     cpu_s: float
     requests: float
-    """Of clients."""
+    """The number of requests that the node has had from clients, without the fetches of followers."""
     memory_bytes: float
     free_bytes: float | None
-    """Of the log directory with the least space; None if none works."""
+    """The free space of the log directory that has the least. None if no log directory works."""
     traffic: Traffic
     topics: Mapping[str, Traffic]
 
 
 class NodeRates(NamedTuple):
-    """Per second, between two readings."""
+    """A node's rates per second between two readings of its counters."""
 
     cpu_percent: float
-    """100 is one core."""
+    """The node's use of CPU, where 100 means one whole core."""
     requests: float
     traffic: Traffic
     topics: Mapping[str, Traffic]
@@ -56,7 +56,7 @@ def total(traffics: Iterable[Traffic]) -> Traffic:
 
 
 def parse_counts(text: str) -> NodeCounts:
-    """Parse Prometheus' text; families that are not needed are skipped."""
+    """Parse a node's `/metrics`, in Prometheus' text format. Metrics that `kraft top` does not show are skipped."""
     sums: dict[str, float] = {}
     topics: dict[str, dict[str, float]] = {}
     total: dict[str, float] = {}
@@ -86,9 +86,10 @@ def parse_counts(text: str) -> NodeCounts:
 
 
 def rates_between(before: Reading[NodeCounts], after: Reading[NodeCounts]) -> NodeRates:
-    """Return the rates; a node that has started again meanwhile counts from 0."""
+    """Return the rates between two readings. If the node has restarted in between, its counters count from 0."""
     elapsed_s = max(after.at_s - before.at_s, 1e-3)
     old, new = before.value, after.value
+    # The CPU time of a process never falls, so this is a new process.
     if new.cpu_s < old.cpu_s:
         old = NodeCounts(0.0, 0.0, 0.0, None, Traffic(), {})
 

@@ -10,20 +10,23 @@ from cli.terminal.failure import Failure
 
 T = TypeVar("T")
 CLOSE_S: Final = 0.2
-"""How long `close` waits for a request under way; its thread does not keep the process."""
+"""How long `close` waits for a running request. After that, the daemon thread does not keep the process alive."""
 
 
 class Reading(NamedTuple, Generic[T]):
     at_s: float
-    """By the monotonic clock."""
+    """When the value was read, in seconds of the monotonic clock."""
     value: T
 
 
 class Poller(Generic[T]):
-    """`latest` and `before` are the last two readings; `failure` is that of the last attempt."""
+    """Calls `read` every `interval_s` seconds in a thread of its own.
+
+    `latest` and `before` are the last two successful readings. `failure` is the last attempt's failure, or None.
+    """
 
     def __init__(self, client: HttpClient, read: Callable[[HttpClient], T], interval_s: float) -> None:
-        """`client`: only for this poller, which closes it at its end."""
+        """Start polling. The poller takes `client` for itself, and closes it when polling ends."""
         self.latest: Reading[T] | None = None
         self.before: Reading[T] | None = None
         self.failure: Failure | None = None
@@ -36,7 +39,7 @@ class Poller(Generic[T]):
         self._thread.start()
 
     def wait(self, readings: int, timeout_s: float) -> None:
-        """Wait for so many readings (1 or 2), for a failure or the timeout."""
+        """Wait until there are `readings` readings (1 or 2), an attempt has failed, or the timeout has passed."""
         with self._state:
             self._state.wait_for(
                 lambda: self.failure or (self.latest if readings == 1 else self.before) is not None, timeout_s

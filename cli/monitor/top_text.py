@@ -1,6 +1,6 @@
-"""The text of `kraft top`: what is wrong first, then nodes, groups and topics, cut to the terminal.
+"""Formats the report of `kraft top` to fit the terminal: problems first, then nodes, groups and topics.
 
-Colours add no information.
+Colours only repeat what the text says.
 """
 
 import sys
@@ -15,7 +15,7 @@ from kraft_log.api_types import QueueCounts
 
 Row = Mapping[str, Any]
 ROWS_MAX: Final = 20
-"""In each table of a report that is not on a screen."""
+"""The most rows in each table of a report that is printed, and not shown on the full screen."""
 NAME_WIDTH_MIN: Final = 12
 STEADY_PER_S: Final = 0.5
 _GAP: Final = "  "
@@ -51,7 +51,7 @@ def _number(name: str) -> Callable[[Row], str]:
 def _of_queue(
     pick: Callable[[QueueCounts], int | None], text: Callable[[int | None], str] = _number_text
 ) -> Callable[[Row], str]:
-    """The report has a group's queue as the node has answered it."""
+    """Return a column's text function for the count that `pick` takes from a group's `queue`, as the node sent it."""
     return lambda row: text(pick(row["queue"]))
 
 
@@ -108,7 +108,7 @@ TOPICS: Final = (_Column("TOPIC", lambda row: row["topic_name"], to_right=False)
 
 
 def lines(report: Row, *, space: Space | None = None, order: str = "traffic") -> list[str]:
-    """Return the report; with `space` cut to that many columns and rows."""
+    """Return the report's lines. With `space`, they are cut to fit that many columns and rows."""
     columns = sys.maxsize if space is None else space.columns
     shown = _summary(report, columns, reasons_max=len(report["reasons"]) if space is None else max(2, space.rows // 4))
     topics = sorted(
@@ -160,9 +160,10 @@ def _wrapped(text: str, columns: int) -> list[str]:
 
 
 def _shares(space: int, wanted: Sequence[int]) -> list[int]:
-    """Divide the lines among the tables: the same number for each, and what one does not need for the others.
+    """Return how many rows each table may show in `space` lines, given how many rows each table wants.
 
-    Each also takes a blank line and its heading. The last tables are left out if fewer than two rows of each would fit.
+    All tables get the same number of rows, and rows that one table does not need go to the others. Each table also
+    takes a blank line and a heading. The last tables are left out if not even two rows of each table would fit.
     """
     while wanted and space < sum(2 + min(2, number) for number in wanted):
         wanted = wanted[:-1]
@@ -177,7 +178,7 @@ def _shares(space: int, wanted: Sequence[int]) -> list[int]:
 
 
 def _table(definition: Sequence[_Column], rows: Sequence[Row], rows_count: int, columns: int) -> list[str]:
-    """Return heading and rows; the first column is cut, and the last ones are left out, where the width demands it."""
+    """Return a table's heading and rows. If it is too wide, its last columns are dropped and its first is shortened."""
     more = f" ({len(rows)} of {rows_count:,})" if rows_count > len(rows) else ""
     texts = [
         [column.heading + (more if index == 0 else "") for index, column in enumerate(definition)],

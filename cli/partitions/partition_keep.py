@@ -20,15 +20,15 @@ MEANINGS: Final = {
 @command()
 @click.argument("mode", type=click.Choice(list(MEANINGS)), required=False)
 def keep(mode: Literal["off", "repair", "balance"] | None) -> None:
-    """Choose which replicas the cluster moves by itself; without an argument, show it.
+    """Choose which replicas the cluster moves by itself. Without an argument, show the current mode.
 
     \b
-      repair   restore those of a broker that is down for broker.lost.after.ms,
-               and add those of topics that grow with the cluster
+      repair   restore the replicas of a broker down for broker.lost.after.ms,
+               and add replicas to topics that grow with the cluster
       balance  also give each new broker its share of replicas, once
-      off      none; moves that have begun go on
+      off      start no moves; moves that have begun go on
 
-    kraft status says what moves or waits.
+    kraft status shows which replicas are moving or waiting to move.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     api = HttpClient.of(invocation).api

@@ -48,12 +48,13 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
       kraft partition transfer-leader --preferred
       kraft partition transfer-leader orders --unclean
 
-    --preferred elects the first replica of each partition that has another leader. Without names it skips, and
-    lists, those whose first replica is down, out of sync or has a full disk.
+    --preferred makes the first replica the leader of each partition. Without names it covers all partitions, and skips
+    and lists the partitions whose first replica is down, is out of sync or has a full disk.
 
-    --unclean elects a replica that is not in sync, for the partitions without a leader: the named ones, those of the
-    named topics, or all. Records that it lacks are no longer served, even if consumers have read them. A replica that
-    returns with such records sets them aside, where kraft log reads them.
+    --unclean elects a replica that is not in sync for partitions that have no leader. It covers the partitions or
+    topics that you name, or else all partitions. Records that the new leader lacks are no longer served, even if
+    consumers have read them. A replica that returns with such records sets them aside, and kraft log can read them
+    there.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     if preferred and (leader_id is not None or unclean):
@@ -86,7 +87,11 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
 
 
 def _finish_preferred(client: HttpClient, request: Election, done: list[_Elected]) -> None:
-    """Report an election for all partitions. It skips those that can't change without a word, so ask for them again."""
+    """Complete and report a preferred election for all partitions.
+
+    Such an election silently skips the partitions whose leader can't change. They are requested again by name, so that
+    the cluster gives a reason for each.
+    """
     skipped = [row for row in list_partitions(client) if row["leader_id"] != row["replica_ids"][0]]
     later, failures = _elect(client, request, skipped) if skipped else ([], [])
     nothing_text = "No leader changed." if failures else "The first replica leads every partition already."
@@ -101,7 +106,10 @@ def _as_partition(text: str) -> Selection:
 
 
 def _selections(client: HttpClient, names: Sequence[str], *, prefers_topics: bool) -> list[Selection]:
-    """Parse the names of topics and partitions; `prefers_topics` decides if both a topic and a partition are `a-0`."""
+    """Parse arguments that each name a topic or a partition.
+
+    A name such as `a-0` can be both a topic and partition 0 of topic `a`. If both exist, `prefers_topics` decides.
+    """
     sizes = {topic["topic_name"]: topic["partitions_count"] for topic in list_topics(client, internal=True)}
 
     def select(text: str) -> Selection:
@@ -116,7 +124,10 @@ def _selections(client: HttpClient, names: Sequence[str], *, prefers_topics: boo
 
 
 def _unclean_partitions(client: HttpClient, names: Sequence[str]) -> list[PartitionData]:
-    """The named partitions, and those without a leader of the named topics; without names, of all topics."""
+    """Return the partitions for an unclean election: each named partition, and the leaderless ones of named topics.
+
+    Without names, return all partitions that have no leader.
+    """
     if not names:
         return list_partitions(client, state="unavailable")
     selections = _selections(client, names, prefers_topics=False)
@@ -144,7 +155,7 @@ def _complete_replicas(row: PartitionData) -> list[int]:
 def _elect(
     client: HttpClient, request: Election, rows: Sequence[PartitionData]
 ) -> tuple[list[_Elected], list[PartitionFailure]]:
-    """Hold the election for the partitions, or without any for all; returns the successes and the failures."""
+    """Request the election for these partitions, or for all if `rows` is empty. Return the successes and failures."""
     names: list[NamedPartition] = [
         {"topic_name": row["topic_name"], "partition_id": row["partition_id"]} for row in rows
     ]
@@ -152,7 +163,8 @@ def _elect(
     requests: list[Election] = [
         request | {"partitions": names[start : start + PARTITIONS_A_REQUEST]} for start in starts
     ] or [request]
-    may_repeat = "leader_id" in request or request["election"] != "DESIGNATED"  # else each repeat chooses another
+    # A transfer without a named leader must not be retried, because each retry would choose yet another leader.
+    may_repeat = "leader_id" in request or request["election"] != "DESIGNATED"
     before = {key_of(row): row["leader_id"] for row in rows}
     done: list[_Elected] = []
     failures: list[PartitionFailure] = []

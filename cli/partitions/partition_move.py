@@ -137,7 +137,11 @@ def plan(
     leaving: Sequence[int] = (),
     replication_factor: int | None = None,
 ) -> list[Move]:
-    """The moves that put `rows` on `to` (default: all brokers that can take some), or take them off `leaving`."""
+    """Return the moves that spread the partitions in `rows` over the brokers `to`.
+
+    If `to` is empty, all brokers that are in service and not drained are candidates. If `leaving` is given, only the
+    replicas on those brokers are replaced.
+    """
     brokers = list_brokers(client)
     check_brokers(brokers, to, must_serve=True)
     check_brokers(brokers, leaving, must_serve=False)
@@ -173,7 +177,10 @@ def _selections(wanted: Plan) -> list[Selection]:
 
 
 def _moves_of_plan(client: HttpClient, rows: Sequence[PartitionData], wanted: Plan) -> list[Move]:
-    """The moves of the partitions that the plan changes; only brokers that get a copy must be in service."""
+    """Return the moves for the partitions whose replicas `--plan` changes.
+
+    Only the brokers that must copy a partition have to be in service.
+    """
     moves = [Move(*key_of(row), tuple(target_of(row)), wanted[key_of(row)]) for row in rows]
     check_brokers(list_brokers(client), sorted({one for move in moves for one in move.copied}), must_serve=True)
     return [move for move in moves if move.replicas != move.before]
@@ -186,7 +193,10 @@ def _placement(row: PartitionData) -> Placement:
 def run_moves(
     invocation: Invocation, client: HttpClient, moves: Sequence[Move], *, throttle: int | str | None, waits: bool
 ) -> list[MoveRow]:
-    """Start the moves, wait for them if `waits`, print their outcomes (except for `json`) and return them."""
+    """Start the moves, wait for them if `waits` is set, and return their outcomes.
+
+    The outcomes are also printed, except with `--format json`, where the caller prints them as one array.
+    """
     if throttle == NO_THROTTLE:
         client.api.update_replication_throttle({"bytes_per_s": None})
     if not moves:
@@ -244,7 +254,7 @@ def _remove_throttle(client: HttpClient) -> None:
 
 
 def _elect_first_replicas(client: HttpClient, moves: Sequence[Move]) -> None:
-    """Elect the first replica if a move has changed it, before the controller's next balance would."""
+    """Make the first replica the leader where a move has changed it, without waiting for the automatic balancing."""
     wanted: list[NamedPartition] = [
         {"topic_name": move.topic, "partition_id": move.partition}
         for move in moves
@@ -272,7 +282,7 @@ def _show(invocation: Invocation, moves: Sequence[Move]) -> None:
 
 
 def _cancel(invocation: Invocation, client: HttpClient, selections: Sequence[Selection]) -> None:
-    """Cancel the reassignments of the selected partitions; without any, all."""
+    """Cancel the reassignments of the selected partitions, or of all partitions if `selections` is empty."""
     moving = reassignments(client)
     if selections:
         wanted = {key_of(row) for row in partitions_of(client, selections)}

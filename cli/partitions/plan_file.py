@@ -15,7 +15,10 @@ Plan = dict[tuple[str, int], tuple[int, ...]]
 
 
 def read_plan(path: str) -> Plan:
-    """The replicas by topic and partition; `-` is stdin. Raises Failure that names the wrong entry."""
+    """Read a plan from a file, or from stdin for `-`, and return the replicas of each (topic, partition).
+
+    Raise Failure, naming the faulty entry, if the plan is invalid.
+    """
     try:
         with open(stdin_descriptor() if path == "-" else Path(path), "rb", closefd=path != "-") as file:
             return _plan(json.loads(decode_text(file.read()), object_pairs_hook=unique_fields))

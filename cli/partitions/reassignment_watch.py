@@ -22,18 +22,21 @@ from metadata.reassignment_plan import Move
 POLL_MIN_S: Final = 0.05
 POLL_MAX_S: Final = 1.0
 SETTLE_S: Final = 3.0
-"""How long other nodes may take to learn of a new reassignment."""
+"""How long a move must look cancelled or deleted before that is believed.
+
+The node that answers may not have learned of a new reassignment yet.
+"""
 NOTICE_INTERVAL_S: Final = 10.0
 CONTINUES: Final = (
     "the moves continue: kraft partition list --reassigning shows them, kraft partition move TOPIC --cancel ends them"
 )
 Key = tuple[str, int]
 MoveRow = dict[str, object]
-"""A move as commands print it."""
+"""One move and its outcome, as the dictionary that commands print in JSON."""
 
 
 class ReassignmentWatch:
-    """The moves that a command has started."""
+    """Follows the moves that a command has started, until each is complete, cancelled or its topic is deleted."""
 
     def __init__(self, invocation: Invocation, client: HttpClient, moves: Sequence[Move]) -> None:
         self._invocation = invocation
@@ -45,7 +48,7 @@ class ReassignmentWatch:
         self._doubtful_since: dict[Key, float] = {}
 
     def wait(self) -> None:
-        """Return when all moves have ended; raises Failure at the timeout, while the moves continue."""
+        """Wait until all moves have ended. Raise Failure at `--timeout` or Ctrl-C, in which case the moves continue."""
         timeout_s = self._invocation.timeout_s
         pause_s = POLL_MIN_S
         last_notice_s = time.monotonic()
@@ -108,7 +111,7 @@ class ReassignmentWatch:
                     self._end(key, state, status_line)
 
     def _state(self, key: Key, row: PartitionData | None) -> str | None:
-        """The outcome of a move, or None if it is not certain yet."""
+        """Return "moved", "cancelled" or "deleted" for a move that is not in progress, or None if that is uncertain."""
         if row is None:
             return self._once_settled(key, "deleted")
         if {*row["replica_ids"]} == {*self._moves[key].replicas} and target_of(row) == row["replica_ids"]:
@@ -150,7 +153,7 @@ class ReassignmentWatch:
         return text + (f", {count(leaderless, 'partition')} without a leader: waiting for it" if leaderless else "")
 
     def _fenced_text(self) -> str:
-        """Name the target brokers that are fenced, the likely reason for a delay."""
+        """Return a remark such as ` (node 4 is down)` if target brokers are fenced, which likely explains a delay."""
         wanted = {broker for key in self._waiting for broker in self._moves[key].replicas}
         away = [b["broker_id"] for b in list_brokers(self._client) if b["is_fenced"] and b["broker_id"] in wanted]
         return f" ({nodes_text(away)} down)" if away else ""

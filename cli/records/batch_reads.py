@@ -1,6 +1,6 @@
-"""Converts the record batches of a fetch to what `kraft consume` prints. Pure.
+"""Converts the record batches of a fetch to the records that `kraft consume` prints. The module is pure.
 
-Its imports take as long as thousands of records in JSON, so the consumer imports it only for a backlog.
+Importing it takes as long as reading thousands of records as JSON, so the consumer imports it only for a backlog.
 """
 
 from collections.abc import Iterator
@@ -12,11 +12,11 @@ from wire.record_columns import RECORDS_MIN, Columns, parse_columns
 
 
 class UnreadableBatchError(Exception):
-    """The records of a batch are invalid; all before it were yielded."""
+    """A batch has invalid records. The records of all earlier batches have been yielded."""
 
 
 def records_in(data: bytes, topic: str, partition: int) -> Iterator[ConsumedRecords]:
-    """Yield the records of the batches in order: those of a large batch by themselves, those of small ones together."""
+    """Yield the records of the batches in order. A large batch is yielded alone, and small batches are combined."""
     for columns in _columns_in(data):
         yield ConsumedRecords(topic, partition, *columns)
 
@@ -27,7 +27,8 @@ def _columns_in(data: bytes) -> Iterator[Columns]:
     try:
         for batch in iterate_batches(data):
             is_small = batch.record_count < RECORDS_MIN
-            if small and (batch.compression or not is_small):  # what is compressed may be large
+            # A compressed batch with few records may still be large, so do not collect several of those.
+            if small and (batch.compression or not is_small):
                 yield Columns.of(small)
                 small = []
             if is_small:

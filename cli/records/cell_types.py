@@ -1,7 +1,8 @@
-"""Gives the cells of a CSV file the types that a schema has for their columns. Pure.
+"""Converts the cells of a CSV file to the types that a schema declares for their columns. The module is pure.
 
-It only chooses the JSON that a cell becomes. The node encodes that JSON, so a cell that is not of its type stays text
-here, and the node's refusal says why. Refuses a number that countries read differently, such as 1,234.
+It only chooses the JSON that a cell becomes, and a node then encodes that JSON. A cell that does not fit its type
+therefore stays text here, and the node's refusal explains the problem. The module refuses a number that countries read
+differently, such as 1,234.
 """
 
 import re
@@ -11,9 +12,10 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 Kinds = frozenset[str]
-"""What a field may hold, in the words of JSON Schema: null, boolean, integer, number, string, array and object.
+"""The types that a field may hold, named as in JSON Schema: null, boolean, integer, number, string, array, object.
 
-`formatted` is text that can't be empty, such as a date or the name of an enum's value."""
+The extra type `formatted` is text that can't be empty, such as a date or the name of an enum's value.
+"""
 
 _FORMATTED: Final = frozenset({"formatted"})
 _NESTED: Final = frozenset({"array", "object"})
@@ -45,7 +47,7 @@ _REFERENCES_MAX: Final = 20
 
 class CellTypes(NamedTuple):
     whole: Kinds
-    """The kinds of the schema itself, which a key has."""
+    """The types of the schema as a whole. They apply to a key, which is a single cell and not a row of fields."""
     fields: dict[str, Kinds]
 
 
@@ -74,7 +76,7 @@ def _avro_kinds(schema: Any) -> Kinds:
 
 
 def _json_parts(schema: Any, root: Any) -> list[dict[str, Any]]:
-    """Return the schema, those that it combines, and those of the same file that it refers to."""
+    """Return a JSON Schema and its parts: the schemas in allOf, anyOf and oneOf, and the targets of local `$ref`s."""
     parts, waiting, references = [], [schema], 0
     while waiting:
         if not isinstance(part := waiting.pop(), dict):
@@ -103,7 +105,7 @@ def _json_kinds(schema: Any, root: Any) -> Kinds:
 
 
 def _protobuf_fields(text: str) -> dict[str, Kinds]:
-    """Return the kinds of the fields of the file's first message, which is the one that JSON is written as."""
+    """Return the types of the fields of the .proto file's first message, as which the node encodes the JSON."""
     fields: dict[str, Kinds] = {}
     blocks: list[str | None] = []
     for part in _PROTOBUF_PART.finditer(_PROTOBUF_NOISE.sub(" ", text)):
@@ -121,10 +123,11 @@ def _protobuf_fields(text: str) -> dict[str, Kinds]:
 
 
 def typed_cell(cell: str, kinds: Kinds, *, decimal: str | None, doubts_points: bool) -> Any:
-    """Return what msgspec encodes as the cell's JSON; UNSET leaves the field out, so that it gets its default.
+    """Convert a CSV cell to the value that msgspec encodes as its JSON, given the types `kinds` that its field allows.
 
-    `decimal` is the decimal mark, if the user has named it. `doubts_points`: the file may be from a country where
-    1.234 is above a thousand. Raises ValueError for a number that needs `decimal`.
+    The result UNSET means that the field is left out, so that it gets its default. `decimal` is the decimal mark, if
+    the user has named one. `doubts_points` says that the file may come from a country where 1.234 means 1234. Raise
+    ValueError for a number that is ambiguous without `decimal`.
     """
     text = cell.strip()
     if "string" in kinds and (cell or "null" not in kinds):
@@ -144,8 +147,12 @@ def typed_cell(cell: str, kinds: Kinds, *, decimal: str | None, doubts_points: b
 
 
 def _number(text: str, decimal: str | None, *, doubts_points: bool) -> str | None:
-    """Return the number as JSON spells it, with all its digits; None if the text is no number."""
-    if "_" in text:  # below it stands for the mark between thousands
+    """Return the number in JSON's spelling with all its digits, or None if the text is not a number.
+
+    Raise ValueError if `decimal` is None and the number's commas or points are ambiguous.
+    """
+    # The code below uses an underscore for the thousands separator, so the input must not have any.
+    if "_" in text:
         return None
     if decimal is None:
         has_comma = "," in text and _NUMBER.fullmatch(text.replace(",", "").replace(".", ""))

@@ -1,9 +1,10 @@
 """Reads a range of offsets from a topic's partitions, with one long poll for all of them.
 
-A partition with a backlog is fetched as record batches, which neither the node nor the command has to convert record by
-record. Whatever goes wrong there is left to the next poll, which reports it.
-Invariants: only records within the range are returned; a position moves only past records that were returned, or that
-the cluster has deleted or lost, which is reported. Positions are not stored, since there is no group.
+A partition with a backlog is fetched as record batches instead, so that neither the node nor the command has to convert
+each record to or from JSON. If such a fetch fails, the error is ignored, because the next poll meets and reports it.
+
+Invariants: only records within the range are returned. A position moves only past records that were returned, or past
+records that the cluster has deleted or lost, which is reported. Positions are not stored, because there is no group.
 """
 
 from __future__ import annotations
@@ -28,13 +29,13 @@ if TYPE_CHECKING:
 POLL_RECORDS: Final = 20_000
 POLL_BYTES: Final = 2 << 20
 BACKLOG_RECORDS_MIN: Final = 250
-"""From so many unread records on, a request for one partition costs less than they would in JSON."""
+"""A partition with this many unread records has a backlog: a request for its batches costs less than a JSON poll."""
 BACKLOGS_RECORDS_MIN: Final = 10_000
-"""From so many in all backlogs on, fetching batches saves more time than its imports take."""
+"""Batches are fetched only once all backlogs add up to this many records, which repays the import of their parser."""
 BACKLOG_BYTES: Final = 1 << 20
 RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
 ATTEMPT_S: Final = 5.0
-"""How late a node may answer a long poll before the client tries the next one."""
+"""How long the client waits beyond a long poll's own timeout before it tries the next node."""
 AHEAD_PATIENCE_S: Final = 10.0
 OUT_OF_RANGE: Final = 416
 SERVER_ERROR: Final = 500
@@ -45,7 +46,7 @@ Notice = Callable[[str], None]
 
 
 class TopicConsumer:
-    """Reads one topic; `positions` has the next offset of each unfinished partition."""
+    """Reads one topic without a group. `positions` has the next offset of each partition that is not finished."""
 
     def __init__(
         self,
@@ -58,7 +59,11 @@ class TopicConsumer:
         isolation: str = READ_COMMITTED,
         decoded: DecodedRecords | None = None,
     ) -> None:
-        """`waits`: wait for records up to the span's end; otherwise read only existing records."""
+        """Look up where `span` begins and ends in each partition. `partitions` None means all partitions.
+
+        With `waits`, the consumer waits for future records up to the span's end. Otherwise the span's end is capped at
+        the records that exist.
+        """
         self.topic = topic
         self.positions: dict[int, int] = {}
         self.unreadable: dict[int, str] = {}  # partitions that can't be read at the moment, and why
@@ -91,7 +96,7 @@ class TopicConsumer:
 
     @property
     def is_outside(self) -> bool:
-        """Whether no partition can have records in the span."""
+        """Whether the span lies outside all chosen partitions, so that there is nothing to read."""
         return bool(self.outside) and self.outside.keys() >= self._floors.keys() and not self._without_position
 
     @property
@@ -100,9 +105,9 @@ class TopicConsumer:
         return not self.positions and not self._without_position
 
     def pull(self, *, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
-        """Yield the next records of each partition; waits up to `wait_ms` for the first one.
+        """Yield the next records of each partition, waiting up to `wait_ms` for the first record.
 
-        `max_records`: how many the caller wants at most; it may get more.
+        `max_records` is the most records that the caller wants. It is only a hint, so the caller may get more.
         """
         if self._without_position:
             self._set_positions(self._list_partitions(), notice)
@@ -111,14 +116,16 @@ class TopicConsumer:
             position = self.positions[partition]
             yield from filter(None, self._fetch_batches(partition))
             if self.positions[partition] == position:
-                break  # its leader may be gone: a poll waits for all of that leader's partitions at once
+                # The partition's leader may be gone. Leave the rest to the poll, which waits for all partitions of that
+                # leader at once instead of one after another.
+                break
             has_moved.add(partition)
         self._drop_finished()
         if others := [partition for partition in self.positions if partition not in has_moved]:
             yield from filter(None, self._poll(others, None if has_moved else wait_ms, max_records, notice))
 
     def _with_backlog(self, max_records: int | None) -> list[int]:
-        """The partitions that are cheaper to fetch as batches."""
+        """Return the partitions that have so many unread records that fetching batches is cheaper than polling JSON."""
         backlogs: dict[int, int] = {}
         for partition, position in self.positions.items():
             end = self._readable_ends.get(partition, position)
@@ -130,8 +137,10 @@ class TopicConsumer:
         return list(backlogs) if self._fetches_batches and self._decoded is None else []
 
     def _fetch_batches(self, partition: int) -> Iterator[ConsumedRecords]:
+        """Fetch one partition's next records as record batches, and yield them. Leave refusals to the next poll."""
         from cli.records.batch_reads import UnreadableBatchError, records_in  # noqa: PLC0415 - slow, and only for this
 
+        # Only a successful answer sets the end again. So after a failure the partition has no backlog, and is polled.
         del self._readable_ends[partition]
         call = CALLS.fetch_records(
             self.topic,
@@ -153,7 +162,10 @@ class TopicConsumer:
         self._note_end(partition, int(headers["high-watermark"]), int(headers.get("last-stable-offset", -1)))
 
     def _note_end(self, partition: int, high_watermark: int, last_stable_offset: int) -> None:
-        """`last_stable_offset` is -1 from a node of a release without transactions."""
+        """Remember up to which offset the partition can be read at the consumer's isolation level.
+
+        `last_stable_offset` is -1 if the node runs a release without transactions.
+        """
         is_stable = self._isolation is None and last_stable_offset >= 0
         self._readable_ends[partition] = last_stable_offset if is_stable else high_watermark
 
@@ -163,7 +175,11 @@ class TopicConsumer:
     def _poll(
         self, partitions: list[int], wait_ms: int | None, max_records: int | None, notice: Notice
     ) -> list[ConsumedRecords]:
-        """Read the partitions with one request. `wait_ms` is None if others have records, and must not be delayed."""
+        """Read the partitions with one request, and return their records.
+
+        `wait_ms` is None if other partitions have a backlog. The request then neither waits nor is retried, so that it
+        does not delay them.
+        """
         request: ConsumeRequest = {
             "offsets": [{"partition_id": partition, "offset": self.positions[partition]} for partition in partitions],
             "max_poll_records": min(POLL_RECORDS, max_records or POLL_RECORDS),
@@ -206,7 +222,7 @@ class TopicConsumer:
         return pulled
 
     def _take(self, records: ConsumedRecords, next_offset: int) -> ConsumedRecords:
-        """Move the partition's position; returns those of the records that are new and within its range."""
+        """Advance the partition's position to `next_offset`, and return the new records that lie in the range."""
         partition, offsets = records.partition, records.offsets
         floor, end = max(self._floors[partition], self.positions[partition]), self._ends.get(partition)
         self.unreadable.pop(partition, None)
@@ -273,7 +289,10 @@ class TopicConsumer:
         return earliest
 
     def _record_offsets(self, partition: int, start: int, end: int) -> Iterator[int]:
-        """Leaves out what is damaged or deleted, which `pull` reports."""
+        """Yield the offsets of the readable records from `start` up to `end`.
+
+        Damaged or deleted records are skipped silently, because `pull` reports them later.
+        """
         while start < end:
             try:
                 page = self._client.api.fetch_records(
@@ -307,10 +326,11 @@ class TopicConsumer:
         self._drop_finished()
 
     def _skip_deleted(self, notice: Notice) -> None:
-        """Continue at the oldest offset if retention has deleted the next one.
+        """Handle an "out of range" answer by moving each invalid position to the nearest offset that exists.
 
-        An offset above the end gets some time to appear: a new leader may be behind the last one for a moment, and
-        reading from there would print records twice. After an unclean election it never appears.
+        A position that retention has deleted moves to the oldest offset. A position beyond the end first gets
+        AHEAD_PATIENCE_S to appear, because a new leader may be behind the previous leader for a moment, and reading
+        from its end would print records twice. After an unclean election the offset never appears.
         """
         moved = False
         for partition, offset in list(self.positions.items()):

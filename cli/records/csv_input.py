@@ -1,7 +1,8 @@
-"""`kraft produce --input csv`: a JSON object for each row, with the names of the header.
+"""`kraft produce --input csv`: converts each row to a JSON object whose field names come from the header.
 
-Only a piece of the file is in memory. Invariant: a cell stays the text that it is, unless a schema gives its column a
-type. Refuses a row whose cells do not match the header, because they may have moved into the wrong columns.
+Only a piece of the file is in memory at a time. Invariant: a cell keeps its exact text unless a schema gives its column
+a type. A row whose number of cells does not match the header is refused, because its cells may have moved into the
+wrong columns.
 """
 
 import csv
@@ -23,9 +24,9 @@ from cli.terminal.failure import Failure
 
 SAMPLE_LINES: Final = 100
 INDEX_NAME: Final = "column_1"
-"""The name of a first column that has none."""
+"""The field name for the first column if the header leaves it empty, as pandas does for its index."""
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*\s*')
-"""The line with which a file names its separator to Excel."""
+"""Matches a first line such as `sep=;`, with which a file declares its separator to Excel."""
 _NUMBER: Final = re.compile(r"-?\d[\d.,]*")
 _TOTAL: Final = re.compile(r"\s*(grand )?(totals?|sum|summe|gesamt):?\s*", re.IGNORECASE)
 
@@ -52,7 +53,7 @@ class _Lines:
         self._row_number, self._row_characters = 1, 0
 
     def fill(self) -> None:
-        """Wait for the next piece of the input."""
+        """Wait for the next piece of the input, and add its complete lines to `waiting`."""
         lines = io.StringIO(self._rest + self._source.read(), newline="").readlines()
         # A CR at the end of a piece may be the first half of a CRLF.
         self._rest = lines.pop() if lines and not lines[-1].endswith("\n") and not self._source.is_over else ""
@@ -61,7 +62,7 @@ class _Lines:
         self.waiting += lines
 
     def begin_row(self) -> int:
-        """Return the number of the next line."""
+        """Start a new row, whose length is counted from 0, and return the number of its first line."""
         self._row_number, self._row_characters = self.taken + 1, 0
         return self._row_number
 
@@ -83,7 +84,7 @@ class _Lines:
 
 
 class CsvReader:
-    """Reads one input. Records have the number of the line in which their row begins."""
+    """Converts one CSV input to records. Each record gets the number of the line in which its row begins."""
 
     def __init__(self, source: TextInput, options: CsvOptions, notice: Callable[[str], None]) -> None:
         self._source = source
@@ -122,7 +123,7 @@ class CsvReader:
             self._notice(f"line {last.number} looks like a row of totals, and becomes a record like the others")
 
     def _read_sample(self) -> list[str]:
-        """Skip the lines above the header, choose the separator, and return the first lines without taking them."""
+        """Skip the lines above the header, choose the separator, and return the next lines without consuming them."""
         lines, source, separator = self._lines, self._source, self._options.separator
         while lines.taken < self._options.skip_lines:
             lines.begin_row()
@@ -192,7 +193,10 @@ class CsvReader:
         return Line(row.number, key, msgspec.json.encode(fields))
 
     def _without_unnamed(self, row: Row, cells: dict[str, str | None]) -> dict[str, str | None]:
-        """Drop the empty columns that have no name, and name the first column if it has a value."""
+        """Return the cells without the columns that the header leaves unnamed.
+
+        A value in an unnamed first column is kept as INDEX_NAME. A value in any other unnamed column raises Failure.
+        """
         del cells[""]
         for index, name in enumerate(self._names):
             if name or not row.cells[index].strip(BLANKS):

@@ -1,7 +1,7 @@
-"""Finds the separator and the header of a CSV file in its first lines. Pure.
+"""Finds the separator and the header of a CSV file from its first lines. The module is pure.
 
-Refuses what it would have to guess: two separators that fit equally well, a title above the header, and a name that
-two columns have.
+It refuses a file about which it would have to guess: one that two separators fit equally well, that has a title above
+the header, or in which two columns have the same name.
 """
 
 import csv
@@ -13,7 +13,10 @@ from cli.terminal.failure import Failure
 
 SEPARATORS: Final = ",;\t|"
 BLANKS: Final = " \t\r\n\xa0\x1a"
-"""A cell that has nothing else is empty. Old Windows programs end a file with the last of them."""
+"""A cell that has only these characters is empty.
+
+The last one is Ctrl-Z, with which old Windows programs end a file.
+"""
 
 
 class Row(NamedTuple):
@@ -23,7 +26,7 @@ class Row(NamedTuple):
 
 
 def extent(cells: Sequence[str]) -> int:
-    """Return the number of cells without the empty ones at the end, with which spreadsheets fill up their rows."""
+    """Return the number of cells up to the last one that is not empty. Spreadsheets pad their rows with empty cells."""
     count = len(cells)
     while count and not cells[count - 1].strip(BLANKS):
         count -= 1
@@ -31,7 +34,10 @@ def extent(cells: Sequence[str]) -> int:
 
 
 def sample_rows(lines: Sequence[str], first_number: int, separator: str) -> list[Row]:
-    """Return the rows that are not empty. Wrong quotes are no error here, since the separator may be the wrong one."""
+    """Parse the lines with this separator, and return the rows that are not empty.
+
+    Misplaced quotes are not an error here, because the separator being tried may be the wrong one.
+    """
     reader = csv.reader(lines, delimiter=separator, skipinitialspace=True)
     rows, number = [], first_number
     for cells in reader:
@@ -56,7 +62,10 @@ def choose_separator(lines: Sequence[str]) -> str:
 
 
 def check_for_title(rows: Sequence[Row]) -> None:
-    """Raise Failure if the first row is not the header, which shows in later rows with values that it does not name."""
+    """Raise Failure if the first row looks like a title instead of the header.
+
+    The sign of a title is that later rows have values in columns that the first row does not name.
+    """
     first, *later = rows
     named = {index for index, cell in enumerate(first.cells) if cell.strip(BLANKS)}
     wider = [row for row in later if any(cell.strip(BLANKS) for cell in _unnamed(row.cells, named))]
@@ -66,7 +75,7 @@ def check_for_title(rows: Sequence[Row]) -> None:
     header = next(row for row in wider if extent(row.cells) >= usual_extent)
     below = sum(row.number > header.number for row in later)
     wider_below = sum(row.number > header.number for row in wider)
-    # A single row that is too wide is a fault of that row, and is named when its turn comes.
+    # A single row that is too wide does not point to a title. That row is reported when it is read.
     if wider_below * 2 > below or (len(named) == 1 and header is later[0]):
         raise Failure(
             f"line {first.number} does not name all columns of line {header.number}. If it is a title and line "
@@ -76,12 +85,12 @@ def check_for_title(rows: Sequence[Row]) -> None:
 
 
 def _unnamed(cells: Sequence[str], named: set[int]) -> list[str]:
-    """Return the cells that have no name, except the first: pandas and R write their index there."""
+    """Return the cells in columns outside `named`. Skip the first column, where pandas and R write an unnamed index."""
     return [cell for index, cell in enumerate(cells) if index and index not in named]
 
 
 def column_names(header: Row) -> list[str]:
-    """Return the name of each column up to the last named one; the empty text for a column without a name."""
+    """Return the column names up to the last named column, with "" for an unnamed one. Refuse duplicate names."""
     names = [cell.strip(BLANKS) for cell in header.cells[: extent(header.cells)]]
     for name, count in Counter(names).items():
         if name and count > 1:

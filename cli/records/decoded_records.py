@@ -21,7 +21,10 @@ _STORED_TYPES: Final = ("STRING", "BINARY")
 
 
 class DecodedRecords:
-    """Says once for each schema id why records of it are not decoded."""
+    """Parses records that a node has decoded with their schemas.
+
+    If the node could not decode a key or value, this prints the reason, once for each schema id.
+    """
 
     def __init__(self) -> None:
         self._reported: set[tuple[str, int | None]] = set()

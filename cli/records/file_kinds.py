@@ -1,4 +1,4 @@
-"""Recognises files that `kraft produce` was given in the wrong way, and names the command that writes them."""
+"""Recognises files that were passed to `kraft produce` in the wrong way, and suggests the right command for them."""
 
 import re
 import shlex
@@ -19,12 +19,15 @@ _BINARY_KINDS: Final = {
     b"\x28\xb5\x2f\xfd": ("compressed with zstd", "unpack it with zstdcat FILE | kraft produce TOPIC"),
     b"Obj\x01": ("an Avro file", "for its records, use fastavro FILE | kraft produce TOPIC --input json"),
 }
-"""By the bytes with which a file begins: what it is, and how its contents become records."""
+"""Maps the first bytes of a binary file to a description of the file, and to advice on how to produce its records."""
 _INPUTS: Final = {".csv": "csv", ".tsv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}
 
 
 def binary_advice(head: bytes) -> str | None:
-    """Return what to do with an input that begins with these bytes; None if it is of no known binary kind."""
+    """Return advice if `head`, the start of the input, belongs to a known kind of binary file.
+
+    Otherwise return None.
+    """
     for magic, (kind, way) in _BINARY_KINDS.items():
         if head.startswith(magic):
             return f"the input is {kind}, not text: {way}; kraft produce TOPIC -f FILE writes it as one record"

@@ -1,8 +1,9 @@
-"""A member of a group for `kraft consume -g`: reads its assigned partitions and commits printed records.
+"""A member of a group for `kraft consume -g`, which reads its assigned partitions and commits the printed records.
 
-It uses a consumer instance of the HTTP API, and creates a new one if the old one is gone or an answer was lost.
-Invariants: only printed records are committed; records that were printed but not committed are printed again by the
-next reader; the instance leaves its group however the command ends, if the cluster is reachable.
+It uses a consumer instance of the HTTP API, and creates a new instance if the old one is gone or an answer was lost.
+
+Invariants: only printed records are committed. Records that were printed but not committed are printed again by the
+next reader. However the command ends, the instance leaves its group if the cluster is reachable.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ if TYPE_CHECKING:
     from kraft_log.api_types import Error, InstanceOffset, NewInstance, PolledPartitions
 
 INSTANCE_TIMEOUT_MS: Final = 30_000
-"""After this time other members get the partitions of a consumer that was killed or whose output is blocked."""
+"""If the command is killed or its output blocks, other members get its partitions after this time."""
 ATTEMPT_S: Final = 5.0
-"""How late a node may answer a long poll."""
+"""How long the client waits beyond a long poll's own timeout before it gives up on the node."""
 LEAVE_TIMEOUT_S: Final = 5.0
 POLL_BYTES: Final = 2 << 20
 INSTANCE_GONE: Final = 40403
@@ -37,7 +38,7 @@ Notice = Callable[[str], None]
 
 
 class GroupConsumer:
-    """Joins the group at the start of a `with` block, and leaves it at the end."""
+    """A group member that joins its group at the start of a `with` block, and commits and leaves at the block's end."""
 
     def __init__(
         self,
@@ -50,7 +51,7 @@ class GroupConsumer:
         isolation: str = READ_COMMITTED,
         decoded: DecodedRecords | None = None,
     ) -> None:
-        """`reset`: where to start without a committed offset, `earliest` or `latest`."""
+        """Prepare the member. `reset` is `earliest` or `latest`: where to start without a committed offset."""
         self.skipped = SkippedRecords()
         self._decoded = decoded
         self._client = client
@@ -64,12 +65,14 @@ class GroupConsumer:
 
     def __enter__(self) -> Self:
         for topic in self._topics:
-            self._client.api.get_topic(topic)  # a member without topics would wait for ever
+            # Fail early for a topic that does not exist, because the member would wait for ever.
+            self._client.api.get_topic(topic)
         self._join()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._client.close()  # it may still get the answer to an interrupted request
+        # Use a new connection, because the old one may still receive the answer to an interrupted request.
+        self._client.close()
         self._client.timeout_s = min(self._client.timeout_s, LEAVE_TIMEOUT_S)
         with contextlib.suppress(Failure):
             if self._instance is not None:
@@ -78,12 +81,18 @@ class GroupConsumer:
                 self._client.api.delete_consumer_instance(self._group_id, self._instance)
 
     def pull(self, *, wait_ms: int, max_records: int | None) -> list[ConsumedRecords]:
-        """The next records; none after the timeout, or if the consumer has to join again."""
+        """Return the next records.
+
+        The list is empty after `wait_ms`, or if the consumer has to join the group again.
+        """
         if self._instance is None:
             self._join()
-        self._is_printed = False  # the new records are not, even if the answer is lost
+        # The poll advances the instance's positions even if its answer is lost, so forbid a commit until the new
+        # records are printed.
+        self._is_printed = False
         parse = parse_records if self._decoded is None else self._decoded.parse
-        # Without an instance, which a new coordinator may have lost already, the node answers that it is gone.
+        # There is no instance if a new coordinator has lost it during `_join`. The node then answers that the instance
+        # "-" is gone, which is handled below.
         call = CALLS.poll_consumer_instance(
             self._group_id,
             self._instance or "-",
@@ -112,7 +121,8 @@ class GroupConsumer:
         pulled = [parse(part["topic_name"], part["partition_id"], part["records"]) for part in parts]
         if not pulled:
             self.mark_printed()
-            with contextlib.suppress(Failure):  # the next reader starts here, not at a later end
+            # Commit even without records. Otherwise the next reader would start at a later end, and miss records.
+            with contextlib.suppress(Failure):
                 self.commit(retry=False)
         return pulled
 
@@ -121,8 +131,9 @@ class GroupConsumer:
         self._is_printed = True
 
     def commit(self, *, retry: bool = True) -> None:
-        """Commit the positions if all pulled records are printed; also of partitions without records, so that the group
-        knows where it started.
+        """Commit the instance's positions, unless some pulled records have not been printed yet.
+
+        Partitions without records are committed too, so that the group remembers where it started.
         """
         if not self._is_printed or self._instance is None:
             return
@@ -132,7 +143,8 @@ class GroupConsumer:
             if failure.error_code != INSTANCE_GONE:
                 raise
             self._discard_instance("the group's coordinator has changed, what was printed last may come again")
-        self._is_printed = False  # not before, so that an interrupted commit is repeated at the end
+        # Reset this only after the request, so that `__exit__` repeats a commit that was interrupted.
+        self._is_printed = False
 
     def _join(self) -> None:
         """Create an instance at any node, and subscribe it."""
@@ -150,8 +162,10 @@ class GroupConsumer:
             try:
                 created = api.create_consumer_instance(self._group_id, request)
             except RequestFailure as failure:
+                # If the name exists, an attempt whose answer was lost has created it. Try a new name then, and let
+                # that instance expire.
                 if failure.error_code != INSTANCE_EXISTS:
-                    raise  # otherwise an earlier attempt created it; it will expire
+                    raise
         self._instance = created["instance_id"]
         try:
             api.subscribe_consumer_instance(self._group_id, self._instance, {"topics": self._topics})

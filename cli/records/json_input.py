@@ -1,7 +1,8 @@
-"""`kraft produce --input json`: a record for each element of an array, or for each value of a series such as lines.
+"""`kraft produce --input json`: makes a record of each element of an array, or of each value in a series of values.
 
-Only one element at a time is in memory. Invariant: a record is the element's own text without the blanks between its
-tokens, so numbers keep their digits. Refuses what is not JSON, NaN included, and names the line.
+JSON lines are such a series. Only one element at a time is in memory. Invariant: a record is the element's own text
+without the blanks between its tokens, so numbers keep their digits. Input that is not JSON, including NaN, is refused
+with its line number.
 """
 
 import json
@@ -18,10 +19,14 @@ from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 
 _BLANKS: Final = re.compile("[ \t\r\n\ufeff\x1e\x1a]*")
-"""Also the byte-order marks of joined files, the separator of JSON sequences (RFC 7464) and the end mark of DOS."""
+"""Matches what is skipped between values.
+
+Besides whitespace, that is the byte-order marks of concatenated files, the separator of JSON sequences (RFC 7464) and
+the end-of-file mark of DOS.
+"""
 _TOKEN_REST: Final = re.compile(r"[^\s,\]]*")
 _CUT_TOKEN: Final = re.compile(r"[^\r\n]{0,12}\Z")
-"""What can be left of a number, a word or an escape where a piece of the input ends."""
+"""Matches a short rest at the end of the text, which may be a number, word or escape that is not complete yet."""
 _decode_fields: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
@@ -34,7 +39,10 @@ _find_value: Final = json.JSONDecoder(parse_int=len, parse_float=len, parse_cons
 
 
 class JsonReader:
-    """Reads one input. A key that is a string loses its quotes, unless `key_is_json`, which a schema needs."""
+    """Converts one JSON input to records, taking each key from the field `key_field` if that is given.
+
+    A key that is a JSON string loses its quotes. With `key_is_json` it keeps them, because a key schema needs JSON.
+    """
 
     def __init__(
         self, source: TextInput, *, key_field: str | None, key_is_json: bool, notice: Callable[[str], None]
@@ -81,7 +89,7 @@ class JsonReader:
         self._position += 1
 
     def _peek(self) -> Generator[None, None, str]:
-        """Skip blanks and return the next character; the empty text at the end of the input."""
+        """Skip blanks and return the next character without consuming it, or "" at the end of the input."""
         while True:
             self._position = _end_of(_BLANKS, self._text, self._position)
             if self._position < len(self._text) or self._source.is_over:
@@ -155,7 +163,7 @@ class JsonReader:
         return msgspec.json.decode(key, type=str).encode() if key[:1] == b'"' and not self._key_is_json else key
 
     def _advise_on_wrapper(self, value: bytes) -> None:
-        """Many APIs answer with one object that has the records in a list."""
+        """Print a hint if the only value is an object with a list of objects, as many APIs wrap their records."""
         if value.startswith(b"{"):
             lists = [name for name, field in _decode_fields(value).items() if bytes(field).startswith(b"[{")]
             if lists:

@@ -1,4 +1,7 @@
-"""The records that `kraft produce` writes, as columns, so that a run of lines needs no step for each line. Pure."""
+"""The records that `kraft produce` writes, held in columns so that many lines need no Python loop.
+
+The module is pure.
+"""
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
@@ -19,29 +22,33 @@ class Line(NamedTuple):
     value: bytes | None
     headers: tuple[tuple[str, bytes | None], ...] = ()
     timestamp_ms: int | None = None
-    """None: the time at which it is sent."""
+    """The record's timestamp, or None to use the time at which the record is sent."""
     partition: int | None = None
-    """None: chosen by its key."""
+    """The partition that the input names for the record, or None to choose it from the key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """Records in the order of the input. Plain ones have a value, either all a key or none, and no other field."""
+    """A sequence of records that are written together, in the order of the input.
+
+    `numbers` are their line numbers. Plain records are held in the columns `keys` and `values`. Records are plain if
+    each has a value, either all or none have a key, and none has any other field.
+    """
 
     numbers: Sequence[int]
     keys: Sequence[bytes] | None = None
     values: Sequence[bytes] = ()
     others: Sequence[Line] | None = None
-    """All records, in place of `keys` and `values`, if they are not plain."""
+    """All records of the run if they are not plain, and None if they are in `keys` and `values`."""
 
     @classmethod
     def of(cls, lines: Sequence[Line]) -> "Run":
-        """A run of any records."""
+        """Return a run that holds these records in `others`, so they need not be plain."""
         return cls([line.number for line in lines], others=lines)
 
     @classmethod
     def join(cls, runs: Sequence["Run"]) -> "Run":
-        """One run with the records of several, which have the same format."""
+        """Return one run with the records of all `runs`. Plain runs must agree in whether they have keys."""
         if len(runs) == 1:
             return runs[0]
         if any(run.others is not None for run in runs):
@@ -65,7 +72,7 @@ class Run:
         return self._narrow(lambda column: column[part])
 
     def select(self, indexes: Sequence[int]) -> "Run":
-        """The records at these positions."""
+        """Return a run with only the records at these indexes."""
         return self._narrow(lambda column: list(map(column.__getitem__, indexes)))
 
     def _narrow(self, pick: Callable[[Sequence[Any]], Sequence[Any]]) -> "Run":
@@ -74,7 +81,7 @@ class Run:
         return Run(pick(self.numbers), self.keys and pick(self.keys), pick(self.values))
 
     def sizes(self) -> Iterator[int]:
-        """The bytes of key and value of each record."""
+        """Return the size of each record in bytes, counting its key and its value."""
         if self.others is not None:
             return (len(line.value or b"") + len(line.key or b"") for line in self.others)
         sizes = map(len, self.values)
@@ -83,7 +90,7 @@ class Run:
 
 @dataclass(slots=True)
 class RunCutter:
-    """Collects records, and cuts them into runs that end with the record that reaches RUN_BYTES or RUN_RECORDS."""
+    """Collects records and cuts them into runs. A run ends with the record that reaches RUN_BYTES or RUN_RECORDS."""
 
     _parts: list[Run] = field(default_factory=list)
     _records: int = 0
@@ -94,7 +101,10 @@ class RunCutter:
         return not self._records
 
     def add(self, added: Run) -> Iterator[Run]:
-        """Yield the runs that these records complete, and keep the rest."""
+        """Add records, and yield each run that becomes full.
+
+        The remaining records wait for the next `add` or `take`.
+        """
         while added:
             part = added[: RUN_RECORDS - self._records]
             size_bytes = sum(part.sizes())
@@ -102,7 +112,8 @@ class RunCutter:
                 part = part[: bisect_left(list(accumulate(part.sizes())), RUN_BYTES - self._bytes) + 1]
             self._parts.append(part)
             self._records += len(part)
-            self._bytes += size_bytes  # too many only if the run ends here
+            # This counts too much if `part` was shortened, but then the run ends below and the count is reset.
+            self._bytes += size_bytes
             added = added[len(part) :]
             if self._bytes >= RUN_BYTES or self._records >= RUN_RECORDS:
                 yield self.take()

@@ -1,7 +1,7 @@
-"""Reads records from a file descriptor, in runs: a run ends when it fills a batch or when the writer pauses.
+"""Reads delimited records from a file descriptor, in runs. A run ends when it fills a batch or when the input pauses.
 
-Invariant: without an encoding a record is exactly the bytes between two delimiters; the last one needs no delimiter.
-Messages number the records from 1.
+Invariant: without `--encoding`, a record is exactly the bytes between two delimiters. The last record needs no
+delimiter after it. Messages number the records from 1.
 """
 
 import os
@@ -24,13 +24,16 @@ NEWLINE: Final = b"\n"
 
 
 class Parser(Protocol):
-    """Converts a text of the input to a record."""
+    """Converts one piece of the input, usually a line, to a record."""
 
     def parse(self, number: int, text: bytes) -> Line | None:
-        """The record, or None for an empty text; raises Failure that names the line."""
+        """Return the record for `text`, or None if the text holds none.
+
+        Raise Failure, naming the line, if it is invalid.
+        """
 
     def advice(self, first: bytes, delimiter: bytes, encoding: str | None) -> str | None:
-        """A hint at an option that the first text seems to need."""
+        """Return a hint at an option that the input seems to need, judging by its first text, or else None."""
 
 
 class LineFormat(NamedTuple):
@@ -40,10 +43,13 @@ class LineFormat(NamedTuple):
     key_separator: bytes | None = None
     null_marker: bytes | None = None
     skips_blank_lines: bool = False
-    """Also without a key separator. The values are then JSON, which is never blank."""
+    """Whether to skip blank lines even without a key separator. `--schema` sets it, because JSON is never blank."""
 
     def parse(self, number: int, text: bytes) -> Line | None:
-        """The record of one line. Without the key separator a blank line has none, and another raises Failure."""
+        """Return the record of one line, or None for a blank line that is skipped.
+
+        If a key separator is set, a line without it is skipped if it is blank, and otherwise raises Failure.
+        """
         key, value = self.key, text
         if self.key_separator is not None:
             key, found, value = text.partition(self.key_separator)
@@ -59,7 +65,10 @@ class LineFormat(NamedTuple):
         return Line(number, key, value)
 
     def parse_plain(self, first_number: int, texts: list[bytes]) -> Run | None:
-        """What `parse` returns for each line, all at once; None if a line has a null or is no record."""
+        """Parse many lines at once into a plain run, which is faster than calling `parse` for each line.
+
+        Return None if any line needs `parse`, because it has the null marker, lacks the separator or must be skipped.
+        """
         if self.skips_blank_lines and not all(map(bytes.strip, texts)):
             return None
         keys, values = None if self.key is None else [self.key] * len(texts), texts
@@ -73,7 +82,7 @@ class LineFormat(NamedTuple):
         return Run(range(first_number, first_number + len(texts)), keys, values)
 
     def advice(self, first: bytes, delimiter: bytes, encoding: str | None) -> str | None:
-        """A hint at an option that the first line seems to need."""
+        """Return a hint at an option that the input seems to need, judging by its first line, or else None."""
         if PRINTED_RECORD.match(first):
             return "the lines are records of kraft consume, kcat or a stream: --input ndjson converts them back"
         if first.strip() == b"[":
@@ -91,7 +100,7 @@ class Splitter:
         self._last = b""  # the end of the rest, which may begin a delimiter
 
     def feed(self, piece: bytes) -> list[bytes]:
-        """Add a piece; returns the texts that it completes."""
+        """Add a piece of the stream, and return the delimited texts that are complete with it."""
         seen = self._last + piece
         self._rest.append(piece)
         texts: list[bytes] = []
@@ -133,7 +142,7 @@ class Input:
 
     @property
     def fault(self) -> str | None:
-        """Why the next text can't be read, or None."""
+        """The reason why the next text can't be read, phrased to follow "line N". None if there is no fault."""
         if self._converter is not None and self._converter.is_broken:
             return f"is not text in {self._converter.encoding}: name the encoding that it has"
         if self._splitter.rest_bytes > LINE_BYTES_MAX:
@@ -149,9 +158,10 @@ def runs(
     encoding: str | None = None,
     notice: Callable[[str], None] = lambda _: None,
 ) -> Iterator[Run]:
-    """Yield the input's records in order, in runs.
+    """Yield the records of the input in order, grouped into runs.
 
-    `encoding` is converted to UTF-8. `notice` gets a hint if the input seems to need another option.
+    If `encoding` is given, the input is converted from it to UTF-8. `notice` is called with a hint if the input seems
+    to need another option.
     """
     source = Input(descriptor, delimiter, encoding)
     cutter, count = RunCutter(), 0
@@ -171,7 +181,7 @@ def runs(
 
 
 def _parse(parser: Parser, first_number: int, texts: list[bytes]) -> Iterator[Run]:
-    """Yield the records of the texts; before a Failure, those of the earlier texts."""
+    """Yield the records of the texts. If a text is invalid, yield the records before it and then raise its Failure."""
     if isinstance(parser, LineFormat) and (plain := parser.parse_plain(first_number, texts)) is not None:
         yield plain
         return

@@ -25,7 +25,7 @@ def dump_batches(
     limit: int | None,
     with_records: bool,
 ) -> None:
-    """Print the batches, and the position and size of bytes that are no intact batch."""
+    """Print the batches. For a stretch of bytes that is not an intact batch, print its position and size."""
     if not invocation.is_machine_readable:
         _dump_text(batches, from_offset, limit, with_records=with_records)
         return
@@ -59,7 +59,7 @@ def _state(found: InspectedBatch) -> FolderState:
 
 
 def _batch_facts(found: InspectedBatch, batch: RecordBatch) -> dict[str, Any]:
-    """The fields of kafka-dump-log, in its order."""
+    """Return the batch's fields with the names and in the order of `kafka-dump-log`."""
     return {
         "baseOffset": batch.base_offset,
         "lastOffset": batch.last_offset,
@@ -87,7 +87,7 @@ def _label_text(facts: dict[str, Any]) -> str:
 
 
 def _records(batch: RecordBatch, from_offset: int) -> Iterator[Record | str]:
-    """The batch's records, then an error text if the rest can't be read."""
+    """Yield the batch's records from `from_offset` on. If they can't be read, yield an error text instead."""
     try:
         yield from (record for record in batch.records() if record.offset >= from_offset)
     except RefusedError as refused:
@@ -95,7 +95,10 @@ def _records(batch: RecordBatch, from_offset: int) -> Iterator[Record | str]:
 
 
 def _marker_facts(batch: RecordBatch) -> dict[str, Any]:
-    """What a marker says; empty for other batches, and for a malformed one, whose bytes are printed instead."""
+    """Return the outcome and coordinator epoch of a transaction marker, or {} for any other batch.
+
+    A malformed marker also gives {}, so that its raw bytes are printed.
+    """
     try:
         marker = read_marker(batch)
     except RefusedError:

@@ -1,7 +1,7 @@
-"""Reads the records of partition folders as a reader of committed records gets them, for `kraft log export`.
+"""Reads the committed records of partition folders on disk, for `kraft log export`.
 
 Invariants: markers and aborted records are never printed, and a record that several folders have at the same offset is
-printed once. Whatever else is left out is reported. Memory grows only with the number of aborted transactions.
+printed once. Everything else that is left out is reported. Memory grows only with the number of aborted transactions.
 """
 
 from bisect import bisect_right
@@ -27,7 +27,7 @@ class TransactionEnd(Enum):
     COMMITTED = auto()
     ABORTED = auto()
     OPEN = auto()
-    """The folder has no marker for the transaction, which may have ended in either way."""
+    """The folder has no marker for the transaction, so it may have been committed or aborted."""
 
 
 class Folder:
@@ -38,10 +38,11 @@ class Folder:
         self.damage: list[str] = []
         self.end_offset = 0
         self._uncommitted: dict[int, list[tuple[int, int, TransactionEnd]]] = defaultdict(list)
-        """By producer id, ascending: the first offset, the end and the outcome."""
+        """The aborted and open transactions of each producer id, in order, as (first offset, end offset, outcome)."""
         self._scan()
 
     def _scan(self) -> None:
+        """Read the whole folder once to find its end, its damage and its transactions that were not committed."""
         first_offsets: dict[int, int] = {}
         is_torn = False
 
@@ -55,7 +56,8 @@ class Folder:
                 place = f"{display_path(Path(found.path))} at byte {found.position:,}"
                 is_torn = self.end_offset >= self.log.recovery_point >= 0
                 self.damage.append(f"{place}: {found.size_bytes:,} bytes are no intact batch: {found.reason}")
-                leave_open(self.end_offset)  # their markers may have been there
+                # The markers of the open transactions may have been in the damaged bytes.
+                leave_open(self.end_offset)
                 continue
             self.end_offset, is_torn = batch.next_offset, False
             if batch.is_transactional and not batch.is_control:
@@ -69,7 +71,11 @@ class Folder:
             self.damage.pop()
 
     def records(self, from_offset: int) -> Iterator[tuple[ConsumedRecord, TransactionEnd]]:
-        """Yield the records from this offset on, without markers and without those before the log's start."""
+        """Yield each record from `from_offset` on with the outcome of its transaction.
+
+        Markers and records before the log start offset are left out. A record outside a transaction counts as
+        committed.
+        """
         log, from_offset = self.log, max(from_offset, self.log.log_start_offset)
         for found in iterate_folder(PosixStorage(), log.folder, from_offset=from_offset) if log.segments else ():
             if (batch := found.batch) is None or batch.is_control or batch.base_offset >= self.end_offset:
@@ -100,7 +106,7 @@ def _outcome_of_marker(batch: RecordBatch) -> TransactionEnd | None:
 
 
 class Cursor:
-    """Looks up records in another folder, in the order of their offsets."""
+    """Walks through another folder of the same partition, to find the records that both folders have."""
 
     def __init__(self, folder: Folder, from_offset: int, *, is_earlier: bool) -> None:
         self._records = folder.records(from_offset)
@@ -108,7 +114,11 @@ class Cursor:
         self._is_earlier = is_earlier
 
     def covers(self, record: ConsumedRecord, outcome: TransactionEnd) -> bool:
-        """Whether that folder decides about the record: it alone knows the outcome, or it is the earlier one."""
+        """Return whether the other folder has the same record and is responsible for it, so that the caller skips it.
+
+        If only one of the two folders knows how the record's transaction ended, that folder is responsible. Otherwise
+        the folder that comes first in the export is. Call this method in ascending order of offsets.
+        """
         while self._next is not None and self._next[0].offset < record.offset:
             self._next = next(self._records, None)
         if self._next is None or self._next[0] != record:
@@ -118,7 +128,7 @@ class Cursor:
 
 
 class Export:
-    """One run over folders; `damage` has what could not be read."""
+    """One run of `kraft log export` over several folders. `damage` collects the places that could not be read."""
 
     def __init__(self, *, from_offset: int, with_open: bool, notice: Callable[[str], None]) -> None:
         self.damage: list[str] = []
@@ -127,7 +137,10 @@ class Export:
         self._notice = notice
 
     def records(self, logs: Sequence[InspectedLog]) -> Iterator[ConsumedRecord]:
-        """Yield the records by partition, and then folder by folder, the one with the lowest first offset first."""
+        """Yield the records partition by partition.
+
+        A partition's folders are read in the order of their start offsets.
+        """
         partitions = defaultdict(list)
         for log in sorted(logs, key=lambda log: (log.partition, log.log_start_offset, Path(log.directory).name)):
             partitions[log.partition, log.topic_id].append(log)

@@ -1,9 +1,11 @@
-"""Writes records to a topic in record batches, and keeps track of which ones were acknowledged.
+"""Writes records to a topic in record batches, and keeps track of which records were acknowledged.
 
 It builds the batches itself, as a Kafka client does, so that it controls keys, partitions and compression. With
-acks=all batches have a producer id, by which the cluster detects duplicates (S13), so they are sent again until an
-answer comes. Invariant (S15): a batch without producer id that may have reached a leader is never sent again; the
-caller gets an exception.
+acks=all, batches have a producer id, by which the cluster detects duplicates (S13). Such batches are sent again until
+an answer comes.
+
+Invariant (S15): a batch without a producer id is never sent again if it may have reached a leader. The caller gets an
+exception instead.
 """
 
 from __future__ import annotations
@@ -46,10 +48,10 @@ _SEQUENCES: Final = 2**31
 
 @dataclass(slots=True)
 class ProducerIdentity:
-    """An idempotent producer's id and the next sequence number of each partition, which expose duplicates (KIP-98).
+    """An idempotent producer's id and next sequence numbers, by which the cluster detects duplicate batches (KIP-98).
 
-    Invariant (S13): a sequence number always belongs to the same record; it advances only when its batch is
-    acknowledged.
+    Invariant (S13): a sequence number always belongs to the same record. A partition's number advances only when its
+    batch is acknowledged.
     """
 
     producer_id: int
@@ -57,7 +59,7 @@ class ProducerIdentity:
     _next: dict[int, int] = field(default_factory=dict)
 
     def stamp(self, partition: int) -> dict[str, int]:
-        """The arguments of `build_batch` for the partition's next batch."""
+        """Return the producer id, epoch and sequence of the partition's next batch, as arguments for `build_batch`."""
         return {
             "producer_id": self.producer_id,
             "producer_epoch": self.producer_epoch,
@@ -78,11 +80,11 @@ class ProduceOptions:
     acks: Acks = "all"
     compression: Compression = Compression.NONE
     headers: tuple[tuple[str, bytes | None], ...] = ()
-    """Added to every record, after its own."""
+    """The headers that are added to every record, after the record's own headers."""
     by_key: bool = False
-    """Ignore the partitions in the input."""
+    """Whether to choose partitions by key even if the input names a partition for a record."""
     noun: str = "line"
-    """The word for a record of the input in messages."""
+    """What messages call one record of the input, such as "line", "element" or "file"."""
 
 
 @dataclass(slots=True)
@@ -96,14 +98,14 @@ class PartitionReceipt:
 
 @dataclass(slots=True)
 class Receipts:
-    """The acknowledged records. `first_missing` is the number of the line from which to resume."""
+    """Counts of the acknowledged records. `first_missing` is the number of the first line that was not acknowledged."""
 
     partitions: dict[int, PartitionReceipt] = field(default_factory=dict)
     records: int = 0
     bytes: int = 0
     first_missing: int = 1
     after_missing: int = 0
-    """Records of later lines that were acknowledged."""
+    """How many records after line `first_missing` were acknowledged. Resuming at that line writes them again."""
 
     def add(self, partition: int, lines: Run, answer: RecordBatchResponse | None) -> None:
         """Count an acknowledged batch; `answer` is None if its offsets are unknown."""
@@ -118,7 +120,7 @@ class Receipts:
 
 
 class Producer:
-    """One run of `kraft produce`."""
+    """Writes the records of one `kraft produce` command to its topic, and counts them in `receipts`."""
 
     def __init__(self, client: HttpClient, options: ProduceOptions) -> None:
         self.receipts = Receipts()
@@ -133,7 +135,7 @@ class Producer:
         self._identity = self._get_identity()
 
     def _choose(self, listed: Sequence[PartitionData]) -> list[int]:
-        """The partitions for records without a key: the requested one, or all that have a leader."""
+        """Return the partitions for records without a key: the partition of `-p`, or else all that have a leader."""
         requested = self._options.partition
         if requested is None:
             led = [entry["partition_id"] for entry in listed if entry["leader_id"] is not None]
@@ -159,7 +161,7 @@ class Producer:
             self._note_missing(run)
 
     def _place(self, run: Run) -> dict[int | None, Run]:
-        """Divide the run by partition; under None are the records that may go to any of `_partitions`."""
+        """Divide the run by partition. The key None has the records that may go to any partition in `_partitions`."""
         partitions: Sequence[int | None]
         if self._options.partition is not None:
             return {None: run}
@@ -180,7 +182,7 @@ class Producer:
         return None if line.key is None else partition_for_key(line.key, self._partitions_count)
 
     def _note_missing(self, run: Run) -> None:
-        """Set the line from which to resume after this run."""
+        """Record in `receipts` from which line to resume, after this run was written completely or in part."""
         receipts = self.receipts
         if sum(map(len, self._acknowledged)) == len(run):
             receipts.first_missing, receipts.after_missing = run.numbers[-1] + 1, 0
@@ -200,13 +202,17 @@ class Producer:
         )
 
     def _write_unkeyed(self, lines: Run) -> None:
-        """Write a batch to the next partition that has a leader."""
+        """Write the records as one batch to the next partition in turn.
+
+        If that partition refuses them as unavailable, drop it from the rotation and try the next partition.
+        """
         while True:
             self._turn = (self._turn + 1) % len(self._partitions)
             try:
                 return self._send(self._partitions[self._turn], lines, wait_for_leader=len(self._partitions) == 1)
             except RequestFailure as failure:
-                if failure.status == ABOVE_QUOTA:  # on all partitions, so this one is as good
+                # A quota applies to all partitions, so changing the partition would not help. Wait and retry here.
+                if failure.status == ABOVE_QUOTA:
                     return self._send(self._partitions[self._turn], lines)
                 if failure.status != UNAVAILABLE or failure.outcome_is_unknown or len(self._partitions) == 1:
                     raise
@@ -214,6 +220,7 @@ class Producer:
                 self._turn -= 1
 
     def _send(self, partition: int, lines: Run, *, wait_for_leader: bool = True) -> None:
+        """Write the records to the partition and count them. If the batch is too large, send it as two halves."""
         try:
             answer = self._post(partition, lines, wait_for_leader=wait_for_leader)
         except RequestFailure as failure:
@@ -240,6 +247,7 @@ class Producer:
         options, identity = self._options, self._identity
         batch = self._build_batch(partition, lines)
         attempt_s = min(ATTEMPT_S, self._client.timeout_s / 2)
+        # The node gets 90 % of the attempt's time, so that its answer arrives before the client gives up.
         timeout_ms = None if identity is None else max(1, int(attempt_s * 900))
         call = CALLS.produce_record_to_partition(options.topic, partition, {}, acks=options.acks, timeout=timeout_ms)
         of_batch = cast("Call[RecordBatchResponse]", call._replace(body=batch, content_type=RECORD_BATCH))
@@ -252,7 +260,8 @@ class Producer:
                 return None
             if failure.error_code != UNKNOWN_PRODUCER or failure.outcome_is_unknown:
                 raise
-            # idle for longer than producer.id.expiration.ms: the batch was not written, and needs a new id
+            # The producer was idle for longer than producer.id.expiration.ms. The batch was not written, so it is safe
+            # to send it again with a new producer id.
             self._identity = self._get_identity()
             return self._post(partition, lines, wait_for_leader=wait_for_leader)
 
@@ -270,7 +279,7 @@ class Producer:
         return build_batch(records, **fields)
 
     def _get_identity(self) -> ProducerIdentity | None:
-        """Get a producer id; None if acks is not all, or if the node does not support them."""
+        """Request a producer id. Return None if acks is not `all`, or if the node does not support producer ids."""
         if self._options.acks not in ("all", "-1"):
             return None
         try:

@@ -1,6 +1,7 @@
-"""Converts lines of JSON to records: those of `kraft consume --format ndjson`, of `kcat -J` and of `records:stream`.
+"""Converts lines of JSON back to records, as `kraft consume --format ndjson`, `kcat -J` or `records:stream` print them.
 
-Invariants: a record that one of them printed comes back byte for byte. A key or value that is JSON keeps its spelling.
+Invariants: a record that any of these has printed comes back byte for byte. A key or value that is JSON keeps its
+spelling.
 """
 
 import base64
@@ -24,19 +25,22 @@ _TYPES: Final = ("STRING", "JSON", "BINARY")
 _MEMBER: Final = re.compile(r'\s*[{,]\s*(?P<name>"(?:[^"\\]|\\.)*")\s*:\s*')
 _LEAVE_OUT: Final = "to write each line as a value, leave out --input ndjson"
 _TIMESTAMP_MS_MAX: Final = 1 << 61
-"""Before and after 1970; the difference of two such times still fits into a record batch."""
+"""How far a timestamp may lie before or after 1970, so that the difference of any two fits into a record batch."""
 
 
 class DocumentFormat:
-    """Converts documents to records; only the value is required. `notice` gets what a stream says that it lacks."""
+    """The `Parser` of `--input ndjson`, which converts a JSON document to a record. Only the value is required.
+
+    If the input comes from a stream that reports missing records, `notice` is called with that report.
+    """
 
     def __init__(self, notice: Callable[[str], None] = lambda _: None) -> None:
         self._notice = notice
         self._event: str | None = None
-        """Of Server-Sent Events: what the next line of data is about, if not a record."""
+        """The name of the Server-Sent Event that the next `data:` line belongs to. None if that line is a record."""
 
     def parse(self, number: int, text: bytes) -> Line | None:
-        """The record of one line, or None if it has none; raises Failure for an invalid document."""
+        """Return the record of one line, or None if the line has none. Raise Failure for an invalid document."""
         try:
             errors = "surrogateescape" if _KCAT_LINE.match(text) else "strict"  # kcat prints any bytes as they are
             return self._parse(number, text.decode(errors=errors).removeprefix(BYTE_ORDER_MARK).strip(), errors)
@@ -54,7 +58,7 @@ class DocumentFormat:
             raise Failure(f"line {number}: {error}") from None
 
     def advice(self, first: bytes, delimiter: bytes, encoding: str | None) -> str | None:  # noqa: ARG002 - a Parser's
-        """None: JSON needs no further options."""
+        """Return None, because JSON documents never need a hint at another option."""
         return None
 
     def _parse(self, number: int, text: str, errors: str) -> Line | None:
@@ -97,7 +101,7 @@ _decoder: Final = json.JSONDecoder(object_pairs_hook=unique_fields)
 
 
 def _is_notice(document: dict[str, Any]) -> bool:
-    """Whether it is a line of a stream beside the records; its id is a list of offsets."""
+    """Return whether the document is a status line of a stream, and not a record. Such a line has offsets as its id."""
     offsets = document.get("id")
     return document.get("event") in _NOTICES and isinstance(offsets, str) and not offsets.strip("0123456789,-")
 
@@ -114,7 +118,7 @@ def _check_fields(document: dict[str, Any], known: Collection[str]) -> None:
 
 
 def _member_text(text: str, name: str) -> str:
-    """A member of a JSON object as it is written, so that `1.50` stays `1.50`."""
+    """Return the original text of the member `name` in the JSON object `text`, so that `1.50` stays `1.50`."""
     end = 0
     while member := _MEMBER.match(text, end):
         _, end = _decoder.raw_decode(text, member.end())
@@ -124,7 +128,10 @@ def _member_text(text: str, name: str) -> str:
 
 
 def _own_content(name: str, content: Any, document_text: str | None) -> bytes | None:
-    """The inverse of `json_value`; other JSON is taken from the document's text."""
+    """Return the bytes of a key, value or header value in a document of `kraft consume`. This reverses `json_value`.
+
+    Any other JSON is copied from `document_text` with its spelling. If `document_text` is None, such JSON is an error.
+    """
     if content is None or isinstance(content, str):
         return _encode(name, content)
     if isinstance(content, dict) and content.keys() == {"base64"}:
@@ -204,7 +211,7 @@ def _from_base64(name: str, text: Any) -> bytes | None:
 
 
 def _place(document: dict[str, Any], timestamp: str, partition: str) -> tuple[int | None, int | None]:
-    """The timestamp and the partition, from the fields with these names."""
+    """Return the record's timestamp and partition, read from the document's fields with these names, and check them."""
     limits = {timestamp: (-_TIMESTAMP_MS_MAX, _TIMESTAMP_MS_MAX), partition: (0, 2**31 - 1)}
     for name, (minimum, maximum) in limits.items():
         if (value := document.get(name)) is not None and not (type(value) is int and minimum <= value <= maximum):

@@ -1,8 +1,8 @@
-"""The formats of `kraft consume`: `-f` templates, JSON documents and plain values.
+"""The output formats of `kraft consume`: `-f` templates, JSON documents and plain values.
 
-They take many records at once, column by column, so that the loops run in C. Templates print values as bytes, without
-decoding them. Invariant: `record_documents.py` converts a document of `json_document` back to the same record, byte for
-byte.
+The formatters take many records at once, column by column, so that their loops run in C. Templates print values as
+bytes, without decoding them. Invariant: `record_documents.py` converts a document of `json_document` back to the same
+record, byte for byte.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ Headers = Sequence[tuple[str, bytes | None]]
 
 
 class JsonBytes(bytes):
-    """A key or value that a node has decoded: a JSON document has it as JSON, not as text."""
+    """Marks a key or value as JSON text, as when a node has decoded it. JSON output embeds it instead of quoting it."""
 
 
 class ConsumedRecord(NamedTuple):
@@ -92,9 +92,10 @@ _TOKEN: Final = re.compile(r"%(?P<field>.?)|\\x(?P<hex>[0-9a-fA-F]{2})|\\(?P<esc
 
 
 def template(text: str, *, is_for_terminal: bool = False) -> Formatter:
-    r"""Compile a `-f` template; raises ValueError that names what is wrong with it.
+    r"""Compile a `-f` template to a formatter. Raise ValueError, naming the mistake, if the template is invalid.
 
-    `is_for_terminal`: what records hold gets escapes such as `\x1b`, so that it does not command the terminal.
+    With `is_for_terminal`, control characters in records become escapes such as `\x1b`, so that the terminal does not
+    obey them.
     """
     pieces: list[bytes | _Field] = []
     position = 0
@@ -151,7 +152,7 @@ def _headers_text(headers: Headers) -> bytes:
 
 
 def json_document(record: ConsumedRecord) -> bytes:
-    """One JSON document on one line: text as text, other bytes as `{"base64": ...}`."""
+    """Return the record as one line of JSON. Keys and values that are not UTF-8 become `{"base64": ...}`."""
     document = {
         "topic_name": record.topic,
         "partition_id": record.partition,
@@ -165,7 +166,7 @@ def json_document(record: ConsumedRecord) -> bytes:
 
 
 def json_documents(records: ConsumedRecords, separator: str) -> bytes:
-    """The `json_document` of each record, with the separator between them."""
+    """Return what `json_document` gives for each record, joined by the separator. This is faster for many records."""
     place = json_text({"topic_name": records.topic, "partition_id": records.partition}).removesuffix("}")
     form = place.replace("%", "%%") + ', "offset": %d, "timestamp": %d, "key": %s, "value": %s, "headers": %s}'
     headers = map(json_text, map(json_headers, records.headers)) if any(records.headers) else repeat("[]")
@@ -186,12 +187,12 @@ def _json_texts(contents: Contents) -> list[str]:
 
 
 def json_headers(headers: Headers) -> list[dict[str, Any]]:
-    """The headers as a `json_document` has them."""
+    """Return the headers as a list of `{"name": ..., "value": ...}`, ready to be encoded as JSON."""
     return [{"name": name, "value": json_value(value)} for name, value in headers]
 
 
 def json_value(content: bytes | None) -> Any:
-    """Text as text, other bytes as `{"base64": ...}`."""
+    """Return a key or value for JSON output: a string if it is UTF-8, else `{"base64": ...}`. None stays None."""
     if content is None:
         return None
     try:

@@ -1,4 +1,7 @@
-"""Has a node encode the JSON that `kraft produce --schema` reads. The first answer fixes the schema for the rest."""
+"""Has a node encode the JSON that `kraft produce --schema` reads.
+
+The node's first answer names a schema id, and all later requests use that id, so the schema can't change midway.
+"""
 
 from __future__ import annotations
 
@@ -19,16 +22,17 @@ if TYPE_CHECKING:
 
 
 class SchemaEncoder:
-    """Of the keys or of the values."""
+    """Encodes either the keys or the values of records with a schema. `part` is "key" or "value"."""
 
     def __init__(self, client: HttpClient, topic: str, *, part: str, subject: str, noun: str) -> None:
-        """An empty `subject` is that of the topic."""
+        """Look up the latest schema of `subject`. An empty `subject` means `TOPIC-key` or `TOPIC-value`."""
         self._client = client
         self._topic = topic
         self._part = part
         self._noun = noun
         self._choice: EncodeRequest = {"documents": [], "subject": subject or f"{topic}-{part}"}
-        self._encode([])  # a missing subject shows before the first line is typed
+        # This fixes the schema id, and reports a missing subject before the operator types the first line.
+        self._encode([])
 
     def cell_types(self) -> CellTypes:
         """Return the types that the schema gives to the cells of a CSV file."""
@@ -44,7 +48,10 @@ class SchemaEncoder:
         return cell_types(answer["schema_type"], answer["schema"])
 
     def encode_all(self, runs: Iterator[Run]) -> Iterator[Run]:
-        """Yield the records up to the first one that does not fit, and raise Failure for that."""
+        """Yield the runs with their keys or values encoded.
+
+        If a record does not fit the schema, yield the records before it and then raise Failure.
+        """
         for run in runs:
             lines, failure = list(run), None
             contents = [getattr(line, self._part) for line in lines]

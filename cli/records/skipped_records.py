@@ -1,4 +1,4 @@
-"""The records that a reader skips because no node can read them, and the words for each cause."""
+"""Counts the records that a consumer skips because no node can read them, and words the messages about them."""
 
 from __future__ import annotations
 
@@ -30,6 +30,6 @@ class SkippedRecords:
         return f"offsets {first} to {error['next_offset'] - 1} {at_once}, going on at {error['next_offset']}"
 
     def summaries(self, topic: str | None = None) -> list[str]:
-        """One clause for each cause."""
+        """Return a clause for each cause, such as `3 records are malformed`, for the command's final message."""
         records = "records" if topic is None else f"records of {topic}"
         return [f"{count} {records} {words}" for words, count in self._counts.items()]

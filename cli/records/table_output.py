@@ -1,7 +1,7 @@
 """`kraft consume --format csv` and `--json-values`: records for spreadsheets, pandas and DuckDB.
 
-Invariants: numbers keep their digits. No cell begins a formula, unless exact cells were asked for. A field of a value
-that has no column stays in the column `value`, so nothing is left out.
+Invariants: numbers keep their digits. No cell begins like a spreadsheet formula, unless `--exact-cells` is given. If a
+field of a JSON value has no column of its own, it stays in the column `value`, so nothing is left out.
 """
 
 import base64
@@ -19,15 +19,15 @@ from cli.terminal.rendering import count, json_text
 RECORD_COLUMNS: Final = ("topic_name", "partition_id", "offset", "timestamp", "key", "value", "headers")
 FIELD_COLUMNS_MAX: Final = 1_000
 _FORMULA: Final = re.compile(r"[\t\r]|\s*[=+\-@\uff1d\uff0b\uff0d\uff20].", re.DOTALL)
-"""Spreadsheets in East Asia take the wide forms of these signs too."""
+"""Matches a cell that a spreadsheet would run as a formula. In East Asia, the full-width signs begin formulas too."""
 _NUMBER: Final = re.compile(r" *[+-][\d.,]*\d\.?([eE][+-]?\d+)?%? *", re.ASCII)
 _NEEDS_QUOTES: Final = re.compile(r'[",;\t\r\n]|\A\Z')
-"""The empty text has quotes, so that a reader can distinguish it from null."""
+"""Matches a cell that needs quotes. That includes the empty text, so that a reader can distinguish it from null."""
 _decode_fields: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def with_json_values(records: ConsumedRecords) -> ConsumedRecords:
-    """Return the records with each value that is JSON marked as such, and on one line."""
+    """Return the records with each value that is valid JSON put on one line and marked as `JsonBytes`."""
     return replace(records, values=list(map(_as_json, records.values)))
 
 
@@ -70,7 +70,10 @@ class CsvTable:
         return printable_lines(text) if self._is_for_terminal else text
 
     def finish(self, notice: Callable[[str], None]) -> bytes:
-        """Report what the reader of the file should know, and return the header if no record has come."""
+        """Print notices about changed cells and fields without a column.
+
+        Return the header if no row was written yet.
+        """
         if self._changed_cells:
             notice(
                 f"Put a ' before {count(self._changed_cells, 'cell')} that a spreadsheet would run as a formula. "
@@ -110,14 +113,17 @@ def _fields_of(value: bytes | None) -> dict[str, msgspec.Raw] | None:
 
 
 def _text_of_json(content: bytes) -> str | None:
-    """Return a string without its quotes, None for null, and other JSON as it is spelled."""
+    """Return the cell text of a JSON value: a string without its quotes, None for null, and other JSON unchanged."""
     if content.startswith(b'"'):
         return _text_of(msgspec.json.decode(content, type=str).encode())
     return None if content == b"null" else content.decode()
 
 
 def _text_of(content: bytes | None) -> str | None:
-    """Return text as it is, and other bytes as `{"base64":...}`; so too with a NUL, at which pandas cuts a cell."""
+    """Return the cell text of a key or value, or `{"base64": ...}` if its bytes are not UTF-8 or contain a NUL.
+
+    A NUL is treated as binary because pandas would cut the cell off there.
+    """
     if content is None:
         return None
     if isinstance(content, JsonBytes):

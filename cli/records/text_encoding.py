@@ -1,6 +1,7 @@
-"""Byte-order marks, CRLF and other encodings than UTF-8, as editors and shells write them.
+"""Deals with byte-order marks, CRLF and encodings other than UTF-8, as editors and shells write them.
 
-Records are bytes and never change unasked: `advice` names the option for it, `Converter` implements `--encoding`.
+Records are bytes, and are never changed unless the operator asks for it. `advice` suggests the option that asks for it,
+and `Converter` implements `--encoding`.
 """
 
 import codecs
@@ -11,7 +12,7 @@ import click
 BYTE_ORDER_MARK: Final = "\ufeff"
 _UTF_16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _MARK: Final = "\udfff"
-"""Replaces undecodable bytes; no valid input decodes to it."""
+"""Stands for bytes that can't be decoded. It is half of a surrogate pair, so no valid input decodes to it."""
 
 
 def _mark(error: UnicodeError) -> tuple[str, int]:
@@ -34,9 +35,9 @@ def check_encoding(_: click.Context, __: click.Parameter, name: str | None) -> s
 
 
 def advice(first: bytes, delimiter: bytes | None, encoding: str | None) -> str | None:
-    """A hint at an option that the input's first record seems to need, or None.
+    """Return a hint at `--encoding` or `-D` if the input's first record seems to need it, and otherwise None.
 
-    `delimiter`: what ended the record; None for a whole file.
+    `delimiter` is the delimiter that ended the record, or None if the record is a whole file.
     """
     if first.startswith(_UTF_16) and encoding is None:
         return "the records are pieces of UTF-16: --encoding utf-16 converts them to UTF-8"
@@ -61,7 +62,7 @@ class Converter:
 
     def __init__(self, encoding: str) -> None:
         self.is_broken = False
-        """The last piece has bytes that can't be decoded; the text before them was returned."""
+        """Whether a piece had bytes that can't be decoded. `convert` has then returned only the text before them."""
         self.encoding = encoding
         self._decoder = codecs.getincrementaldecoder(encoding)("kraft.mark")
         self._at_start = True

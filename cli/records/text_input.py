@@ -1,4 +1,4 @@
-"""What the readers of CSV and JSON share: stdin as text in pieces, and the way from their records to runs.
+"""What the readers of CSV and JSON share: reading stdin as pieces of text, and collecting their records into runs.
 
 A reader is a generator of records. It yields None before it waits for input, so that the records of a slow pipe are
 written without delay. Invariant: all records before a fault in the input are written, and none after it.
@@ -18,7 +18,7 @@ from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 
 RECORD_CHARACTERS_MAX: Final = 16 << 20
-"""A quote or bracket that is never closed must not pull the rest of a large file into memory."""
+"""The longest row or element. It keeps an unclosed quote or bracket from pulling a whole large file into memory."""
 _HEAD_BYTES: Final = 4
 _BYTE_ORDER_MARKS: Final = {codecs.BOM_UTF32_LE: "utf-32", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
 
@@ -26,7 +26,10 @@ Records = Iterator[Line | None]
 
 
 class TextInput:
-    """Reads text in the given encoding, else in that of its byte-order mark, else in UTF-8."""
+    """Reads the input as text, piece by piece.
+
+    Without a given encoding, it follows a byte-order mark or assumes UTF-8.
+    """
 
     def __init__(self, descriptor: int, encoding: str | None) -> None:
         self.is_over = False
@@ -41,7 +44,10 @@ class TextInput:
         return not self.is_over and bool(select.select([self._descriptor], [], [], LINGER_S)[0])
 
     def read(self) -> str:
-        """Wait for the next piece, which may be empty. Raises Failure where the input is not text."""
+        """Wait for the next piece of text and return it.
+
+        It may be empty. Raise Failure if the input can't be decoded.
+        """
         if self._converter is not None and self._converter.is_broken:
             raise self._undecodable(self._converter)
         piece = os.read(self._descriptor, READ_BYTES)
@@ -92,7 +98,8 @@ def runs_of(records: Records, source: TextInput) -> Iterator[Run]:
                 yield Run.of(lines)
                 lines, size_bytes = [], 0
     except Failure as raised:
-        failure = Failure(printable(raised.message), raised.exit_code)  # it quotes the input
+        # The message may quote the input, which can contain control characters.
+        failure = Failure(printable(raised.message), raised.exit_code)
     if lines:
         yield Run.of(lines)
     if failure is not None:

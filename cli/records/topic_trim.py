@@ -65,7 +65,7 @@ def _point(text: str) -> Point:
 
 
 class _Cut(NamedTuple):
-    """The offsets of a partition to delete: from `earliest` up to `before`, which stays."""
+    """The offsets to delete from one partition: from `earliest` up to, but not including, `before`."""
 
     topic: str
     partition: int

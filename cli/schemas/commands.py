@@ -53,6 +53,8 @@ DEFAULT_LEVEL: Final = "default"
 
 
 class _SchemaCommands(LazyGroup):
+    """The group `kraft schema`, which turns the 404 of a node without a schema registry into advice to upgrade."""
+
     def invoke(self, ctx: click.Context) -> Any:
         try:
             return super().invoke(ctx)
@@ -65,10 +67,10 @@ class _SchemaCommands(LazyGroup):
 
 
 def _lacks_registry() -> bool:
-    """Whether the node is of a release without a registry.
+    """Return whether the node runs a release without a schema registry.
 
-    Such a node answers with the plain code 404, but so does a registry for an export that has ended. The list of
-    subjects shows the difference, since every registry has it.
+    Such a node answers with the plain error code 404, but so does a registry for an export that has ended. Requesting
+    the list of subjects shows the difference, because every registry has that route.
     """
     try:
         HttpClient.of(current()).api.list_subjects(limit=1)
@@ -81,13 +83,13 @@ def _lacks_registry() -> bool:
 def schema() -> None:
     """Register, check and list schemas in Avro, JSON Schema and Protobuf.
 
-    A subject holds the versions of a schema. Serializers use TOPIC-value and TOPIC-key, and any node's HTTP address as
-    their schema.registry.url.
+    A subject holds the versions of a schema. Serializers use the subjects TOPIC-value and TOPIC-key. Give them any
+    node's HTTP address as schema.registry.url.
     """
 
 
 def _schema_file(function: Callable[..., None]) -> Callable[..., None]:
-    """The arguments that name a subject and a schema."""
+    """Add the arguments SUBJECT and FILE to a command, with the options for the file's type and references."""
     for decorate in (
         click.option(
             *("-I", "folders"),
@@ -143,7 +145,7 @@ def _refuse(client: HttpClient, subject: str, problems: list[str]) -> NoReturn:
 def register(*, subject: str, **options: Any) -> None:
     """Register FILE as the next version of SUBJECT, unless the subject has it already.
 
-    The files that a .proto imports are registered first, each as a subject of its name.
+    The files that a .proto imports are registered first, each under a subject with the name of that import.
 
     \b
       kraft schema register orders-value order.avsc
@@ -167,10 +169,10 @@ def register(*, subject: str, **options: Any) -> None:
 @command()
 @_schema_file
 def check(*, subject: str, **options: Any) -> None:
-    """Check that FILE is valid, and compatible with SUBJECT; it changes nothing.
+    """Check that FILE is valid and compatible with SUBJECT, without changing anything.
 
-    If not, it prints each place with the reason, and the exit code is 1. The verdict is that of `register`: the files
-    that a .proto imports are checked too, and count as they are on disk.
+    If it is not, the command prints each problem with its place, and the exit code is 1. The result is the same as for
+    `register`: the files that a .proto imports are checked too, as they are on disk.
     """
     client = HttpClient.of(current())
     drafts: list[DraftSchema] = []  # the imports that `register` would register first
@@ -231,7 +233,8 @@ def list_schemas(*, subject: str | None, deleted: bool) -> None:
     found = (row for row in _versions(client, subject, deleted=deleted) if subject in (None, row["subject"]))
     rows = [cast("RegisteredSchema", {name: value for name, value in row.items() if name != "schema"}) for row in found]
     if not rows and subject is not None:
-        client.api.list_subject_versions(subject)  # says why
+        # This request fails with the registry's own message if the subject does not exist.
+        client.api.list_subject_versions(subject)
     if not rows and not invocation.is_machine_readable:
         invocation.notice(client.empty_text("schemas", ": kraft schema register SUBJECT FILE"))
         return
@@ -244,7 +247,7 @@ def _find(client: HttpClient, subject: str, version: str) -> RegisteredSchema:
 
 
 def _print_text(document: Mapping[str, object], lines: list[str]) -> None:
-    """Print the text of a schema, which a file must get exactly, or the document as JSON."""
+    """Print `document` if the format is JSON. Otherwise print the lines, unescaped if stdout is a file or pipe."""
     if current().is_machine_readable:
         print_document(current(), document, ())
     elif lines:
@@ -252,7 +255,7 @@ def _print_text(document: Mapping[str, object], lines: list[str]) -> None:
 
 
 def _readable(text: str) -> str:
-    """Clients register JSON on one line."""
+    """Return the text indented if it is JSON, because clients register JSON on one line. Other text stays unchanged."""
     try:
         return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
     except (ValueError, RecursionError):
@@ -264,7 +267,7 @@ def _readable(text: str) -> str:
 @click.argument("version", default="latest")
 @click.option("--id", "schema_id", type=click.IntRange(min=0), metavar="N", help="The schema that a record names.")
 def get(*, subject: str | None, version: str, schema_id: int | None) -> None:
-    """Print the schema of a VERSION of SUBJECT, by default of the last one."""
+    """Print the schema of a VERSION of SUBJECT, by default of its latest version."""
     if (subject is None) == (schema_id is None):
         raise click.UsageError("Name either a subject or an --id.")
     client = HttpClient.of(current())
@@ -321,11 +324,11 @@ def _is_version(name: str) -> bool:
     help="One of those above, or default.",
 )
 def compatibility(*, subject: str | None, level: str | None) -> None:
-    """Show or set the level of SUBJECT; without it, that of all subjects that have none of their own.
+    """Show or set the compatibility level of SUBJECT. Without SUBJECT, show or set the default for all subjects.
 
     \b
-      BACKWARD   a new schema reads the records of the last one (the default)
-      FORWARD    the last schema reads the records of a new one
+      BACKWARD   a new schema can read records of the previous one (the default)
+      FORWARD    the previous schema can read records of a new one
       FULL       both
       NONE       any schema is accepted
     BACKWARD_TRANSITIVE, FORWARD_TRANSITIVE and FULL_TRANSITIVE check all versions.
@@ -368,6 +371,7 @@ def delete(*, subject: str, version: str | None, permanent: bool) -> None:
         return [client.api.delete_subject_version(subject, number, permanent=permanent)]
 
     try:
+        # The registry deletes permanently only what is already soft-deleted, so that step comes first.
         deleted = remove(permanent=None)
     except RequestFailure as failure:
         if failure.error_code not in (Code.SUBJECT_SOFT_DELETED, Code.VERSION_SOFT_DELETED):
@@ -397,10 +401,12 @@ def _pattern(text: str) -> re.Pattern[str]:
 def import_schemas(*, url: str, pattern: re.Pattern[str] | None, dry_run: bool, **login: Any) -> None:
     """Copy the schemas of another registry with their ids, versions and levels, so that its records stay readable.
 
-    It changes nothing if an id or a version means another schema here. Run it again to bring new versions and
-    soft deletions; it names the levels that differ, and leaves them.
+    The command changes nothing if an id or a version already means a different schema here. Run it again to bring over
+    new versions and soft deletions. If a compatibility level is set differently here, the command reports it and does
+    not change it.
 
-    A version that Kraft cannot take is left out and named, and the exit code is 1. No new schema gets its id.
+    A version that Kraft cannot take is left out and reported, and the exit code is 1. Its id is not given to any new
+    schema.
     """
     invocation = current()
     source, base = _source_of(url, **login)
@@ -437,7 +443,10 @@ def import_schemas(*, url: str, pattern: re.Pattern[str] | None, dry_run: bool, 
 
 
 def _level_notices(client: HttpClient, copy: RegistryCopy, is_wanted: Callable[[str], object] | None) -> Iterator[str]:
-    """An import keeps a level that is set here, since it cannot know on which side it was changed."""
+    """Yield a notice for each subject whose compatibility level here differs from that in the imported copy.
+
+    An import keeps a level that is set here, because it cannot know on which side the level was changed.
+    """
     try:
         levels = RegistryReader(client).other_levels(copy, is_wanted)
     except Failure as failure:
@@ -454,7 +463,7 @@ def _level_notices(client: HttpClient, copy: RegistryCopy, is_wanted: Callable[[
 def _source_of(
     url: str, *, from_user: str | None, from_password_file: Path | None, from_ca_file: Path | None
 ) -> tuple[HttpClient, str]:
-    """The client of the other registry, and the path before its routes."""
+    """Return a client for the registry at `url`, and the URL's path, which goes in front of the registry's routes."""
     if (from_user is None) != (from_password_file is None):
         raise click.UsageError("--from-user and --from-password-file go together.")
     access = ServerAccess(

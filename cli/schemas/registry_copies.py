@@ -1,4 +1,7 @@
-"""Reads a registry into a copy, and imports a copy into the cluster. All of it is checked before any is written."""
+"""Reads a schema registry into a `RegistryCopy`, and imports such a copy into the cluster.
+
+The whole copy is checked before any part of it is written.
+"""
 
 from collections.abc import Callable, Collection
 from contextlib import suppress
@@ -36,7 +39,7 @@ from schemas.subjects import DEFAULT_CONTEXT, subject_named, topic_of
 
 EXPORT_ATTEMPTS: Final = 3
 ATTEMPT_S: Final = 30.0
-"""A node waits for the registry's coordinator, and that for its checks."""
+"""How long a node may take to answer. It is long because the node waits for the coordinator's checks of schemas."""
 
 
 class _Version(Struct, rename="camel"):
@@ -62,15 +65,15 @@ class _Mode(Struct):
 
 @dataclass(frozen=True, slots=True)
 class ForeignCopy:
-    """What was read from a registry, and what of it the cluster does not get."""
+    """The copy of another registry, together with what was read there but can't be imported."""
 
     copy: RegistryCopy
     left_out: dict[Place, str]
-    """Versions, each with the reason."""
+    """The reason why each (subject, version) is left out of the import."""
     unapplied_settings: dict[str, list[str]]
-    """By subject."""
+    """For each subject, the settings that it has in the other registry and that the import does not apply."""
     ids: dict[Place, int]
-    """Of all versions that were read."""
+    """The schema id of every (subject, version) that was read, including the versions that are not imported."""
 
 
 class _Page(Struct):
@@ -79,7 +82,10 @@ class _Page(Struct):
 
 
 def export_registry(client: HttpClient) -> RegistryCopy:
-    """All of the cluster's own registry; an export begins again if its coordinator moves."""
+    """Return a complete copy of the cluster's own registry, read page by page.
+
+    If the registry's coordinator moves meanwhile, the export starts again, up to EXPORT_ATTEMPTS times in all.
+    """
     attempts = 0
     copy, page_name = RegistryCopy(), None
     while True:
@@ -98,7 +104,7 @@ def export_registry(client: HttpClient) -> RegistryCopy:
 
 
 class RegistryReader:
-    """Reads any registry that has Confluent's API; `base` is the path before its routes."""
+    """Reads any schema registry that has Confluent's API. `base` is the URL path in front of its routes."""
 
     def __init__(self, client: HttpClient, base: str = "") -> None:
         self._client = client
@@ -110,13 +116,15 @@ class RegistryReader:
         self._ids: dict[Place, int] = {}
 
     def read(self, is_wanted: Callable[[str], object] | None) -> RegistryCopy:
-        """The subjects with their levels and all that they refer to. None: all, and the level of the registry."""
+        """Return a copy of the subjects that `is_wanted` accepts, with their levels and all schemas that they refer to.
+
+        If `is_wanted` is None, copy all subjects, and also the registry's global level.
+        """
         subjects = list(filter(is_wanted, self._subjects()))
         for subject in subjects:
             numbers = self._find(CALLS.list_subject_versions(subject, deleted=True), list[Number]) or ()
-            live = set(
-                self._find(CALLS.list_subject_versions(subject), list[Number]) or ()
-            )  # second, or a version that is new would count as deleted
+            # List the live versions second. Otherwise a version registered in between would count as deleted.
+            live = set(self._find(CALLS.list_subject_versions(subject), list[Number]) or ())
             for number in numbers:
                 self._add(subject, number, is_deleted=number not in live)
         owners = [subject for subject in subjects if _fault_of_name(subject) is None]
@@ -138,7 +146,11 @@ class RegistryReader:
         )
 
     def read_to_import(self, is_wanted: Callable[[str], object] | None) -> ForeignCopy:
-        """As `read`, with what the copy lacks. Its highest id also covers the subjects that are not wanted (C1)."""
+        """Return the copy that `read` makes, together with the versions and settings that the copy lacks.
+
+        The copy's highest id also covers the subjects that are not wanted, so that the cluster never gives one of their
+        ids to a new schema (C1).
+        """
         copy = self.read(is_wanted)
         subjects = {version.subject for version in copy.versions}
         for subject in sorted(filter(is_wanted, subjects)) if is_wanted else [GLOBAL, *sorted(subjects)]:
@@ -153,7 +165,10 @@ class RegistryReader:
     def other_levels(
         self, copy: RegistryCopy, is_wanted: Callable[[str], object] | None
     ) -> dict[str, tuple[Level | None, Level | None]]:
-        """By subject of a copy that `read` has made: its own level here and that in the copy, if they differ."""
+        """Return the subjects of `copy` whose own compatibility level in this registry differs from that in the copy.
+
+        Each value is (level here, level in the copy). `copy` must come from `read` with the same `is_wanted`.
+        """
         wanted: dict[str, Level | None] = {GLOBAL: Level.BACKWARD} if is_wanted is None else {}
         wanted |= dict.fromkeys(filter(is_wanted, (version.subject for version in copy.versions)))
         wanted |= {own.subject: own.level for own in copy.settings if own.level is not None}
@@ -169,7 +184,10 @@ class RegistryReader:
         return version
 
     def _note_ids_of(self, subject: str) -> None:
-        """A subject that the user may not read must not stop an import that does not want it."""
+        """Record the schema ids of a subject that is not imported.
+
+        A subject that is forbidden or gone is skipped, because it must not stop an import that does not want it.
+        """
         try:
             for number in self._get(CALLS.list_subject_versions(subject, deleted=True), list[Number]):
                 self._version(subject, number)
@@ -178,7 +196,10 @@ class RegistryReader:
                 raise
 
     def _add(self, subject: str, number: int, *, is_deleted: bool) -> tuple[SchemaReference, ...]:
-        """Add a version to the copy, or to those that are left out; returns its references."""
+        """Read a version, and add it to the copy or to the left-out versions.
+
+        Return its references if it was copied.
+        """
         version = self._version(subject, number)
         if (fault := _fault_of_name(subject)) is not None:
             self._left_out[subject, number] = fault
@@ -207,7 +228,11 @@ class RegistryReader:
         return ()
 
     def _settings(self, subject: str) -> SubjectSettings:
-        """The registry's level is left out if it is the default, so that it does not count as set here."""
+        """Read the compatibility level and `normalize` of a subject, or of the whole registry for GLOBAL.
+
+        The registry's level is left out if it is the default, so that it does not count as explicitly set after an
+        import.
+        """
         config = self._config(subject)
         is_default = subject == GLOBAL and config.compatibility_level is Level.BACKWARD
         level = None if is_default else config.compatibility_level
@@ -228,7 +253,10 @@ class RegistryReader:
             raise Failure(f"{self._client.server} does not answer /config as a schema registry does: {error}") from None
 
     def _mode(self, subject: str) -> str | None:
-        """Modes are only named, so a registry that lacks them, or hides them from the user, is no reason to stop."""
+        """Return the mode of a subject or of the registry, or None if the registry refuses to give it.
+
+        Modes are only reported and not imported, so a registry that lacks or hides them is no reason to stop.
+        """
         with suppress(RequestFailure):
             answer: _Mode = self._get(
                 CALLS.get_global_mode() if subject == GLOBAL else CALLS.get_subject_mode(subject), _Mode
@@ -265,7 +293,7 @@ def _fault_of_name(subject: str) -> str | None:
 
 
 def read_schemas_of(client: HttpClient, topics: Collection[str]) -> RegistryCopy:
-    """The subjects of these topics; it takes only the right to describe them."""
+    """Return a copy of the subjects that belong to these topics. This needs only the right to describe the topics."""
     copy = RegistryReader(client).read(lambda subject: topic_of(subject) in topics)
     copy.highest_id = read_highest_id(client) or None
     return copy
@@ -281,7 +309,10 @@ def check_import(client: HttpClient, copy: RegistryCopy) -> None:
 
 
 def import_copy(client: HttpClient, copy: RegistryCopy) -> int:
-    """Call `check_import` first. Returns how many versions were new."""
+    """Import the copy into the cluster, and return how many versions were new.
+
+    Call `check_import` first, because the copy is written in parts.
+    """
     return _send_parts(client, copy, validate_only=None)
 
 

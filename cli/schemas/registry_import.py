@@ -1,7 +1,7 @@
-"""Imports from another registry all that the cluster can take, and says what it has left out.
+"""Imports everything from another registry that the cluster can take, and reports what it has left out.
 
-Records may name the ids of the versions that are left out. So the cluster skips these ids, and such a record names no
-schema instead of a wrong one (C1).
+Records may carry the ids of versions that are left out. The cluster therefore never gives these ids to new schemas, so
+that such a record finds no schema instead of a wrong schema (C1).
 """
 
 from collections.abc import Iterator
@@ -30,7 +30,8 @@ def importable_copy(client: HttpClient, foreign: ForeignCopy) -> RegistryCopy:
     copy = _without_left_out(foreign)
     imported_ids = {schema.schema_id for schema in copy.schemas}
     for place, reason in foreign.left_out.items():
-        # Each context counts its own ids, and the cluster may have given out an id before the import.
+        # The id of a left-out version can be in use here, because each context of the other registry counts its own
+        # ids, and because this cluster may have given out the id before the import.
         if (schema_id := foreign.ids.get(place)) and (schema_id in imported_ids or _has_id(client, schema_id)):
             warning = f"Its id {schema_id} is in use here, so its records may be read with a wrong schema"
             foreign.left_out[place] = f"{reason.removesuffix('.')}. {warning}"
@@ -58,7 +59,11 @@ def _fault_in(client: HttpClient, copy: RegistryCopy) -> str | None:
 
 
 def _without_left_out(foreign: ForeignCopy) -> RegistryCopy:
-    """Also leaves out the versions that refer to such a version: here its subject may hold another schema."""
+    """Return the copy without the left-out versions, and without all versions that refer to them.
+
+    The referring versions are added to `foreign.left_out`. They can't be imported, because in this cluster the subject
+    and version that they refer to may hold a different schema.
+    """
     copy, left_out = foreign.copy, foreign.left_out
     schemas = {schema.schema_id: schema for schema in copy.schemas}
     versions, former_count = copy.versions, -1

@@ -17,11 +17,11 @@ _TOKEN: Final = re.compile(
     r"""//[^\n]*|/\*.*?\*/|\bimport\s*(?:public|weak)?\s*["'](?P<name>[^"'\n]+)["']|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'""",
     re.DOTALL,
 )
-"""An import, or a comment or string in which there is none."""
+"""Matches an import in a .proto file. It also matches comments and strings, so that imports inside them are skipped."""
 
 Body = RegisterSchemaRequest
 Resolve = Callable[[str, Body], int]
-"""Returns the version that a subject has for this schema."""
+"""A function that takes an imported file's subject and schema, and returns the version that a reference should name."""
 
 
 def read_text(file: Path) -> str:
@@ -34,7 +34,7 @@ def read_text(file: Path) -> str:
 
 
 def parse_reference(text: str) -> SchemaReference:
-    """`NAME=SUBJECT` or `NAME=SUBJECT:VERSION`."""
+    """Parse `--reference`, which is `NAME=SUBJECT` for the latest version or `NAME=SUBJECT:VERSION`."""
     name, _, rest = text.rpartition("=")
     subject, _, version = rest.rpartition(":")
     if not version.isdecimal():
@@ -51,7 +51,11 @@ def body_of(
     folders: Sequence[Path],
     resolve: Resolve,
 ) -> Body:
-    """`folders`: where imports are looked for, before the file's own folder and the current one."""
+    """Return the request body that registers the schema in `file`.
+
+    The imports of a .proto file are looked for in `folders`, then in the file's own folder, then in the working
+    directory. Each import is passed to `resolve` and becomes a reference.
+    """
     kind = schema_type.upper() if schema_type else TYPES_BY_ENDING.get(file.suffix.lower())
     if kind is None:
         raise click.UsageError(f"{file} does not end in .avsc, .json or .proto: name its type with --type.")
@@ -67,6 +71,7 @@ def body_of(
 
     def reference_to(name: str, importer: Path) -> SchemaReference:
         if name not in known:
+            # None marks an import that is being loaded, so that a cycle of imports is noticed below.
             known[name] = None
             found = next((path for one in (*folders, file.parent, Path()) if (path := one / name).is_file()), None)
             if found is None:

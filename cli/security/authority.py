@@ -19,22 +19,23 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 AUTHORITY_DAYS: Final = 20 * 365
 NODE_DAYS: Final = 825
-"""The longest that all clients accept: Apple's rejects more."""
+"""How long a node's certificate is valid. This is the longest time that all clients accept: Apple's reject more."""
 RENEWAL_DAYS: Final = 365
-"""A certificate is renewed when less is left, so that a start a year is enough."""
+"""A certificate is renewed when it has fewer days left than this, so that one `kraft up` a year keeps it valid."""
 _CLOCKS_APART: Final = dt.timedelta(days=1)
+"""Certificates are backdated by this much, so that a machine whose clock is behind accepts them."""
 _NODE_NAME: Final = re.compile(r"node-\d+")
 
 
 class Certificate(NamedTuple):
-    """A certificate and its key, in PEM; the chain ends with the authority."""
+    """A node's certificate chain and private key, in PEM. The chain ends with the authority's certificate."""
 
     chain: bytes
     key: bytes
 
 
 class Authority:
-    """Signs certificates of nodes with its key."""
+    """A certificate authority with its private key, which signs the certificates of nodes."""
 
     def __init__(self, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
         self._certificate = certificate
@@ -64,7 +65,7 @@ class Authority:
 
     @property
     def certificate(self) -> bytes:
-        """What clients and nodes trust, in PEM."""
+        """The authority's own certificate in PEM, which clients and nodes trust."""
         return self._certificate.public_bytes(serialization.Encoding.PEM)
 
     @property
@@ -89,7 +90,10 @@ class Authority:
         return Certificate(certificate.public_bytes(serialization.Encoding.PEM) + self.certificate, _key_text(key))
 
     def must_renew(self, chain_file: Path, hosts: Sequence[str]) -> bool:
-        """Whether a node needs a new certificate: it lacks one of these hosts, ends soon, or can't be read."""
+        """Return whether the certificate in `chain_file` must be replaced.
+
+        It must if it expires soon, lacks one of `hosts`, can't be read, or was not signed by this authority.
+        """
         try:
             found = x509.load_pem_x509_certificates(chain_file.read_bytes())[0]
             names = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value

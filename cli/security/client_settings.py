@@ -1,6 +1,6 @@
-"""The settings with which an application reaches a cluster, in the words of its client library.
+"""Formats the settings with which an application reaches a cluster, in the syntax of the application's client library.
 
-Pure: each function of `LANGUAGES` turns one `Connection` into lines of `key=value` that can be pasted as they are.
+The module is pure. Each function in `LANGUAGES` turns a `Connection` into `key=value` lines that are ready to paste.
 """
 
 import json
@@ -20,17 +20,17 @@ class Connection:
     bootstrap_servers: str
     security_protocol: str = "PLAINTEXT"
     mechanism: str | None = None
-    """None: clients need no login."""
+    """The SASL mechanism of the login, or None if clients need no login."""
     user: str | None = None
     password: str = field(default=PLACEHOLDER, repr=False)
     authority_file: str | None = None
-    """Where the client finds the authority's certificate; None: it is one that every client knows."""
+    """The path at which the client finds the authority's certificate. None if the client needs no such file."""
     authority: str | None = None
-    """The certificate itself, in PEM, for clients that take it without a file."""
+    """The authority's certificate as PEM text, for clients that accept it without a file."""
 
 
 def java(at: Connection) -> list[str]:
-    """Kafka's client properties."""
+    """Return the lines of a client properties file for Kafka's Java client and tools."""
     found = {"bootstrap.servers": at.bootstrap_servers, "security.protocol": at.security_protocol}
     if at.mechanism is not None:
         module = PLAIN_MODULE if at.mechanism == "PLAIN" else SCRAM_MODULE
@@ -44,7 +44,7 @@ def java(at: Connection) -> list[str]:
 
 
 def librdkafka(at: Connection) -> list[str]:
-    """The properties of librdkafka, and of the libraries built on it."""
+    """Return the lines of a properties file for librdkafka and the libraries built on it."""
     found = {"bootstrap.servers": at.bootstrap_servers, "security.protocol": at.security_protocol}
     if at.mechanism is not None:
         found |= {"sasl.mechanism": at.mechanism, "sasl.username": at.user or "", "sasl.password": at.password}
@@ -54,7 +54,7 @@ def librdkafka(at: Connection) -> list[str]:
 
 
 def python(at: Connection) -> list[str]:
-    """Arguments of kafka-python's `KafkaProducer(...)` and `KafkaConsumer(...)`."""
+    """Return the keyword arguments for kafka-python's `KafkaProducer` and `KafkaConsumer`, one on each line."""
     found = {"bootstrap_servers": at.bootstrap_servers, "security_protocol": at.security_protocol}
     if at.mechanism is not None:
         found["sasl_mechanism"] = at.mechanism
@@ -65,7 +65,7 @@ def python(at: Connection) -> list[str]:
 
 
 def curl(at: Connection) -> list[str]:
-    """A configuration file for `curl -K`."""
+    """Return the lines of a configuration file for `curl -K`."""
     found = {}
     if at.user is not None:
         found["user"] = f"{at.user}:{at.password}"
@@ -87,7 +87,7 @@ def _quoted(text: str) -> str:
 
 
 def _java_value(text: str) -> str:
-    """Escape a value for a properties file, which is in Latin-1 and has a backslash of its own."""
+    """Escape a value for a Java properties file, which is read as Latin-1 and uses the backslash for escapes."""
     escaped = text.replace("\\", "\\\\").replace("\n", "\\n")
     units = escaped.encode("utf-16-be")
     codes = (int.from_bytes(units[at : at + 2]) for at in range(0, len(units), 2))

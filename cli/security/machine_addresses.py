@@ -10,20 +10,23 @@ from typing import Final
 
 LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 _ADDRESS_OF_INTERFACE: Final = 0x8915
-"""SIOCGIFADDR of Linux."""
+"""Linux's ioctl SIOCGIFADDR, which returns the IPv4 address of a network interface."""
 _ROUTE_IS_UP: Final = 0x1
 _HOST_NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9.-]{0,251}[A-Za-z0-9])?")
 
 
 def machine_hosts() -> list[str]:
-    """Every name and address under which a client may reach this machine, without those of links (fe80::)."""
+    """Return every name and address at which a client may reach this machine, except link-local ones (fe80::)."""
     name = socket.gethostname()
     own = [name] if _is_host_name(name) else []
     return list(dict.fromkeys([*LOOPBACK_HOSTS, *own, *_addresses_by_interface().values(), *_ipv6_addresses()]))
 
 
 def main_address() -> str | None:
-    """The IPv4 address of the interface with the default route, else of the first one; None without a network."""
+    """Return the IPv4 address of the interface with the default route, or else of the first interface that has one.
+
+    Return None if the machine has only loopback.
+    """
     addresses = _addresses_by_interface()
     return addresses.get(_default_interface() or "") or next(iter(addresses.values()), None)
 
@@ -50,6 +53,7 @@ def _addresses_by_interface() -> dict[str, str]:
                 answer = fcntl.ioctl(probe, _ADDRESS_OF_INTERFACE, struct.pack("256s", name.encode()[:15]))
             except OSError:
                 continue  # it has none
+            # The answer is a `struct ifreq`: 16 bytes of name, 4 bytes of address family and port, then the address.
             address = ipaddress.ip_address(answer[20:24])
             if not address.is_loopback:
                 found[name] = str(address)

@@ -30,11 +30,11 @@ class Failure(Exception):  # noqa: N818 - not an error in the program
 
 
 class OutputClosed(Failure):
-    """The reader of stdout has left, as in `kraft consume ... | head`: exit code 0 without a message."""
+    """Ends the command silently with exit code 0, because the reader of stdout has left (`kraft consume | head`)."""
 
     def __init__(self) -> None:
         super().__init__("", ExitCode.OK)
 
 
 class NoRecordFailure(Failure):
-    """No record came within --timeout."""
+    """Ends `kraft consume` because no record arrived within --timeout."""

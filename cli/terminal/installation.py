@@ -1,4 +1,7 @@
-"""What the command line needs of the installed application, which starts it and which it does not import."""
+"""The functions that the command line needs from the installed application, `kraft_bundle`.
+
+The application starts the command line and passes these functions in, because `cli` must not import it.
+"""
 
 from collections.abc import Callable
 from typing import Final, NamedTuple, TypeAlias
@@ -6,15 +9,15 @@ from typing import Final, NamedTuple, TypeAlias
 import click
 
 ForkNode: TypeAlias = Callable[..., int]
-"""Runs a node in a fork of this process, and returns its pid."""
+"""A function that runs a node in a fork of this process, and returns the pid of the fork."""
 KEY: Final = "kraft.installation"
 
 
 class Installation(NamedTuple):
     compiled_state: Callable[[], str]
-    """Says whether a node that starts now runs compiled modules, or why not."""
+    """Returns the text for `kraft --version`: whether a new node would run compiled modules, or why it would not."""
     prepare_forks: Callable[[], ForkNode]
-    """Imports all modules of a node; call it before any of them is imported."""
+    """Imports all modules of a node and returns a `ForkNode`. Call it before anything else imports such a module."""
 
 
 def installation() -> Installation:

@@ -1,6 +1,6 @@
-"""The options that all commands share: cluster, output format, timeout, notices, confirmations.
+"""The options that all commands share: cluster, output format, timeout, notices and confirmations.
 
-They can stand before or after the command; the later one wins.
+A shared option can stand before or after the command's name. If it stands in both places, the later value wins.
 """
 
 import os
@@ -32,9 +32,9 @@ class Invocation:
     password_file: str | None = None
     command_config: str | None = None
     data_directory: str | None = None
-    """The folder of `--data-dir`, if that was typed."""
+    """The value of `--data-dir` if the operator typed that option. None if it comes from the environment or default."""
     typed: set[str] = field(default_factory=set)
-    """The options that were typed, not taken from the environment."""
+    """The names of the shared options that the operator typed, as opposed to those set by environment variables."""
 
     @property
     def is_machine_readable(self) -> bool:
@@ -57,7 +57,10 @@ class Invocation:
         return sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()
 
     def confirm(self, question: str) -> None:
-        """Ask for a confirmation; raises Failure if it is refused, or without a terminal."""
+        """Ask the operator to confirm, unless -y was given.
+
+        Raise Failure if the answer is no or there is no terminal.
+        """
         if self.assume_yes:
             return
         if not self.may_ask:
@@ -67,13 +70,14 @@ class Invocation:
 
 
 def current() -> Invocation:
-    """The invocation of the running command."""
+    """Return the shared options of the command that is running."""
     found = click.get_current_context().find_root().obj
     assert isinstance(found, Invocation), "the root group makes it"
     return found
 
 
 def _store(context: click.Context, parameter: click.Parameter, value: Any) -> None:
+    """Save an option's value in the root context's `Invocation`. This is the click callback of every shared option."""
     root = context.find_root()
     if root.obj is None:
         root.obj = Invocation()
@@ -166,16 +170,18 @@ def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
 
 
 class KraftCommand(click.Command):
-    """A command that also takes the shared options; its help lists them last."""
+    """A click command that takes the shared options besides its own. Its help lists the shared options last."""
 
     def __init__(
         self, *arguments: Any, only_prints: bool = False, formats: tuple[str, ...] = FORMATS, **keywords: Any
     ) -> None:
-        """`only_prints`: end when stdout is closed; any other command finishes its work.
+        """Create the command and add the shared options to it.
 
-        `formats` are the choices of `--format`.
+        With `only_prints`, the command ends as soon as stdout is closed. Any other command finishes its work first.
+        `formats` are the values that `--format` accepts.
 
-        Where a command has an option of its own with a shared one's name, the shared one stands before the command.
+        If the command has its own option with the name of a shared option, the shared option is not added. The operator
+        can still give the shared option before the command's name.
         """
         keywords["context_settings"] = CONTEXT_SETTINGS | keywords.get("context_settings", {})
         super().__init__(*arguments, **keywords)
@@ -185,7 +191,7 @@ class KraftCommand(click.Command):
         self.params.extend(self.shared)
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command; unless it only prints, a closed stdout does not stop it."""
+        """Run the command. A closed stdout stops the command only if `only_prints` is set."""
         if self.only_prints:
             return super().invoke(ctx)
         with finish_despite_failure():
@@ -207,7 +213,7 @@ class KraftCommand(click.Command):
 
 
 def command(name: str | None = None, **keywords: Any) -> Callable[[Callable[..., Any]], KraftCommand]:
-    """The decorator for a `KraftCommand`, or for the subclass that `cls` names."""
+    """Return a decorator that turns a function into a `KraftCommand`, or into the subclass that `cls` names."""
     return click.command(name, **{"cls": KraftCommand, **keywords})
 
 
@@ -217,6 +223,7 @@ def wants_colour(stream: Any) -> bool:
 
 
 def _store_folder(context: click.Context, parameter: click.Parameter, value: str) -> str:
+    """Save `--data-dir` in the `Invocation` only if it was typed, because then it also chooses the cluster."""
     if context.get_parameter_source(str(parameter.name)) is click.core.ParameterSource.COMMANDLINE:
         _store(context, parameter, value)
     return value

@@ -13,7 +13,10 @@ if TYPE_CHECKING:
 
 
 class LazyGroup(click.Group):
-    """`lazy` maps a command's name to (module:attribute, its line in the help)."""
+    """A click group that imports a subcommand's module only when that subcommand is used.
+
+    `lazy` maps each subcommand's name to a pair: its location as `module:attribute`, and its line in the group's help.
+    """
 
     def __init__(
         self, *arguments: Any, lazy: Mapping[str, tuple[str, str]], has_shared_options: bool = True, **keywords: Any
@@ -25,11 +28,11 @@ class LazyGroup(click.Group):
             self.params.extend(shared_options())
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
-        """The commands in the order of `lazy`, not sorted."""
+        """Return the names of the commands in the order of `lazy`. By default, click would sort them."""
         return list(self.lazy)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002 - click's signature
-        """Import the command's module now."""
+        """Import the command's module and return the command, or return None if the name is unknown."""
         if cmd_name not in self.lazy:
             return None
         module, _, attribute = self.lazy[cmd_name][0].partition(":")
@@ -50,7 +53,7 @@ class LazyGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list["CompletionItem"]:
-        """Complete the names of commands; click completes options."""
+        """Complete a command's name without importing any command. Leave the completion of options to click."""
         from click.shell_completion import CompletionItem  # noqa: PLC0415 - only TAB needs it
 
         if incomplete and not incomplete[0].isalnum():

@@ -1,4 +1,4 @@
-"""Parses `-o`: a first offset, or a range.
+"""Parses the option `-o` of `kraft consume`, which names the first offset to read or a range of offsets.
 
 start  end  47  +2 (from the start)  -3 (before the end)
 10:20  :end  +2:  (a range; the end is not included)
@@ -15,14 +15,18 @@ _SECONDS_MAX: Final = 100_000_000_000  # a larger number is milliseconds: as sec
 
 
 class Point(NamedTuple):
-    """A position in every partition: `kind` is start, end, offset (absolute) or timestamp (milliseconds)."""
+    """A position that can be looked up in every partition.
+
+    `kind` says what `value` means. For "start" and "end" it is the distance from that end of the partition, for
+    "offset" an absolute offset, and for "timestamp" a time in milliseconds since 1970.
+    """
 
     kind: str
     value: int = 0
 
 
 class Span(NamedTuple):
-    """A range of offsets; without `until` it has no end."""
+    """The range of records from `start` up to, but not including, `until`. If `until` is None, the range has no end."""
 
     start: Point
     until: Point | None = None
@@ -33,7 +37,7 @@ END: Final = Point("end")
 
 
 def parse_span(text: str, *, now_ms: int) -> Span:
-    """Parse the text of `-o`; raises ValueError with what was expected."""
+    """Parse the value of `-o`. Raise ValueError, with a message that lists the valid forms, if it is invalid."""
     span = _parse_times(text[1:], now_ms) if text.startswith("@") else _parse_offsets(text)
     if span.until is not None and span.until.kind == span.start.kind and span.until.value < span.start.value:
         raise ValueError("it ends before it begins")
@@ -76,7 +80,10 @@ def _parse_times(text: str, now_ms: int) -> Span:
 
 
 def parse_moment_ms(text: str, now_ms: int) -> int | None:
-    """Parse one time as `-o` takes it after `@`; None if the text is no time."""
+    """Parse a time in any form that `-o` accepts after `@`.
+
+    Return milliseconds since 1970, or None if it is no time.
+    """
     point = _parse_time(text, now_ms)
     return point.value if point is not None and point.kind == "timestamp" else None
 

@@ -1,9 +1,9 @@
-"""Stdout and stderr that may fail before the command ends: `kraft topic create a b c | head -1`, a full disk.
+"""Wrappers for stdout and stderr, which may fail before the command ends, as on a full disk or with `| head -1`.
 
-A command that only prints ends when its output fails, every other one finishes its work first. Invariant: after its
+A command that only prints ends when its output fails. Every other command finishes its work first. Invariant: after its
 first failure an output drops everything, so that neither the command nor the interpreter's last flush fails again.
 
-This is also the one place where control characters in names and messages are escaped. Records, and other data that a
+This is also the only place where control characters in names and messages are escaped. Records, and other data that a
 pipe must get byte for byte, go to `sys.stdout.buffer` or through `print_data`.
 """
 
@@ -21,10 +21,13 @@ from cli.terminal.plain_text import for_display, printable, printable_lines
 
 
 class Outlet(io.FileIO):
-    """The file below `sys.stdout` or `sys.stderr`; closing it does not close the descriptor."""
+    """The raw file underneath `sys.stdout` or `sys.stderr`, which silently drops all output after a write has failed.
+
+    Closing an outlet does not close its file descriptor.
+    """
 
     def __init__(self, descriptor: int, name: str, *, is_needed: bool) -> None:
-        """`is_needed`: raise the first failure, do not only keep it in `failure`."""
+        """Wrap the descriptor. The first write error is kept in `failure`, and with `is_needed` it is also raised."""
         super().__init__(descriptor, "wb", closefd=False)
         self.failure: OSError | None = None
         self.is_needed = is_needed
@@ -47,7 +50,7 @@ class Outlet(io.FileIO):
 
 
 class _EscapedText(io.TextIOWrapper):
-    """`sys.stdout` or `sys.stderr` of a command: text that is written to it can't command a terminal."""
+    """A replacement for `sys.stdout` or `sys.stderr` that escapes control characters, which a terminal would obey."""
 
     def write(self, text: str) -> int:
         if not isinstance(text, str):  # click writes b"" to find out whether a stream takes bytes
@@ -57,7 +60,7 @@ class _EscapedText(io.TextIOWrapper):
 
 
 def print_data(text: str, *, is_one_line: bool = True) -> None:
-    """Print what another program may read: a pipe or file gets the text exactly, and a terminal gets it escaped."""
+    """Print text that another program may read. A pipe or file gets the exact text, and a terminal gets it escaped."""
     if sys.stdout.isatty():
         shown = printable(text) if is_one_line else printable_lines(text.encode(errors="backslashreplace")).decode()
         sys.stdout.write(f"{shown}\n")
@@ -69,14 +72,18 @@ def print_data(text: str, *, is_one_line: bool = True) -> None:
 
 @contextmanager
 def outlet(name: str, *, is_needed: bool) -> Iterator[Outlet | None]:
-    """Put an `Outlet` below `sys.stdout` or `sys.stderr` within the block; None for an in-memory stream."""
+    """Replace the stream `name` ("stdout" or "stderr") within the block by one that escapes text and has an `Outlet`.
+
+    Yield the outlet. If the stream has no file descriptor because it is in memory, leave it alone and yield None.
+    """
     usual: TextIO = getattr(sys, name)
     if (descriptor := _descriptor(usual)) is None:
         yield None
         return
     usual.flush()
     raw = Outlet(descriptor, name, is_needed=is_needed)
-    # click takes a stream in ASCII for a mistake, and would write UTF-8 past this one, without escapes.
+    # click treats an ASCII stream as misconfigured. It would then write UTF-8 to the underlying buffer, and so bypass
+    # the escaping.
     encoding = "utf-8" if codecs.lookup(usual.encoding).name == "ascii" else usual.encoding
     stream = _EscapedText(
         io.BufferedWriter(raw), encoding, usual.errors, line_buffering=usual.isatty() or name == "stderr"
@@ -86,13 +93,17 @@ def outlet(name: str, *, is_needed: bool) -> Iterator[Outlet | None]:
         yield raw
     finally:
         setattr(sys, name, usual)
-        raw.is_needed = False  # what is left over when the block has failed may be lost
+        # Output is still buffered here if the block has failed. It may be lost, so this flush must not raise.
+        raw.is_needed = False
         stream.flush()
 
 
 @contextmanager
 def finish_despite_failure() -> Iterator[None]:
-    """Run a block to its end even if stdout fails; then raise that failure, unless the reader has left."""
+    """Run a block to its end even if writing to stdout fails, and raise the write error afterwards.
+
+    A broken pipe is not raised, because it only means that the reader wants no more output.
+    """
     with outlet("stdout", is_needed=False) as raw:
         yield
         sys.stdout.flush()
@@ -101,7 +112,10 @@ def finish_despite_failure() -> Iterator[None]:
 
 
 def open_missing() -> None:
-    """Open the null device for a closed stdout or stderr (`>&-`), so that no socket gets its number."""
+    """Open the null device in place of each standard stream that is closed, as after `>&-` in a shell.
+
+    Otherwise the next socket would get that descriptor number, and the command's output would be written to the socket.
+    """
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
         os.set_inheritable(descriptor, True)  # noqa: FBT003 - also for the node that this process may become
     os.close(descriptor)
@@ -111,7 +125,10 @@ def open_missing() -> None:
 
 
 def check_reader(*, socket: Any = None, timeout_s: float = 0.0) -> None:
-    """Wait until `socket` is readable, or for the timeout; raises OutputClosed if the reader of stdout leaves."""
+    """Raise OutputClosed if the reader of stdout has left, or leaves while this function waits.
+
+    The function waits for at most `timeout_s`, and returns earlier when `socket` becomes readable.
+    """
     if (stdout := _descriptor(sys.stdout)) is None:
         return
     waiting = select.poll()

@@ -1,8 +1,9 @@
-"""Users' text on a terminal: names of groups, clients and so on may hold any character.
+"""Makes text from users safe to show on a terminal. Names of groups, clients and so on may contain any character.
 
-All text that a command writes to stdout or stderr passes `for_display` (see `output.py`), so no command can forget to
-escape it. That leaves line ends and tabs as they are, because it can't know whose they are. A name inside a line or a
-table therefore also passes `printable`, whose result cannot move the cursor, change colours or end a line.
+All text that a command writes to stdout or stderr passes through `for_display` (see `output.py`), so no command can
+forget to escape it. `for_display` keeps line ends and tabs, because it can't know whether Kraft or a user wrote them. A
+name inside a line or a table must therefore also pass through `printable`, whose result cannot move the cursor, change
+colours or end a line.
 """
 
 import re
@@ -21,12 +22,18 @@ encode, so no name or message from a cluster, a file or the command line contain
 
 
 def for_display(text: str) -> str:
-    r"""Return the text with escapes such as `\x1b` for its control characters, except for those of `own_controls`."""
+    r"""Return the text with its control characters replaced by escapes such as `\x1b`. Line ends and tabs stay.
+
+    Sequences that were marked with `own_controls` become real control characters again.
+    """
     return _CONTROL.sub(lambda match: _OWN_CONTROLS.get(match[0]) or printable(match[0]), text)
 
 
 def own_controls(sequence: str) -> str:
-    """Mark a control sequence as Kraft's own, so that the terminal gets it. It must contain no text of users."""
+    """Mark a control sequence as Kraft's own, so that `for_display` passes it to the terminal unescaped.
+
+    The sequence must not contain any text from users.
+    """
     for stand_in, control in _OWN_CONTROLS.items():
         sequence = sequence.replace(control, stand_in)
     return sequence
@@ -46,14 +53,17 @@ def printable(text: str) -> str:
 
 
 def printable_lines(content: bytes) -> bytes:
-    r"""Return text of several lines, where only line ends and tabs stay as they are; other bytes become `\xff`."""
+    r"""Return the bytes as UTF-8 text in which all unprintable characters except line ends and tabs are escaped.
+
+    Bytes that are not valid UTF-8 become escapes such as `\xff`.
+    """
     if _PLAIN.fullmatch(content):
         return content
     return _LINE_PARTS.sub(lambda part: printable(part[0]), content.decode(errors="backslashreplace")).encode()
 
 
 def width_of(text: str) -> int:
-    """Return how many columns printable text takes: some characters take two, accents none."""
+    """Return how many terminal columns the text takes. A wide character takes two, and a combining accent none."""
     if text.isascii():
         return len(text)
     wide = sum(unicodedata.east_asian_width(one) in "WF" for one in text)
@@ -61,7 +71,7 @@ def width_of(text: str) -> int:
 
 
 def fit(text: str, columns: int) -> str:
-    """Return the text in exactly so many columns: filled up with blanks, or cut with dots at the end."""
+    """Pad the text with blanks, or shorten it and append two dots, so that it takes exactly `columns` columns."""
     if width_of(text) > columns:
         while text and width_of(text) > columns - 2:
             text = text[:-1]
@@ -70,7 +80,10 @@ def fit(text: str, columns: int) -> str:
 
 
 def clip(line: str, columns: int) -> str:
-    """Return what fits of a line with colours; all colours stay, so that the last one ends."""
+    """Cut a line that may contain colour codes to `columns` visible columns.
+
+    All colour codes are kept, also those after the cut, so that the code that resets the colour is not lost.
+    """
     if len(line) <= columns and line.isascii():
         return line
     pieces = _STYLE.split(line)  # every other one is a colour

@@ -16,21 +16,27 @@ _CLEAR: Final = own_controls("\r\x1b[K")
 
 
 class StatusLine:
-    """Replaces its text in place, at most ten times a second, and erases it at the end."""
+    """A progress line on stderr.
+
+    It is overwritten at most ten times a second, and erased when its `with` block ends.
+    """
 
     def __init__(self, invocation: Invocation, *, reads: int | None = None) -> None:
-        """`reads`: a descriptor that the command reads; if that is a terminal, no progress is shown."""
+        """Create the progress line.
+
+        `reads` is a file descriptor that the command reads. If that is a terminal, no progress is shown.
+        """
         self.enabled = sys.stderr.isatty() and not invocation.quiet and not (reads is not None and os.isatty(reads))
         self._next_s = time.monotonic() + FIRST_AFTER_S
         self._is_shown = False
 
     @property
     def is_due(self) -> bool:
-        """Whether `show` would show a text now; check it before computing an expensive one."""
+        """Whether `show` would display a text at this moment. Check this before you compute an expensive text."""
         return self.enabled and time.monotonic() >= self._next_s
 
     def show(self, text: str) -> None:
-        """Replace the line."""
+        """Replace the line's text, or do nothing if no update is due."""
         if self.is_due:
             columns = shutil.get_terminal_size().columns
             sys.stderr.write(f"{_CLEAR}{text[: columns - 1]}")  # a wrapped line can't be erased

@@ -17,11 +17,11 @@ from cli.terminal.invocation import Invocation, wants_colour
 from cli.terminal.plain_text import printable, styled
 
 _NUMBER: Final = re.compile(r"-?(\d+|\d{1,3}(,\d{3})+)")
-"""`1,234`, but not the ids `2,3,1`."""
+"""Matches a number such as `1234` or `1,234`, but not a list of ids such as `2,3,1`."""
 _LATE_CONTROLS: Final = re.compile("[\x7f-\x9f]")
 _GAP: Final = 2
 _WRAPPED_MIN: Final = 12
-"""A last column that is narrower is not wrapped."""
+"""A table's last column is wrapped only if at least this many terminal columns are left for it."""
 
 
 Row = TypeVar("Row")
@@ -29,10 +29,11 @@ Document = TypeVar("Document", bound=Mapping[str, object])
 
 
 class Column(NamedTuple, Generic[Row]):
-    """One column: its heading, and a function that returns its value in a row, so that mypy checks the field's name.
+    """A column of a table: its heading, and a function that returns the column's value for a row.
 
-    `wide`: only `--format wide` shows it. `spare`: columns above 0 are left out on a narrow terminal, the largest
-    first.
+    `value` is a function and not a key, so that mypy checks the name of the field. A `wide` column is shown only with
+    `--format wide`. A column whose `spare` is above 0 may be left out on a narrow terminal, and the column with the
+    largest `spare` goes first.
     """
 
     heading: str
@@ -41,7 +42,7 @@ class Column(NamedTuple, Generic[Row]):
     spare: int = 0
 
     def text(self, row: Row) -> str:
-        """The text of a cell."""
+        """Return the text of this column's cell in the row: `-` for a missing value, and a list joined by commas."""
         try:
             value = self.value(row)
         except KeyError:  # the field is optional, or a node of an older release lacks it
@@ -70,7 +71,7 @@ def print_rows(invocation: Invocation, columns: Columns[Document], rows: Sequenc
 
 
 def fitting_columns(columns: Columns[Row], rows: Sequence[Row], *, is_wide: bool) -> list[Column[Row]]:
-    """The columns that fit on the terminal, or all with `is_wide`."""
+    """Return the columns to show: all with `is_wide`, else the normal ones minus spare columns that do not fit."""
     if is_wide:
         return list(columns)
     chosen = [column for column in columns if not column.wide]
@@ -93,7 +94,7 @@ def json_text(document: object, *, indent: int | None = None) -> str:
 
 
 def escape_late_controls(text: str) -> str:
-    """Return JSON with escapes in place of DEL and the control characters after it."""
+    """Escape the control characters U+007F to U+009F in JSON text, which JSON itself allows unescaped."""
     if text.isascii() and "\x7f" not in text:
         return text
     return _LATE_CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
@@ -105,7 +106,7 @@ def print_json(document: object) -> None:
 
 
 def print_document(invocation: Invocation, document: Mapping[str, object], text: Iterable[str]) -> None:
-    """Print the lines of `text`, or the document as JSON."""
+    """Print `document` as JSON if `--format` is json or ndjson, and otherwise print the lines of `text`."""
     if invocation.format == "ndjson":
         click.echo(json_text(document))
     elif invocation.format == "json":
@@ -116,9 +117,9 @@ def print_document(invocation: Invocation, document: Mapping[str, object], text:
 
 
 def table_lines(headings: Sequence[str], rows: Sequence[Sequence[str]], indent: str = "") -> Iterable[str]:
-    """Format a table; columns of numbers are aligned to the right.
+    """Yield the headings and then one string for each row of a table. Columns of numbers are aligned to the right.
 
-    On a terminal a last column that is too wide is wrapped, within the same string.
+    If the last column is too wide for the terminal, it is wrapped, so the string of a row may contain line ends.
     """
     widths = [max(len(heading), *(len(row[i]) for row in rows), 0) for i, heading in enumerate(headings)]
     right = [bool(rows) and all(_is_number(row[i]) for row in rows) for i in range(len(headings))]
@@ -137,7 +138,11 @@ def table_lines(headings: Sequence[str], rows: Sequence[Sequence[str]], indent: 
 
 
 def facts_line(facts: Sequence[str], *, indent: int = 0) -> str:
-    """Join `Topic: a`, `Partition: 0`... with tabs, as Kafka's tools do; on a terminal with blanks, wrapped."""
+    """Join facts such as `Topic: a` and `Partition: 0` into a line.
+
+    In a pipe or file they are separated by tabs, as in Kafka's tools. On a terminal they are separated by blanks, and
+    wrapped to its width.
+    """
     width, facts = terminal_columns(), [printable(fact) for fact in facts]
     if width is None:
         return "\t" * indent + "\t".join(facts)
@@ -162,12 +167,15 @@ def _is_number(text: str) -> bool:
 
 
 def count(number: int, noun: str, plural: str | None = None) -> str:
-    """`1 node`, `2 nodes`, `10,000 records`."""
+    """Return the number followed by the singular or plural noun, such as `1 node` or `10,000 records`."""
     return f"{number:,} {noun if number == 1 else plural or noun + 's'}"
 
 
 def nodes_text(node_ids: Sequence[int], *, verb: bool = True) -> str:
-    """`node 2 is`, `nodes 1 and 3 are`; with `verb` False without the verb."""
+    """Return the start of a sentence about nodes, such as `node 2 is` or `nodes 1 and 3 are`.
+
+    If `verb` is false, leave out "is" or "are".
+    """
     *most, last = [str(node_id) for node_id in node_ids]
     if not most:
         return f"node {last} is" if verb else f"node {last}"
@@ -175,7 +183,7 @@ def nodes_text(node_ids: Sequence[int], *, verb: bool = True) -> str:
 
 
 def age(milliseconds: int | None) -> str:
-    """`4s`, `12m`, `3h`, `9d`; `-` for None."""
+    """Format an age in one whole unit, such as `4s`, `12m`, `3h` or `9d`. Return `-` for None."""
     if milliseconds is None:
         return "-"
     units = ("d", 86_400_000), ("h", 3_600_000), ("m", 60_000)
@@ -184,7 +192,7 @@ def age(milliseconds: int | None) -> str:
 
 
 def size(number_bytes: float) -> str:
-    """A number of bytes with its unit: `812 B`, `1.2 MB`."""
+    """Format a number of bytes with a decimal unit, such as `812 B` or `1.2 MB`."""
     for unit in ("B", "kB", "MB", "GB"):
         if number_bytes < 1000 or unit == "GB":
             break

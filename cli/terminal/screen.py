@@ -1,7 +1,7 @@
-"""The whole terminal for a display that is refreshed in place, and the keys that are typed meanwhile.
+"""A full-screen display that is refreshed in place, and that reads the keys which the operator presses.
 
-It uses the alternate screen, so that the lines above the command come back at its end. Invariant: the terminal is as
-before when the command ends or is stopped (Ctrl-C, Ctrl-Z, SIGTERM), whatever fails.
+It uses the terminal's alternate screen, so that the earlier output comes back when the display ends. Invariant:
+whatever fails, the terminal is restored when the command ends or is stopped (Ctrl-C, Ctrl-Z, SIGTERM).
 """
 
 import os
@@ -18,10 +18,10 @@ from typing import Any, Final, Self
 from cli.terminal.plain_text import clip, for_display
 
 _ENTER: Final = "\x1b[?1049h\x1b[?25l\x1b[?7l"
-"""Alternate screen, no cursor, no wrapped lines."""
+"""Switches to the alternate screen, hides the cursor and turns off line wrapping. `_LEAVE` undoes that."""
 _LEAVE: Final = "\x1b[?7h\x1b[?25h\x1b[?1049l"
 _BEGIN: Final = "\x1b[?2026h\x1b[H"
-"""Terminals that know the first code show the frame at once; the others ignore it."""
+"""Starts a frame at the top left corner. A terminal with synchronized output shows the whole frame at `_END`."""
 _CLEAR_LINE: Final = "\x1b[2K"
 _END: Final = "\x1b[?2026l"
 
@@ -32,7 +32,10 @@ def can_redraw() -> bool:
 
 
 class Screen:
-    """Use it as a context manager, in the main thread."""
+    """The whole terminal as a display.
+
+    Use it as a context manager, and in the main thread because it sets signal handlers.
+    """
 
     def __init__(self) -> None:
         self._keyboard = sys.stdin.fileno() if sys.stdin is not None and sys.stdin.isatty() else None
@@ -42,6 +45,7 @@ class Screen:
 
     def __enter__(self) -> Self:
         """Take over the terminal."""
+        # Python writes a byte to this pipe for each signal, which ends the `select` in `read_keys`.
         self._wake, self._woken = os.pipe()
         os.set_blocking(self._woken, False)
         signal.set_wakeup_fd(self._woken, warn_on_full_buffer=False)
@@ -53,7 +57,7 @@ class Screen:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Give it back."""
+        """Restore the terminal and the previous signal handlers."""
         try:
             self._give_back()
         finally:
@@ -72,13 +76,13 @@ class Screen:
         return shutil.get_terminal_size().lines
 
     def show(self, lines: Sequence[str]) -> None:
-        """Replace everything; what lies beyond the last row and column is left out."""
+        """Replace the screen's content by these lines. Text beyond the last row or column is left out."""
         rows, columns = self.rows, self.columns
         shown = [*lines[:rows], *[""] * (rows - len(lines))]
         _write(_BEGIN + "\n".join(_CLEAR_LINE + clip(for_display(line), columns) for line in shown) + _END)
 
     def read_keys(self, timeout_s: float) -> str:
-        """Return what is typed; nothing after the timeout, or when the terminal has another size."""
+        """Wait for keys and return them. Return an empty string after the timeout, or when the terminal is resized."""
         watched = [self._wake] if self._keyboard is None else [self._wake, self._keyboard]
         ready, _, _ = select.select(watched, [], [], timeout_s)
         if self._wake in ready:
@@ -102,22 +106,23 @@ class Screen:
         _write(_LEAVE)
 
     def _suspend(self, _number: int, _frame: FrameType | None) -> None:
-        """Stop for Ctrl-Z; goes on here after `fg`."""
+        """Handle Ctrl-Z: restore the terminal, stop this process, and take the terminal again after `fg`."""
         self._give_back()
         os.kill(os.getpid(), signal.SIGSTOP)
         self._take()
 
 
 def _write(text: str) -> None:
-    """Write past the escaping of `sys.stdout`; `show` has escaped the lines already."""
+    """Write to stdout without escaping control characters. `Screen.show` has already escaped the text of its lines."""
     sys.stdout.flush()
     sys.stdout.buffer.write(text.encode(sys.stdout.encoding, "backslashreplace"))
     sys.stdout.buffer.flush()
 
 
 def _ignore(_number: int, _frame: FrameType | None) -> None:
-    """Only wake `read_keys`."""
+    """Handle SIGWINCH by doing nothing. A handler must exist so that the signal wakes `Screen.read_keys`."""
 
 
 def _end(number: int, _frame: FrameType | None) -> None:
+    """Handle SIGTERM by raising SystemExit, so that `Screen.__exit__` restores the terminal."""
     sys.exit(128 + number)

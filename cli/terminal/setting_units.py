@@ -1,8 +1,8 @@
-"""Units for settings on the command line: `retention.ms=7d`, `retention.bytes=1GB`.
+"""Converts settings with units on the command line, such as `retention.ms=7d` or `retention.bytes=1GB`, to numbers.
 
-The cluster and the nodes' files get plain numbers, which Kafka's tools read too. A setting's declaration says whether
-its value is a number; the end of its name only says in which unit. Other values are passed on as they are, and so are
-those of unknown settings, which the cluster refuses with a similar name.
+The cluster and the nodes' files get plain numbers, which Kafka's tools can read too. A setting's declaration says
+whether its value is a number, and the end of its name says in which unit. Values that are not numbers are passed on
+unchanged. So are the values of unknown settings, which the cluster refuses while suggesting a similar name.
 """
 
 import click

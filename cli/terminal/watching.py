@@ -1,4 +1,4 @@
-"""`--watch [SECONDS]`: print a report again and again, on a terminal in place."""
+"""The option `--watch [SECONDS]`, which prints a report repeatedly. On a terminal, each report replaces the last."""
 
 import contextlib
 import io
@@ -35,10 +35,13 @@ watch_option: Final = click.option(
 
 
 class WatchableCommand(KraftCommand):
-    """A command with `watch_option`, whose value may be left out, also before an argument."""
+    """A command that has `watch_option`, and that accepts `--watch` without a value even in front of an argument."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Complete `--watch billing` to `--watch=2 billing`."""
+        """Insert the default interval if no number follows `--watch`.
+
+        So `--watch billing` is parsed as `--watch=2 billing`.
+        """
         end = args.index("--") if "--" in args else len(args)
         for index in range(end):
             following = args[index + 1 : min(index + 2, end)]
@@ -55,10 +58,10 @@ def _is_number(text: str) -> bool:
 
 
 def watch(interval_s: float | None, report: Callable[[], None]) -> None:
-    """Call `report`, which prints to stdout; with an interval until the operator ends the command.
+    """Call `report`, which prints to stdout, once or every `interval_s` seconds until the operator ends the command.
 
-    With an interval `report` must not ask anything: its output is shown when it has returned.
-    Later reports may fail because the cluster is unavailable: the next one may succeed.
+    A repeated `report` must not prompt the operator, because its output is shown only after it has returned. If a later
+    report fails because the cluster is unavailable, watching goes on, since the next report may succeed.
     """
     if interval_s is None:
         report()
@@ -86,7 +89,7 @@ def _redraw(interval_s: float, report: Callable[[], None]) -> None:
 
 
 def _captured(report: Callable[[], None], *, is_first: bool) -> list[str]:
-    """Return the lines of a report with its notices."""
+    """Run the report, and return the lines that it has printed to stdout and stderr."""
     frame = _Frame()
     with contextlib.redirect_stdout(frame), contextlib.redirect_stderr(frame):
         _try(report, is_first=is_first)
@@ -94,7 +97,11 @@ def _captured(report: Callable[[], None], *, is_first: bool) -> list[str]:
 
 
 def _try(report: Callable[[], None], *, is_first: bool) -> None:
-    """Call `report`; a bad state, or one request that failed later on, does not end the command."""
+    """Call `report`, and swallow the failures that must not end a watch. They all have the exit code UNAVAILABLE.
+
+    Such a failure without a message only says that the report shows a problem. One with a message is a failed request:
+    it is raised for the first report, and only printed for later reports.
+    """
     try:
         report()
     except Failure as failure:
@@ -113,7 +120,7 @@ def _fitted(lines: list[str], rows: int, last: str) -> list[str]:
 
 
 class _Frame(io.StringIO):
-    """Collects a report as a terminal would get it."""
+    """A buffer for a report that claims to be a terminal, so that the report uses colours and the terminal's width."""
 
     def isatty(self) -> bool:
         return True
