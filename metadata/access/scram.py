@@ -168,7 +168,8 @@ class ScramClient:
         iterations = _value(attributes[2], b"i")
         if not nonce.startswith(self._nonce) or len(nonce) == len(self._nonce):
             raise ScramError("the SCRAM nonce is not the one of this exchange")
-        if not iterations.isdigit() or not MIN_ITERATIONS <= int(iterations[:10]) <= _ITERATIONS_ACCEPTED_MAX:
+        is_number = iterations.isdigit() and len(iterations) <= 10
+        if not is_number or not MIN_ITERATIONS <= int(iterations) <= _ITERATIONS_ACCEPTED_MAX:
             raise ScramError("the server demands an unusual number of SCRAM iterations")
         salted_password = _salted(self._password, self._mechanism, salt, int(iterations))
         hash_name = self._mechanism.hash_name

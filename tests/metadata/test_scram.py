@@ -150,6 +150,7 @@ def test_the_server_refuses_a_final_message_without_the_proof(message, reason):
         (b"r=client,s=AAAA,i=4096", "nonce"),
         (b"r=clientserver,s=AAAA,i=1", "iterations"),
         (b"r=clientserver,s=AAAA,i=99999999999999", "iterations"),
+        (b"r=clientserver,s=AAAA,i=000000409600", "iterations"),
     ],
 )
 def test_the_client_refuses_a_server_that_could_learn_the_password(server_first, reason):

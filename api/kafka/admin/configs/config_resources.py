@@ -33,7 +33,7 @@ def broker_id_of(name: str) -> int:
     """
     if not name:
         return CLUSTER_WIDE
-    if not (name.isascii() and name.isdigit() and int(name[:11]) <= NUMBER_MAX):
+    if not (name.isascii() and name.isdigit() and len(name) <= 11 and int(name) <= NUMBER_MAX):
         raise RefusedError(ErrorCode.INVALID_REQUEST, f"broker id must be an integer, but it is {name[:64]!r}")
     return int(name)
 
