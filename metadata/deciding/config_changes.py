@@ -81,7 +81,8 @@ def alter_broker_configs(
 
     def type_of(name: str) -> ConfigType | None:
         if name in configs:  # so that a setting of another version can be deleted
-            return None
+            setting = broker_settings.DYNAMIC_SETTINGS.get(name)
+            return None if setting is None else setting.type
         return broker_settings.find_setting(name, broker_id=broker_id).type
 
     changes = _changes(

@@ -70,6 +70,13 @@ def test_a_list_is_added_to_and_taken_from(world):
     assert ErrorCode.INVALID_CONFIG == refused(alter, world, (name, "0:1," * 10_000 + "0:1,x:2", "SET"))
 
 
+def test_a_list_of_brokers_that_is_set_already_is_added_to_and_taken_from(world):
+    upgrade(world)
+    for value, operation in (("a", "SET"), ("b,c", "APPEND"), ("b", "SUBTRACT")):
+        alter_brokers(world, 1, ("metric.reporters", value, operation))
+    assert "a,c" == world.image.broker_configs[1]["metric.reporters"]
+
+
 def test_kafkas_tools_may_set_and_clear_what_has_no_effect(world):
     before = world.image.topic("t")
     alter(world, ("preallocate", None, "DELETE"))
