@@ -6,7 +6,8 @@ A topic that is being restored has the same setting, with values that `cli/copyi
 import re
 from typing import Final
 
-_OF_A_MIRROR: Final = re.compile(r"(.*):[\w-]{22}", re.DOTALL)
+_OF_A_MIRROR: Final = re.compile(r"(?!store:|take-over:)(.*):[\w-]{22}", re.DOTALL)
+"""The value of a restore from a cluster's store also ends with a topic's id, so its prefixes are excluded."""
 
 
 def mirror_source_text(cluster_id: str, topic_id: str) -> str:

@@ -82,7 +82,7 @@ async def test_one_creates_a_topic_and_deletes_it_by_typing_its_name(tab, cluste
 
 
 async def test_a_mirror_is_marked_until_it_is_promoted(tab, cluster):
-    for name, source in (("copy-mirrored", f"old-kafka:{'A' * 22}"), ("copy-restored", f"c:{'A' * 22}:checkpoint:1:2")):
+    for name, source in (("copy-mirrored", f"old-kafka:{'A' * 22}"), ("copy-restored", f"store:{'A' * 22}")):
         ask(cluster, "POST", "/topics", {"topic_name": name, "configs": [{"name": "mirror.source", "value": source}]})
     await tab.goto(address(cluster, "/console/topics?search=copy-"))
     await expect(tab.get_by_role("grid", name="Topics").locator(".badge")).to_have_text(["mirror", "being restored"])

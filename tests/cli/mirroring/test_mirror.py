@@ -361,6 +361,9 @@ async def test_a_lost_source_is_promoted_by_force_and_a_restore_never(mirror, pr
     await source.http("DELETE", "/topics/t")
     assert "--force promotes it as it is" in (await promote("t", code=3)).err
     assert "is being restored" in (await kraft(target, "mirror", "promote", "--force", "t", "restored", code=4)).err
+    for name, mark in (("from-store", "store"), ("taken-over", "take-over:store")):
+        await target.create(name, mirror_source=f"{mark}:{'A' * 22}")
+        assert "is being restored" in (await kraft(target, "mirror", "promote", "--force", name, code=4)).err
     await kraft(target, "mirror", "promote", "--force", "t")
     assert 3 == (await target.http("POST", "/topics/t/records", json=RECORD))["offset"]
 

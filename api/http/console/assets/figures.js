@@ -15,7 +15,7 @@ export function tiles(entries) {
 
 /** The id of the cluster that a topic mirrors; none for any other topic, also one that is being restored. */
 export function mirroredCluster({ mirror_source }) {
-  return /^(.*):[\w-]{22}$/s.exec(mirror_source ?? "")?.[1];
+  return /^(?!store:|take-over:)(.*):[\w-]{22}$/s.exec(mirror_source ?? "")?.[1];
 }
 
 export function copyBadge(topic) {
