@@ -174,11 +174,14 @@ class ConsumerInstance:
         self._membership.subscribe(frozenset(topics))
 
     async def unsubscribe(self) -> None:
-        """Leave the group, after an automatic commit if that is enabled, and forget all positions."""
+        """End the subscription or the assignment, after an automatic commit if enabled, and forget all positions."""
         if self._membership is not None:
             await self._on_revoke()
             await self._membership.leave()
             self._membership = None
+        elif self.settings.auto_commit:
+            await self._commit_consumed()
+        self._assigned = frozenset()
         self._end_offsets.clear()
         self._forget_positions(frozenset())
 

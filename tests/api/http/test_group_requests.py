@@ -139,6 +139,19 @@ async def test_an_instance_names_what_is_wrong_with_a_request(api):
     assert 400 == (await api("GET", f"{path}/records?timeout=-1")).status
 
 
+async def test_an_assignment_ends_as_a_subscription_does(api):
+    await api.produce("t", 0, *"abc")
+    client = await Client(api, nodes=(1,)).make(auto_commit_enable="true")
+    mine = {"partitions": [{"topic": "t", "partition": 0}]}
+    await client("POST", "/assignments", json=mine)
+    assert [*"abc"] == await client.values(3)
+    assert [] == await client.poll(0)
+    assert 204 == (await client("DELETE", "/subscription")).status
+    assert set() == await client.assigned()
+    assert [3] == [row["offset"] for row in (await client("GET", "/offsets", json=mine)).body["offsets"]]
+    assert 204 == (await client("POST", "/subscription", json={"topics": ["t"]})).status
+
+
 async def test_an_instance_that_assigns_itself_seeks_and_commits(api):
     await api.produce("t", 0, *"abcde")
     client = await Client(api, nodes=(1,)).make()
