@@ -106,7 +106,7 @@ class StepProgress(NamedTuple):
 class CleaningTotals:
     """The totals of a cleaning so far."""
 
-    __slots__ = ("keyless_records", "read_bytes", "removed_records", "written_bytes")
+    __slots__ = ("keyless_records", "read_bytes", "removed_records")
 
     def __init__(self) -> None:
         self.read_bytes = self.removed_records = self.keyless_records = 0
