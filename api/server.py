@@ -332,7 +332,7 @@ class _Process:
             self._log.error("node failed", exc_info=error)
             reason = full_disk_message(error, self._config) or repr(error)
             _refuse(StartError(f"node {self._config.node_id} stops: {reason}"), EXIT_FAILURE)
-        os._exit(EXIT_FAILURE)
+        os._exit(EXIT_USAGE if isinstance(error, ConfigError) else EXIT_FAILURE)
 
     async def _rotate_log(self) -> None:
         while True:
