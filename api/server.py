@@ -154,11 +154,15 @@ def _run(
 
 def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="kraft node", description="Run one node in the foreground.")
-    parser.add_argument("-c", "--config", metavar="FILE", help="server.properties or node.toml")
+    parser.add_argument(
+        "-c", "--config", metavar="FILE", help="the node's configuration file: server.properties or node.toml"
+    )
     parser.add_argument("--set", metavar="KEY=VALUE", action="append", default=[], help="override one setting")
-    parser.add_argument("--format-directory", action="store_true", help="make an empty data directory this node's own")
-    parser.add_argument("--ready-line", metavar="TEXT", help="print this on standard output when the node is ready")
-    parser.add_argument("--insecure-listeners", action="store_true", help="allow listeners beyond this machine")
+    parser.add_argument("--format-directory", action="store_true", help="format an empty data directory for this node")
+    parser.add_argument("--ready-line", metavar="TEXT", help="print TEXT on standard output when the node is ready")
+    parser.add_argument(
+        "--insecure-listeners", action="store_true", help="let other machines connect without a login or encryption"
+    )
     return parser.parse_args(arguments)
 
 

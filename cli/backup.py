@@ -39,15 +39,16 @@ def _keep(text: str) -> Keep:
     *("--topics", "pattern"),
     type=topic_pattern,
     metavar="REGEX",
-    help="Only the topics whose whole name matches, with their groups' offsets; no users or ACLs.",
+    help="Back up only the topics whose whole name matches, with their groups' offsets. Users and ACLs are left out.",
 )
 @click.option(
     "--keep",
     type=_keep,
     metavar="AGE|N",
-    help="After a complete backup, delete the checkpoints that are older than AGE (30d), or than N complete ones.",
+    help="After a complete backup, delete old checkpoints. Keep those that are younger than AGE, such as 30d, or the "
+    "newest N complete checkpoints.",
 )
-@click.option("--dry-run", is_flag=True, help="Only show what --keep would delete; write and delete nothing.")
+@click.option("--dry-run", is_flag=True, help="Only show what --keep would delete. Nothing is written or deleted.")
 @click.option(
     *("--wait", "wait_ms"),
     type=duration_ms,
@@ -58,7 +59,8 @@ def _keep(text: str) -> Keep:
     *("--check-age", "age_ms_max"),
     type=duration_ms,
     metavar="AGE",
-    help="Only check that the newest complete checkpoint is not older (26h); this needs no cluster.",
+    help="Make no backup, but check that the newest complete checkpoint is at most AGE old, such as 26h. This needs "
+    "no cluster.",
 )
 def backup(
     *,

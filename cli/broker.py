@@ -80,9 +80,23 @@ def list_all() -> None:
 
 @command()
 @click.argument("broker_ids", metavar="ID...", nargs=-1, required=True, type=int)
-@click.option("--to", "to_text", metavar="IDS", help="Brokers that take over.  [default: the least loaded]")
-@click.option("-r", "--replication-factor", type=click.IntRange(min=1), metavar="N", help="[default: unchanged]")
-@click.option("--throttle", type=parse_throttle, metavar="RATE", help="Copy limit per broker, such as 50MB/s; or none.")
+@click.option(
+    *("--to", "to_text"),
+    metavar="IDS",
+    help="Move the replicas to these brokers, such as 2,3.  [default: the least loaded brokers]",
+)
+@click.option(
+    *("-r", "--replication-factor"),
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Change the moved partitions to N replicas.  [default: unchanged]",
+)
+@click.option(
+    "--throttle",
+    type=parse_throttle,
+    metavar="RATE",
+    help="Limit how fast each broker copies replicas, such as 50MB/s. Give none for no limit.",
+)
 @click.option("--wait/--no-wait", "waits", default=True, help="Wait until the brokers are empty.  [default: --wait]")
 def drain(
     *,

@@ -29,12 +29,27 @@ SERVERS_MAX: Final = 3
 
 
 @command(only_prints=True)
-@click.option("--for", "language", type=click.Choice(list(LANGUAGES)), required=True, help="The application's client.")
-@click.option("--user", metavar="NAME", help="The user as which the application logs in.  [default: yours]")
-@click.option("--listener", metavar="NAME", help="The Kafka listener.  [default: the first for clients]")
-@click.option("--ca-file", metavar="FILE", help="Where the application finds the authority's certificate.")
-@click.option("--with-password", is_flag=True, help="Print the password too, from --password-file or a prompt.")
-@click.option("-o", "--output", metavar="FILE", help="Write to a file that only you can read.")
+@click.option(
+    *("--for", "language"),
+    type=click.Choice(list(LANGUAGES)),
+    required=True,
+    help="The client library or tool that the application uses.",
+)
+@click.option("--user", metavar="NAME", help="The user that the application logs in as.  [default: your own user]")
+@click.option(
+    "--listener",
+    metavar="NAME",
+    help="The name of the Kafka listener to connect to.  [default: the first listener that is not for replication]",
+)
+@click.option(
+    "--ca-file",
+    metavar="FILE",
+    help="The path at which the application will find the certificate of the cluster's certificate authority.",
+)
+@click.option(
+    "--with-password", is_flag=True, help="Include the real password, which is read from --password-file or asked for."
+)
+@click.option("-o", "--output", metavar="FILE", help="Write the settings to FILE, which only you can read.")
 def client_config(
     *,
     language: str,

@@ -14,7 +14,7 @@ from cli.terminal.rendering import print_document
 COMMANDS: Final = {
     "version": ("cli.cluster:version", "Show the metadata version, and which nodes run an older release."),
     "upgrade": ("cli.cluster:upgrade", "Complete an upgrade when all nodes run the new release."),
-    "confirm": ("cli.cluster:confirm", "Let a cluster whose directories have moved use its store again."),
+    "confirm": ("cli.cluster:confirm", "Confirm that a moved or restored cluster is not a copy."),
 }
 KEEPING_ADVICE: Final = """\
 The cluster changes neither voters nor replicas by itself until you ask:

@@ -30,28 +30,50 @@ UNREADABLE_PATIENCE_S: Final = 30.0
 
 @command(only_prints=True, formats=(*FORMATS, "csv"))
 @click.argument("topics", metavar="TOPIC...", nargs=-1, required=True, shell_complete=complete_topics)
-@click.option("-o", "--offset", "span_text", metavar="OFFSET", help="First offset, or a range; see above.")
+@click.option(
+    *("-o", "--offset", "span_text"),
+    metavar="OFFSET",
+    help='Start at this offset or time, or read a range. See "Start and end" above.',
+)
 @click.option("--from-beginning", is_flag=True, help="The same as -o start.")
 @click.option("-n", "--num", "limit", type=click.IntRange(min=1), metavar="N", help="Stop after N records.")
-@click.option("-f", "--template", "template_text", metavar="TEMPLATE", help="How to print a record; see above.")
-@click.option("-F", "--follow", is_flag=True, help="Continue with new records.")
-@click.option("-p", "--partition", "partitions_text", metavar="N[,N...]", help="Only these partitions.")
+@click.option(
+    *("-f", "--template", "template_text"),
+    metavar="TEMPLATE",
+    help='Print each record with this template. See "Templates" above.',
+)
+@click.option("-F", "--follow", is_flag=True, help="Do not stop after the existing records, but wait for new records.")
+@click.option("-p", "--partition", "partitions_text", metavar="N[,N...]", help="Read only these partitions.")
 @click.option(
     *("-g", "--group", "group_id"),
     metavar="GROUP",
     shell_complete=complete_groups,
-    help="Read as a member of this group; see above.",
+    help='Read as a member of this consumer group. See "Groups" above.',
 )
 @click.option(
     "--isolation",
     type=click.Choice(ISOLATIONS),
     default=READ_COMMITTED,
     metavar="LEVEL",
-    help="read_uncommitted: also records of open and aborted transactions.",
+    help="With read_uncommitted, also print the records of open and aborted transactions.  [default: read_committed]",
 )
-@click.option("--decode", is_flag=True, help="Print Avro, Protobuf and JSON Schema as JSON.")
-@click.option("--json-values", is_flag=True, help="Print values that are JSON as JSON, and in CSV a column a field.")
-@click.option("--exact-cells", is_flag=True, help="With --format csv: do not put a ' before formulas.")
+@click.option(
+    "--decode",
+    is_flag=True,
+    help="Decode records that were written with a schema (Avro, Protobuf or JSON Schema), and print them as JSON.",
+)
+@click.option(
+    "--json-values",
+    is_flag=True,
+    help="Print a value that is JSON as JSON, and not as an escaped string. With --format csv, each field of the "
+    "value gets its own column.",
+)
+@click.option(
+    "--exact-cells",
+    is_flag=True,
+    help="With --format csv, write every cell unchanged. Otherwise a cell that a spreadsheet would run as a formula "
+    "gets a ' in front.",
+)
 def consume(
     *,
     topics: tuple[str, ...],

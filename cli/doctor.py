@@ -42,7 +42,8 @@ NO_LOGIN: Final = (
     type=click.Path(dir_okay=False),
     metavar="FILE",
     multiple=True,
-    help=f"A node's configuration; may be repeated.  [default: {INSTALLED}, and the nodes in --data-dir]",
+    help="Check this configuration file of a node. May be repeated.  "
+    f"[default: {INSTALLED}, and the files of the nodes in --data-dir]",
 )
 @data_directory_option
 def doctor(*, config_files: tuple[str, ...], data_directory: str) -> None:

@@ -19,8 +19,14 @@ TIMEOUT_S = 30.0
 @command()
 @data_directory_option
 @click.option("--node", "node_ids", type=int, multiple=True, metavar="ID", help="Stop this node only; may be repeated.")
-@click.option("--remove", is_flag=True, help="Remove the node from the cluster, after moving its partitions.")
-@click.option("--throttle", metavar="RATE", help="With --remove: copy limit per broker, such as 50MB/s.")
+@click.option(
+    "--remove",
+    is_flag=True,
+    help="With --node, move the node's partitions to other nodes, and then remove it from the cluster for good.",
+)
+@click.option(
+    "--throttle", metavar="RATE", help="With --remove, limit how fast each broker copies replicas, such as 50MB/s."
+)
 def down(data_directory: str, node_ids: tuple[int, ...], throttle: str | None, *, remove: bool) -> None:
     """Stop the nodes of the cluster on this machine; their data stays on disk.
 

@@ -37,9 +37,9 @@ COMMANDS: Final = {
     "list": (f"{_HERE}:list_groups", "List groups with their states."),
     "describe": (f"{_HERE}:describe", "Show a group's offsets, lag and members."),
     "config": (f"{_HERE}:config", "Show or change a group's settings."),
-    "seek": (f"{_HERE}:seek", "Change the committed offsets of an empty group."),
+    "seek": (f"{_HERE}:seek", "Change the committed offsets of a group without members."),
     "retry": ("cli.jobs.retry:retry", "Try the dead letters of a queue again."),
-    "delete": (f"{_HERE}:delete", "Delete empty groups with their offsets."),
+    "delete": (f"{_HERE}:delete", "Delete groups that have no members, with their offsets."),
 }
 SHARE: Final = "SHARE"
 
@@ -83,9 +83,13 @@ _LIST_COLUMNS: Final[Columns[ConsumerGroupData]] = (
 
 @command("list", only_prints=True)
 @click.option(
-    "--state", metavar="STATE", help="Only groups that are stable, empty, reconciling, preparing-rebalance..."
+    "--state",
+    metavar="STATE",
+    help="List only the groups in this state, such as stable, empty, reconciling or preparing-rebalance.",
 )
-@click.option("--type", "kind", type=click.Choice(_TYPES, case_sensitive=False), help="Only groups of this type.")
+@click.option(
+    "--type", "kind", type=click.Choice(_TYPES, case_sensitive=False), help="List only the groups of this type."
+)
 def list_groups(*, state: str | None, kind: str | None) -> None:
     """List groups; with -q their names only."""
     invocation, client = _start()
@@ -172,8 +176,12 @@ _STATE_COLUMNS: Final[Columns[ConsumerGroupData]] = (
 
 @command(only_prints=True, cls=WatchableCommand)
 @click.argument("names", metavar="[GROUP...]", nargs=-1, shell_complete=complete_groups)
-@click.option("--members", is_flag=True, help="Show members and their number of partitions (wide: which).")
-@click.option("--state", is_flag=True, help="Show state, type, coordinator and assignment strategy.")
+@click.option(
+    "--members",
+    is_flag=True,
+    help="Show the members, and how many partitions each member has. --format wide also names the partitions.",
+)
+@click.option("--state", is_flag=True, help="Show the group's state, type, coordinator and assignment strategy.")
 @watch_option
 def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: float | None) -> None:
     """Show committed offsets, lag and members of groups; without a name, of all groups.
@@ -268,8 +276,19 @@ def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | No
 
 @command()
 @click.argument("name", metavar="GROUP", shell_complete=complete_groups)
-@click.option("-c", "--config", "settings", type=parse_setting, metavar="KEY=VALUE", multiple=True, help="Set a value.")
-@click.option("-d", "--delete", "deleted", metavar="KEY", multiple=True, help="Reset to the preset or the default.")
+@click.option(
+    *("-c", "--config", "settings"),
+    type=parse_setting,
+    metavar="KEY=VALUE",
+    multiple=True,
+    help="Change this setting. May be repeated.",
+)
+@click.option(
+    *("-d", "--delete", "deleted"),
+    metavar="KEY",
+    multiple=True,
+    help="Remove the group's own value of this setting, so that its preset or default applies again.",
+)
 def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) -> None:
     """Show or change a group's settings, also before the group exists.
 
@@ -297,16 +316,25 @@ _SEEK_COLUMNS: Final[Columns[ResetOffsetData]] = (
 
 @command()
 @click.argument("name", metavar="GROUP", shell_complete=complete_groups)
-@click.option("--to", "to_text", metavar="WHERE", help="start, end, an offset such as 47, or @ and a time; see above.")
-@click.option("--by", "shift", type=int, metavar="N", help="Move by N records; -N moves back.")
+@click.option(
+    *("--to", "to_text"),
+    metavar="WHERE",
+    help="Move the offsets to start, end, an offset such as 47, or a time such as @-1h.",
+)
+@click.option("--by", "shift", type=int, metavar="N", help="Move the offsets forward by N records, or back with -N.")
 @click.option(
     *("-t", "--topics", "topics_text"),
     metavar="TOPIC[:N,N][,...]",
     multiple=True,
     shell_complete=complete_topics,
-    help="Only these topics, or partitions of a topic.  [default: all with committed offsets]",
+    help="Change only these topics, or only some partitions, as in orders:0,2.  "
+    "[default: all topics in which the group has committed offsets]",
 )
-@click.option("--queue", "is_queue", is_flag=True, help="Begin a new group as a queue of the topics of -t.")
+@click.option(
+    *("--queue", "is_queue"),
+    is_flag=True,
+    help="If the group does not exist, create it as a share group (a queue) for the topics that -t names.",
+)
 @click.option("--dry-run", is_flag=True, help="Show the new offsets without changing them.")
 def seek(
     *, name: str, to_text: str | None, shift: int | None, topics_text: tuple[str, ...], is_queue: bool, dry_run: bool

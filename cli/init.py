@@ -20,8 +20,14 @@ PLACES: Final = ("log.dirs", "metadata.log.dir")
 
 
 @command()
-@click.option("--nodes", "hosts", metavar="HOST,...", help="The machines, by names or addresses that reach them.")
-@click.option("-o", "--output", default=FOLDER, metavar="FOLDER", help=f"Where to write.  [default: ./{FOLDER}]")
+@click.option(
+    *("--nodes", "hosts"),
+    metavar="HOST,...",
+    help="The cluster's machines, each given by a name or address at which the others can reach it.",
+)
+@click.option(
+    "-o", "--output", default=FOLDER, metavar="FOLDER", help=f"Write the files into this folder.  [default: ./{FOLDER}]"
+)
 @click.option(
     *("--set", "settings"),
     type=parse_setting,
@@ -30,7 +36,9 @@ PLACES: Final = ("log.dirs", "metadata.log.dir")
     help="A setting for every node of a new cluster, such as log.dirs=/disk1/kraft,/disk2/kraft.",
 )
 @click.option(
-    "--voters", type=click.Choice(["1", "3", "5"]), help="How many voters the cluster keeps, as kraft quorum keep."
+    "--voters",
+    type=click.Choice(["1", "3", "5"]),
+    help="Have the cluster maintain this many voters in its metadata quorum, as kraft quorum keep does.",
 )
 def init(*, hosts: str | None, output: str, voters: str | None, settings: tuple[str, ...]) -> None:
     """Write the files of a secure cluster on several machines: a folder for each host, to copy there.

@@ -39,7 +39,7 @@ COMMANDS: Final = {
     "dirs": ("cli.log:dirs", "List partitions on disk with sizes and offsets."),
     "verify": ("cli.log:verify", "Check every byte of partitions on disk."),
     "dump": ("cli.log:dump", "Print the batches and records of a partition."),
-    "export": ("cli.log:export", "Print records on disk for kraft produce, also those set aside."),
+    "export": ("cli.log:export", "Print records on disk as JSON lines that kraft produce can read."),
 }
 
 log_directory_option = click.option(
@@ -48,16 +48,30 @@ log_directory_option = click.option(
     multiple=True,
     metavar="FOLDER",
     type=click.Path(exists=True, file_okay=False),
-    help="Read this folder instead of the nodes' in --data-dir; may be repeated.",
+    help="Read this log directory instead of the log directories of the nodes in --data-dir. May be repeated.",
 )
 partition_option = click.option(
-    "-p", "--partition", type=click.IntRange(min=0), metavar="N", help="Only this partition of the topic."
+    "-p", "--partition", type=click.IntRange(min=0), metavar="N", help="Read only this partition of the topic."
 )
 offset_option = click.option(
-    "-o", "--offset", "from_offset", type=click.IntRange(min=0), default=0, metavar="OFFSET", help="First offset."
+    *("-o", "--offset", "from_offset"),
+    type=click.IntRange(min=0),
+    default=0,
+    metavar="OFFSET",
+    help="Start at this offset.",
 )
-set_aside_option = click.option("--set-aside", is_flag=True, help="Read what nodes have set aside, not the replicas.")
-cut_tails_option = click.option("--cut-tails", is_flag=True, help="Read the cut tails, not the replicas.")
+set_aside_option = click.option(
+    "--set-aside",
+    is_flag=True,
+    help="Instead of the replicas, read the records that nodes have taken out of them and set aside. kraft log dirs "
+    "lists these as set-aside.",
+)
+cut_tails_option = click.option(
+    "--cut-tails",
+    is_flag=True,
+    help="Instead of the replicas, read the ends that nodes have truncated from them, and keep for 7 days. kraft log "
+    "dirs lists these as cut-tail.",
+)
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
@@ -166,7 +180,11 @@ def dump(*, target: str, from_offset: int, limit: int | None, with_records: bool
 @offset_option
 @set_aside_option
 @cut_tails_option
-@click.option("--open-transactions", is_flag=True, help="Also print records whose transaction has no end on disk.")
+@click.option(
+    "--open-transactions",
+    is_flag=True,
+    help="Also print the records of transactions that have neither a commit nor an abort marker on disk.",
+)
 @data_directory_option
 @log_directory_option
 def export(*, target: str, from_offset: int, open_transactions: bool, **choice: Any) -> None:

@@ -14,13 +14,13 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import open_missing, outlet
 
 COMMANDS = {
-    "up": ("cli.up:up", "Start a cluster on this machine, or its stopped nodes."),
+    "up": ("cli.up:up", "Start a cluster on this machine, or restart stopped nodes."),
     "status": ("cli.status:status", "Show cluster health, nodes and leaders."),
     "top": ("cli.top:top", "Watch traffic, lag and health of the cluster."),
     "open": ("cli.open:open_console", "Open the console in a browser."),
     "down": ("cli.down:down", "Stop the nodes; their data stays on disk."),
     "purge": ("cli.purge:purge", "Delete a stopped cluster with all its data."),
-    "init": ("cli.init:init", "Write the files of a cluster on several machines."),
+    "init": ("cli.init:init", "Write the files that install a cluster on several machines."),
     "doctor": ("cli.doctor:doctor", "Find what is wrong with nodes, machines and network."),
     "node": ("cli.node:node", "Run one node in the foreground."),
     "topic": ("cli.topic:topic", "Create, list, describe, configure and delete topics."),
@@ -32,17 +32,17 @@ COMMANDS = {
     "transaction": ("cli.transaction:transaction", "List, describe and abort transactions."),
     "backup": ("cli.backup:backup", "Copy a running cluster to a folder or to S3."),
     "restore": ("cli.restore:restore", "Restore a backup, or some of its topics."),
-    "mirror": ("cli.mirroring.commands:mirror", "Move in from a running Kafka, with every offset kept."),
+    "mirror": ("cli.mirroring.commands:mirror", "Copy a running Kafka cluster, and keep every offset."),
     "partition": ("cli.partition:partition", "List and move partitions, and transfer their leaders."),
     "broker": ("cli.broker:broker", "List, drain and remove brokers."),
-    "quorum": ("cli.quorum:quorum", "Show the metadata quorum."),
+    "quorum": ("cli.quorum:quorum", "Show, change and recover the metadata quorum."),
     "user": ("cli.access.user:user", "Create, list and delete the users who may log in."),
-    "acl": ("cli.access.acl:acl_group", "Say who may read, write and change what."),
-    "quota": ("cli.access.quota:quota", "Limit what users, applications and addresses may use."),
-    "client-config": ("cli.client_config:client_config", "Print the settings that an application needs."),
-    "cluster": ("cli.cluster:cluster", "Complete an upgrade of all nodes, or a move of their directories."),
+    "acl": ("cli.access.acl:acl_group", "Grant, revoke and check the rights of users."),
+    "quota": ("cli.access.quota:quota", "Limit the traffic of users, applications and addresses."),
+    "client-config": ("cli.client_config:client_config", "Print the settings that an application needs to connect."),
+    "cluster": ("cli.cluster:cluster", "Complete an upgrade, or confirm that data directories moved."),
     "log": ("cli.log:log", "Inspect partition files on disk."),
-    "shims": ("cli.shims:shims", "Kafka's command names, for existing scripts."),
+    "shims": ("cli.shims:shims", "Provide stand-ins for Kafka's tools, such as kafka-topics."),
 }
 EPILOG = """\b
 A first cluster:

@@ -17,7 +17,7 @@ META_PROPERTIES = "meta.properties"
 COMMANDS = {
     "certificate": (
         "cli.membership.node_certificate:certificate",
-        "Let a node on another machine join a secure cluster.",
+        "Write the file with which a node joins a secure cluster.",
     )
 }
 
@@ -31,22 +31,24 @@ COMMANDS = {
     *("-c", "--config", "config_file"),
     type=click.Path(dir_okay=False),
     metavar="FILE",
-    help="server.properties or node.toml.  [default: node 1 with the default ports]",
+    help="The node's configuration file: server.properties or node.toml.  "
+    "[default: run as node 1 with the default ports]",
 )
 @click.option(
     *("--set", "settings"),
     type=parse_setting,
     metavar="KEY=VALUE",
     multiple=True,
-    help="Overrides environment and file.",
+    help="Use this setting instead of its value in the environment or the file. May be repeated.",
 )
 @click.option("--format", "format_directory", is_flag=True, help="Format an empty data directory first.")
 @click.option(
     *("--join", "servers"),
     metavar="HOST:PORT[,...]",
-    help="Join the running cluster with these HTTP listeners, or with a file of kraft node certificate.",
+    help="Join a running cluster. Give its HTTP listeners, or for a secure cluster the file that kraft node "
+    "certificate has written.",
 )
-@click.option("--insecure-listeners", is_flag=True, help="Let other machines connect, without access control.")
+@click.option("--insecure-listeners", is_flag=True, help="Let other machines connect without a login or encryption.")
 def node(
     context: click.Context,
     *,

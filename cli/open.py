@@ -15,7 +15,9 @@ from kraft_log.core.session import CALLS
 
 
 @command("open", only_prints=True)
-@click.option("--print", "only_prints", is_flag=True, help="Print the address, open nothing.")
+@click.option(
+    "--print", "only_prints", is_flag=True, help="Only print the console's address, and do not open a browser."
+)
 def open_console(*, only_prints: bool) -> None:
     """Open the cluster's console in a browser. If there is no browser, as over SSH, print the console's address."""
     invocation = current()

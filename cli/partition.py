@@ -60,13 +60,17 @@ def partition() -> None:
     metavar="TOPIC",
     multiple=True,
     shell_complete=complete_topics,
-    help="Only of this topic; may be repeated.",
+    help="List only the partitions of this topic. May be repeated.",
 )
-@click.option("--under-replicated", is_flag=True, help="Those with replicas that are not in sync.")
-@click.option("--unavailable", is_flag=True, help="Those without a leader, which can't be read or written.")
-@click.option("--under-min-isr", is_flag=True, help="Those that refuse writes with acks=all.")
-@click.option("--reassigning", is_flag=True, help="Those that are being moved.")
-@click.option("--broker", "broker_id", type=int, metavar="ID", help="Those with a replica on this broker.")
+@click.option("--under-replicated", is_flag=True, help="List partitions with replicas that are not in sync.")
+@click.option("--unavailable", is_flag=True, help="List partitions without a leader, which can't be read or written.")
+@click.option(
+    "--under-min-isr", is_flag=True, help="List partitions that have too few in-sync replicas for writes with acks=all."
+)
+@click.option("--reassigning", is_flag=True, help="List partitions that are being moved.")
+@click.option(
+    "--broker", "broker_id", type=int, metavar="ID", help="List only the partitions with a replica on this broker."
+)
 @internal_option
 def list_all(*, topics: tuple[str, ...], broker_id: int | None, internal: bool, **states: bool) -> None:
     """List all partitions, or those in any of the given states.

@@ -43,42 +43,94 @@ INPUTS_OF_OPTIONS: Final = {
 @click.argument("value", required=False)
 @click.option("-f", "--file", "files", metavar="FILE", multiple=True, help="Write this whole file as one record.")
 @click.option("-k", "--key", metavar="KEY", help="The key of every record.")
-@click.option("-K", "--key-separator", metavar="TEXT", help="Each line is key, this text, value; \\t is a tab.")
-@click.option("-H", "--header", "headers", metavar="NAME=VALUE", multiple=True, help="A header of every record.")
+@click.option(
+    "-K", "--key-separator", metavar="TEXT", help="Split each line at TEXT into a key and a value. Write \\t for a tab."
+)
+@click.option(
+    *("-H", "--header", "headers"),
+    metavar="NAME=VALUE",
+    multiple=True,
+    help="Add this header to every record. May be repeated.",
+)
 @click.option("-p", "--partition", type=click.IntRange(min=0), metavar="N", help="Write to this partition only.")
 @click.option(
-    "--null-marker", metavar="TEXT", help="Write a key or value that equals TEXT as null (a tombstone); in CSV, a cell."
+    "--null-marker",
+    metavar="TEXT",
+    help="Write a key, value or CSV cell that equals TEXT as null. A record with a null value is a tombstone.",
 )
 @click.option(
     *("--input", "input_format"),
     type=click.Choice(["lines", "csv", "json", "ndjson"]),
     default="lines",
     show_default=True,
-    help="csv: a JSON record for each row. json: a record for each element of an array, or for each line of JSON. "
-    "ndjson: each line is a record as kraft consume --format ndjson, kcat -J or a stream prints it.",
+    help="The format of the input. With lines, each line becomes a record. With csv, each row becomes a JSON record. "
+    "With json, each element of an array or each line of JSON becomes a record. With ndjson, each line describes a "
+    "whole record, as printed by kraft consume --format ndjson, kcat -J or an HTTP stream.",
 )
-@click.option("--key-field", metavar="NAME", help="With csv and json: the column or field that is the key.")
 @click.option(
-    "--separator", metavar="CHAR", help="With csv: what separates cells.  [default: , ; \\t or |, as it fits]"
+    "--key-field", metavar="NAME", help="With --input csv or json, take each record's key from this column or field."
 )
-@click.option("--skip-lines", type=click.IntRange(min=0), metavar="N", help="With csv: skip N lines above the header.")
-@click.option("--decimal", type=click.Choice([".", ","]), help="With csv and --schema: the decimal mark of numbers.")
-@click.option("--resume-at", type=click.IntRange(min=1), metavar="N", help="Write from line or JSON element N on.")
-@click.option("--by-key", is_flag=True, help="With ndjson: choose partitions by key, not from the lines.")
-@click.option("-D", "--delimiter", metavar="TEXT", help="End records at TEXT, not at a newline: \\0, \\r\\n, ;")
-@click.option("--encoding", callback=check_encoding, metavar="NAME", help="Convert utf-16, cp1252... to UTF-8.")
+@click.option(
+    "--separator",
+    metavar="CHAR",
+    help="With --input csv, the character between cells.  [default: detect a comma, semicolon, tab or |]",
+)
+@click.option(
+    "--skip-lines",
+    type=click.IntRange(min=0),
+    metavar="N",
+    help="With --input csv, skip N lines before the header row.",
+)
+@click.option(
+    "--decimal",
+    type=click.Choice([".", ","]),
+    help="With --input csv and --schema, the decimal mark that the numbers use.",
+)
+@click.option(
+    "--resume-at",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Start at line N of the input, or at element N with --input json. Use this to continue after a failure.",
+)
+@click.option(
+    "--by-key",
+    is_flag=True,
+    help="With --input ndjson, choose each record's partition by its key, and ignore the partition that the line "
+    "names.",
+)
+@click.option(
+    *("-D", "--delimiter"),
+    metavar="TEXT",
+    help="Split the input into records at TEXT instead of at newlines. TEXT may have escapes such as \\0 or \\r\\n.",
+)
+@click.option(
+    "--encoding",
+    callback=check_encoding,
+    metavar="NAME",
+    help="Read the input in this encoding, such as utf-16 or cp1252, and convert it to UTF-8.",
+)
 @click.option(
     *("--schema", "value_subject"),
     is_flag=False,
     flag_value="",
     metavar="[SUBJECT]",
-    help="Values are JSON: encode them by the latest schema of TOPIC-value, or of SUBJECT. Blank lines are skipped, "
-    "and cells of CSV get the schema's types.",
+    help="Read the values as JSON, and encode them with the latest schema of SUBJECT, which is TOPIC-value by "
+    "default. Blank lines are skipped, and CSV cells are converted to the schema's types.",
 )
 @click.option(
-    *("--key-schema", "key_subject"), is_flag=False, flag_value="", metavar="[SUBJECT]", help="The same for keys."
+    *("--key-schema", "key_subject"),
+    is_flag=False,
+    flag_value="",
+    metavar="[SUBJECT]",
+    help="Encode the keys as --schema does the values. SUBJECT is TOPIC-key by default.",
 )
-@click.option("--acks", type=click.Choice(["all", "-1", "1", "0"]), default="all", show_default=True)
+@click.option(
+    "--acks",
+    type=click.Choice(["all", "-1", "1", "0"]),
+    default="all",
+    show_default=True,
+    help="Wait until all in-sync replicas have a record (all or -1), or only until the leader has it (1 or 0).",
+)
 @click.option(
     *("-z", "--compression"),
     type=click.Choice([codec.name.lower() for codec in Compression]),

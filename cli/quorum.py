@@ -28,11 +28,11 @@ from kraft_log.core.calls import Call
 from kraft_log.core.session import CALLS
 
 COMMANDS: Final = {
-    "status": ("cli.quorum:status", "Show the leader, term and log position of each node."),
-    "keep": ("cli.quorum:keep", "Let the cluster keep 1, 3 or 5 voters by itself."),
+    "status": ("cli.quorum:status", "Show the quorum's leader, and each node's position in its log."),
+    "keep": ("cli.quorum:keep", "Show or set how many voters the cluster maintains by itself."),
     "add": ("cli.quorum:add", "Make a node a voter."),
     "remove": ("cli.quorum:remove", "Take a node's vote away."),
-    "recover": ("cli.quorum:recover", "Go on after the loss of a majority, or with older metadata."),
+    "recover": ("cli.quorum:recover", "Recover after most voters are lost, or metadata was restored."),
 }
 RECOVERY_TIMEOUT_S: Final = 130.0
 

@@ -60,9 +60,14 @@ class _Source:
     *("--topics", "pattern"),
     type=topic_pattern,
     metavar="REGEX",
-    help="Only the topics whose whole name matches, with their groups' offsets; no users or ACLs.",
+    help="Restore only the topics whose whole name matches, with their groups' offsets. Users and ACLs are left out.",
 )
-@click.option("--prefix", default="", metavar="TEXT", help="Put this before the topics' names; restore only topics.")
+@click.option(
+    "--prefix",
+    default="",
+    metavar="TEXT",
+    help="Put TEXT in front of each topic's name. Groups, users, ACLs and the cluster's settings are then left out.",
+)
 @click.option(
     *("-c", "--config", "settings"),
     type=parse_setting,
@@ -70,25 +75,46 @@ class _Source:
     multiple=True,
     help="A setting for all restored topics, such as retention.ms=30d.",
 )
-@click.option("-r", "--replication-factor", type=click.IntRange(min=1), metavar="N", help="[default: as it was]")
+@click.option(
+    *("-r", "--replication-factor"),
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="The number of replicas for the restored topics.  [default: as in the backup]",
+)
 @click.option(
     *("--checkpoint", "choice"),
     type=checkpoint_choice,
     metavar="N|TIME",
-    help="A number, or the newest one at a time such as 2026-01-31T03:00:00Z or -2d.  [default: the newest]",
+    help="Restore the checkpoint with this number, or the checkpoint that was the newest at a time such as "
+    "2026-01-31T03:00:00Z or -2d.  [default: the newest]",
 )
-@click.option("--allow-expiry", is_flag=True, help="Restore records although their topic's retention may delete them.")
-@click.option("--take-over", "takes_over", is_flag=True, help="Replace a lost cluster: adopt its store at URL.")
+@click.option(
+    "--allow-expiry",
+    is_flag=True,
+    help="Restore even if records are so old that their topic's retention may delete them right afterwards.",
+)
+@click.option(
+    *("--take-over", "takes_over"),
+    is_flag=True,
+    help="Replace a lost cluster that used tiered storage, and take over its store at URL. See above.",
+)
 @click.option(
     *("--after-rehearsal", "is_after_rehearsal"),
     is_flag=True,
-    help="With --take-over: get this cluster's store back, and delete what a rehearsal wrote there.",
+    help="With --take-over, give this cluster its store back after another cluster has taken it over in a rehearsal. "
+    "Everything that the rehearsal wrote to the store is deleted.",
 )
-@click.option("--without-schemas", is_flag=True, help="Leave the schema registry as it is.")
+@click.option("--without-schemas", is_flag=True, help="Do not restore schemas, and leave the schema registry as it is.")
 @click.option(
-    "--list", "lists", is_flag=True, help="Only list the checkpoints, with what they lack and what has changed."
+    *("--list", "lists"),
+    is_flag=True,
+    help="Restore nothing, but list the checkpoints, with what each lacks and what has changed in it.",
 )
-@click.option("--dry-run", is_flag=True, help="Only read and check every byte; this needs no cluster.")
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Restore nothing, but read and check every byte of the checkpoint. This needs no cluster.",
+)
 def restore(
     *,
     url: FolderUrl | S3Url,

@@ -25,13 +25,13 @@ REDRAW_S: Final = 1.0
     type=interval,
     default=str(USUAL_S),
     metavar="SECONDS",
-    help=f"The time between two readings.  [default: {USUAL_S:g}]",
+    help=f"The time between two updates.  [default: {USUAL_S:g}]",
 )
 @click.option(
     *("-n", "--count", "reports_count"),
     type=click.IntRange(min=0),
     metavar="N",
-    help="Print N reports one after another instead; 0: until Ctrl-C.",
+    help="Print N reports one after another instead of redrawing the screen. With 0, go on until Ctrl-C.",
 )
 @internal_option
 def top(*, interval_s: float, reports_count: int | None, internal: bool) -> None:

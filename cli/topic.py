@@ -53,8 +53,18 @@ def topic() -> None:
 
 @command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
-@click.option("-p", "--partitions", type=click.IntRange(min=1), metavar="N", help="[default: num.partitions]")
-@click.option("-r", "--replication-factor", type=click.IntRange(min=1), metavar="N", help="[default: the cluster's]")
+@click.option(
+    *("-p", "--partitions"),
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="The number of partitions.  [default: the cluster's num.partitions]",
+)
+@click.option(
+    *("-r", "--replication-factor"),
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="The number of replicas of each partition.  [default: the cluster's default.replication.factor]",
+)
 @click.option(
     *("-c", "--config", "settings"),
     type=parse_setting,
@@ -62,8 +72,8 @@ def topic() -> None:
     multiple=True,
     help="A setting, such as retention.ms=7d or retention.bytes=1GB.",
 )
-@click.option("--if-not-exists", is_flag=True, help="Leave an existing topic unchanged.")
-@click.option("--validate-only", is_flag=True, help="Check without creating topics.")
+@click.option("--if-not-exists", is_flag=True, help="Succeed if a topic already exists, and leave it unchanged.")
+@click.option("--validate-only", is_flag=True, help="Only check that the topics could be created.")
 def create(
     *,
     names: tuple[str, ...],
@@ -301,8 +311,19 @@ def _fact_text(fact: int | None) -> str:
 
 @command()
 @click.argument("name", shell_complete=complete_topics)
-@click.option("-c", "--config", "settings", type=parse_setting, metavar="KEY=VALUE", multiple=True, help="Set a value.")
-@click.option("-d", "--delete", "deleted", metavar="KEY", multiple=True, help="Reset to the cluster's default.")
+@click.option(
+    *("-c", "--config", "settings"),
+    type=parse_setting,
+    metavar="KEY=VALUE",
+    multiple=True,
+    help="Change this setting. May be repeated.",
+)
+@click.option(
+    *("-d", "--delete", "deleted"),
+    metavar="KEY",
+    multiple=True,
+    help="Remove the topic's own value of this setting, so that the cluster's default applies again.",
+)
 def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) -> None:
     """Show or change a topic's settings.
 
@@ -315,7 +336,12 @@ def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) ->
 
 @command("add-partitions")
 @click.argument("name", shell_complete=complete_topics)
-@click.option("-p", "--partitions", type=click.IntRange(min=1), metavar="N", help="New total, as in Kafka.")
+@click.option(
+    *("-p", "--partitions"),
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Add partitions until the topic has N in total, as Kafka's tool does.",
+)
 @click.option("-n", "--num", "added", type=click.IntRange(min=1), metavar="N", help="Number of partitions to add.")
 def add_partitions(*, name: str, partitions: int | None, added: int | None) -> None:
     """Add partitions to a topic. Afterwards, new records of a key may go to another partition than its old records."""

@@ -22,7 +22,7 @@ _HERE: Final = "cli.transaction"
 COMMANDS: Final = {
     "list": (f"{_HERE}:list_transactions", "List transactional ids, or the transactions that hang."),
     "describe": (f"{_HERE}:describe", "Show a transaction with its partitions."),
-    "abort": (f"{_HERE}:abort", "Abort a transaction, so that readers go on."),
+    "abort": (f"{_HERE}:abort", "Abort a transaction, so that it no longer blocks consumers."),
 }
 PAGE_MAX: Final = 1_000
 
@@ -61,9 +61,17 @@ _HANGING_COLUMNS: Final[Columns[HangingTransactionData]] = (
 
 @command("list", only_prints=True)
 @click.argument("text", required=False)
-@click.option("--open", "only_open", is_flag=True, help="Only ids whose transaction is ongoing or ending.")
-@click.option("--hanging", is_flag=True, help="Show the transactions that do not end by themselves, and what helps.")
-@click.option("--limit", type=click.IntRange(min=1), default=PAGE_MAX, show_default=True, help="How many to show.")
+@click.option(
+    *("--open", "only_open"),
+    is_flag=True,
+    help="List only the ids whose transaction is ongoing, or is being committed or aborted.",
+)
+@click.option(
+    "--hanging", is_flag=True, help="List the transactions that do not end by themselves, with what to do about each."
+)
+@click.option(
+    "--limit", type=click.IntRange(min=1), default=PAGE_MAX, show_default=True, help="List at most this many."
+)
 def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit: int) -> None:
     """List all transactional ids, or only the ids that contain TEXT. With -q, print nothing but the ids.
 
@@ -158,8 +166,15 @@ def _description(found: TransactionData) -> Iterator[str]:
 
 @command()
 @click.argument("name", metavar="[ID]", required=False, shell_complete=complete_transactions)
-@click.option("--partition", metavar="TOPIC-N", shell_complete=complete_partitions, help="Where an orphan is open.")
-@click.option("--producer-id", type=click.IntRange(min=0), metavar="N", help="The orphan's producer.")
+@click.option(
+    "--partition",
+    metavar="TOPIC-N",
+    shell_complete=complete_partitions,
+    help="The partition in which the orphaned transaction is open. See above.",
+)
+@click.option(
+    "--producer-id", type=click.IntRange(min=0), metavar="N", help="The producer id of the orphaned transaction."
+)
 def abort(*, name: str | None, partition: str | None, producer_id: int | None) -> None:
     """Abort a transaction: readers of committed records skip its records and go on. This can't be undone.
 

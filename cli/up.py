@@ -77,10 +77,14 @@ class _NodesCount(click.IntRange):
     *("-n", "--nodes"),
     type=_NodesCount(1, NODES_MAX),
     metavar="N",
-    help="Nodes of a new cluster; auto: one a core.  [default: 1]",
+    help="The number of nodes of a new cluster. With auto, start one node for each CPU core.  [default: 1]",
 )
 @data_directory_option
-@click.option("--any-port", is_flag=True, help="Use free ports for a new cluster, not the default ones; it keeps them.")
+@click.option(
+    "--any-port",
+    is_flag=True,
+    help="Give a new cluster free ports instead of the default ports. It keeps these ports when it restarts.",
+)
 @click.option(
     *("--set", "settings"),
     type=parse_setting,
@@ -88,23 +92,33 @@ class _NodesCount(click.IntRange):
     multiple=True,
     help="A setting for every node, such as num.partitions=3 or log.retention.ms=7d.",
 )
-@click.option("--fresh", is_flag=True, help="Delete the cluster in the folder, then start a new one.")
+@click.option(
+    "--fresh",
+    is_flag=True,
+    help="Delete the existing cluster in --data-dir with all its data, and then start a new cluster.",
+)
 @click.option("--add", "added", type=click.IntRange(1, NODES_MAX), metavar="N", help="Add N nodes to the cluster.")
 @click.option(
-    "--voters", type=click.Choice(["1", "3", "5"]), help="How many voters the cluster keeps, as kraft quorum keep."
+    "--voters",
+    type=click.Choice(["1", "3", "5"]),
+    help="Have the cluster maintain this many voters in its metadata quorum, as kraft quorum keep does.",
 )
 @click.option(
     "--node", "node_ids", type=int, multiple=True, metavar="ID", help="Start this node only; may be repeated."
 )
-@click.option("--secure", is_flag=True, help="Encryption, logins and access control for a new cluster.")
+@click.option("--secure", is_flag=True, help="Create the new cluster with encryption, logins and access control.")
 @click.option(
     *("--host", "hosts"),
     metavar="NAME",
     multiple=True,
-    help="With --secure: this machine's name or address for others; may be repeated.  [default: its address]",
+    help="With --secure, the name or address at which other machines reach this machine. May be repeated.  "
+    "[default: this machine's address]",
 )
 @click.option(
-    "--ephemeral", is_flag=True, help="For tests: a cluster that ends, with its data, when standard input is closed."
+    "--ephemeral",
+    is_flag=True,
+    help="Start a temporary cluster for tests. When standard input is closed, the cluster stops and its data is "
+    "deleted.",
 )
 def up(
     *,

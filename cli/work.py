@@ -34,7 +34,7 @@ class _WorkCommand(KraftCommand):
     metavar="GROUP",
     required=True,
     shell_complete=complete_groups,
-    help="The share group; all its workers share the jobs.",
+    help="The share group (queue) to work for. All workers of a group share its jobs.",
 )
 @click.option(
     *("-j", "--jobs", "slots"),
@@ -43,7 +43,11 @@ class _WorkCommand(KraftCommand):
     metavar="N",
     help="Run up to N jobs at a time.  [default: 1]",
 )
-@click.option("--drain", is_flag=True, help="End when the group has finished all jobs of these topics.")
+@click.option(
+    "--drain",
+    is_flag=True,
+    help="Exit when the group has finished all jobs of these topics, instead of waiting for more.",
+)
 @click.option("--call", "function", metavar="MODULE:FUNCTION", help="Call this Python function instead of a command.")
 def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool, function: str | None) -> None:
     """Run a command or a function for each record of the topics. Each record goes to one worker of the group.

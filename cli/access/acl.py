@@ -28,8 +28,8 @@ from kraft_log.api_types import AclData, AclDecision, NewAcl
 ANY: Final = "ANY"
 _HERE: Final = "cli.access.acl"
 COMMANDS: Final = {
-    "grant": (f"{_HERE}:grant", "Let a user do something, or forbid it."),
-    "revoke": (f"{_HERE}:revoke", "Take rights back."),
+    "grant": (f"{_HERE}:grant", "Allow or forbid operations for a user."),
+    "revoke": (f"{_HERE}:revoke", "Take rights away from a user."),
     "list": (f"{_HERE}:list_acls", "List who may do what."),
     "check": (f"{_HERE}:check", "Say whether a user may do something, and why."),
     "enforce": ("cli.access.acl_enforcement:enforce", "Show or set whether the cluster applies the ACLs."),
@@ -55,14 +55,28 @@ def acl_group() -> None:
 def resource_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the argument TOPIC and the options that name groups, transactional ids and the cluster to a command."""
     for decorate in (
-        click.option("--cluster", "on_cluster", is_flag=True, help="The cluster itself: brokers, users, ACLs."),
-        click.option("--transactional-id", "transactional_ids", metavar="ID", multiple=True, help="Of a producer."),
         click.option(
-            *("-g", "--group", "groups"), metavar="GROUP", multiple=True, shell_complete=complete_groups,
-            help="A consumer group.",
+            "--cluster",
+            "on_cluster",
+            is_flag=True,
+            help="Apply to the cluster itself, which covers its brokers, users and ACLs.",
+        ),
+        click.option(
+            "--transactional-id",
+            "transactional_ids",
+            metavar="ID",
+            multiple=True,
+            help="Apply to this transactional id, which a producer needs for its transactions.",
+        ),
+        click.option(
+            *("-g", "--group", "groups"),
+            metavar="GROUP",
+            multiple=True,
+            shell_complete=complete_groups,
+            help="Apply to this consumer group.",
         ),
         click.argument("topics", metavar="[TOPIC...]", nargs=-1, shell_complete=complete_topics),
-    ):  # fmt: skip
+    ):
         function = decorate(function)
     return function
 
@@ -78,14 +92,16 @@ def _resources(
 
 # -- grant and revoke -------------------------------------------------------------------------------------------------
 
-host_option = click.option("--host", metavar="ADDRESS", default="*", help="Only from this address.  [default: any]")
+host_option = click.option(
+    "--host", metavar="ADDRESS", default="*", help="The IP address from which the user connects.  [default: any]"
+)
 
 
 @command()
 @click.argument("subject", metavar="USER")
 @click.argument("operations", metavar="OPERATION[,...]")
 @resource_options
-@click.option("--deny", is_flag=True, help="Forbid it, whatever else allows it.")
+@click.option("--deny", is_flag=True, help="Forbid the operation instead, even if another ACL allows it.")
 @host_option
 def grant(
     *,
@@ -130,8 +146,8 @@ def grant(
 @click.argument("subject", metavar="USER")
 @click.argument("operations", metavar="[OPERATION[,...]]", required=False)
 @resource_options
-@click.option("--deny", is_flag=True, help="Take back what grant --deny has forbidden.")
-@click.option("--host", metavar="ADDRESS", help="Only what was granted for this address.")
+@click.option("--deny", is_flag=True, help="Remove ACLs that forbid the operation, which were made with grant --deny.")
+@click.option("--host", metavar="ADDRESS", help="Remove only the ACLs that were granted for this address.")
 def revoke(
     *,
     subject: str,
@@ -235,8 +251,18 @@ _COLUMNS: Final[Columns[NewAcl]] = (
 
 @command("list", only_prints=True)
 @click.argument("subject", metavar="[USER]", required=False)
-@click.option("-t", "--topic", metavar="TOPIC", shell_complete=complete_topics, help="All that is about this topic.")
-@click.option("-g", "--group", metavar="GROUP", shell_complete=complete_groups, help="All that is about this group.")
+@click.option(
+    *("-t", "--topic"),
+    metavar="TOPIC",
+    shell_complete=complete_topics,
+    help="List only the ACLs that apply to this topic.",
+)
+@click.option(
+    *("-g", "--group"),
+    metavar="GROUP",
+    shell_complete=complete_groups,
+    help="List only the ACLs that apply to this group.",
+)
 def list_acls(*, subject: str | None, topic: str | None, group: str | None) -> None:
     """List all ACLs, or only those of USER. A resource name that ends with * is a prefix."""
     if topic is not None and group is not None:

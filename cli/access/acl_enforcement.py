@@ -34,7 +34,9 @@ _COLUMNS: Final[Columns[Refusal]] = (
 
 @command()
 @click.argument("control", metavar="[off|report|on]", type=click.Choice(list(MEANINGS)), required=False)
-@click.option("--force", is_flag=True, help="Switch on even if you can't switch off again.")
+@click.option(
+    "--force", is_flag=True, help="Enforce the ACLs even if you would then lack the right to switch them off again."
+)
 def enforce(*, control: Control | None, force: bool) -> None:
     """Set whether the cluster enforces the ACLs. Without an argument, show the current mode and recent refusals.
 

@@ -57,10 +57,11 @@ def _whom(function: Callable[..., None]) -> Callable[..., None]:
             is_flag=False,
             flag_value="user",
             multiple=True,
-            help="Each user, client or address without a quota of its own.",
+            help="Choose the default quota, which applies to each user, client id or address that has no quota of its "
+            "own. Without a value, this means user.",
         ),
-        click.option("--address", metavar="IP", help="Connections from this address."),
-        click.option("--client", metavar="ID", help="Applications with this client.id."),
+        click.option("--address", metavar="IP", help="Choose the quota for connections from this IP address."),
+        click.option("--client", metavar="ID", help="Choose the quota for applications with this client.id."),
         click.argument("name", metavar="[USER]", required=False),
     ):
         function = decorate(function)
@@ -96,25 +97,32 @@ def _number(text: str) -> float | None:
 
 @command(epilog=EXAMPLES)
 @_whom
-@click.option("--write", "producer_byte_rate", type=_rate, metavar="RATE", help="Bytes a second, such as 10MB/s.")
-@click.option("--read", "consumer_byte_rate", type=_rate, metavar="RATE", help="Bytes a second, such as 20MB/s.")
+@click.option(
+    *("--write", "producer_byte_rate"),
+    type=_rate,
+    metavar="RATE",
+    help="Limit the bytes written per second, such as 10MB/s.",
+)
+@click.option(
+    "--read", "consumer_byte_rate", type=_rate, metavar="RATE", help="Limit the bytes read per second, such as 20MB/s."
+)
 @click.option(
     *("--request-time", "request_percentage"),
     type=_number,
     metavar="PERCENT",
-    help="Share of each node's time for requests of Kafka clients.",
+    help="Limit the percentage of a node's time that the requests of Kafka clients may take.",
 )
 @click.option(
     *("--partitions", "controller_mutation_rate"),
     type=_number,
     metavar="N",
-    help="Partitions that are created or deleted a second.",
+    help="Limit how many partitions may be created or deleted per second.",
 )
 @click.option(
     *("--connections", "connection_creation_rate"),
     type=_number,
     metavar="N",
-    help="New connections a second, for an address.",
+    help="Limit how many connections Kafka clients may open per second from an address.",
 )
 def set_quota(
     *, name: str | None, client: str | None, address: str | None, defaults: tuple[str, ...], **given: float | None

@@ -43,9 +43,13 @@ new_password_options = (
         "--new-password-file",
         "file",
         metavar="FILE",
-        help="Read the new password from the first line of a file; - is stdin.  [default: ask]",
+        help="Read the new password from the first line of FILE, or from stdin if FILE is -.  [default: ask for it]",
     ),
-    click.option("--random", "is_random", is_flag=True, help="Choose a password and print it, only now."),
+    click.option(
+        *("--random", "is_random"),
+        is_flag=True,
+        help="Generate a random password and print it. It can't be shown again later.",
+    ),
 )
 
 

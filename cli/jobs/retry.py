@@ -40,8 +40,14 @@ _COLUMNS: Final[Columns[DeadLetter]] = (
 @command()
 @click.argument("name", metavar="GROUP", shell_complete=complete_groups)
 @click.argument("letters", metavar="[LETTER...]", nargs=-1)
-@click.option("--dry-run", is_flag=True, help="Only list the letters that wait, with their reasons.")
-@click.option("--discard", is_flag=True, help="Give the letters up instead; they stay in their topic.")
+@click.option(
+    "--dry-run", is_flag=True, help="Only list the waiting dead letters, with the reason why each job failed."
+)
+@click.option(
+    "--discard",
+    is_flag=True,
+    help="Give the dead letters up instead of trying them again. Their records stay in the topic of dead letters.",
+)
 def retry(*, name: str, letters: tuple[str, ...], dry_run: bool, discard: bool) -> None:
     """Try the dead letters of a queue again: all, or those that you name. Its workers may run meanwhile.
 

@@ -58,31 +58,67 @@ Wanted = Mapping[Pattern, Sequence[Entry]]
 @click.command(context_settings=CONTEXT_SETTINGS)
 @bootstrap_options
 @click.option("--add", "action", flag_value="add", help="Add ACLs.")
-@click.option("--remove", "action", flag_value="remove", help="Remove ACLs; asks first, unless --force.")
-@click.option("--list", "action", flag_value="list", help="List the ACLs of the resources, else all.")
-@click.option("--topic", "topics", metavar="TOPIC", multiple=True, help="'*' stands for all, here and below.")
+@click.option("--remove", "action", flag_value="remove", help="Remove ACLs. This asks first, unless you give --force.")
+@click.option(
+    "--list", "action", flag_value="list", help="List the ACLs of the named resources, or all ACLs if you name none."
+)
+@click.option(
+    *("--topic", "topics"),
+    metavar="TOPIC",
+    multiple=True,
+    help="The topic that the ACLs apply to. In this and the following options, '*' means all names.",
+)
 @click.option("--group", "groups", metavar="GROUP", multiple=True)
 @click.option("--transactional-id", "transactional_ids", metavar="ID", multiple=True)
 @click.option("--delegation-token", "tokens", metavar="TOKEN", multiple=True)
 @click.option("--user-principal", "users", metavar="PRINCIPAL", multiple=True)
-@click.option("--cluster", is_flag=True, help="The cluster itself.")
+@click.option("--cluster", is_flag=True, help="Apply to the cluster itself.")
 @click.option(
     "--resource-pattern-type",
     "pattern_type",
     type=click.Choice(["any", "match", "literal", "prefixed"], case_sensitive=False),
     default="literal",
-    help="To add: literal or prefixed. To list and remove also any, or match: all patterns that match the name.",
+    help="How names are matched: literal or prefixed. --list and --remove also take any, for both kinds, and match, "
+    "for every ACL that applies to the name.",
 )
-@click.option("--operation", "operations", metavar="NAME", multiple=True, help="Read, Write...  [default: All]")
+@click.option(
+    *("--operation", "operations"),
+    metavar="NAME",
+    multiple=True,
+    help="The operation, such as Read or Write. May be repeated.  [default: All]",
+)
 @click.option("--allow-principal", "allowed", metavar="User:NAME", multiple=True)
 @click.option("--deny-principal", "denied", metavar="User:NAME", multiple=True)
-@click.option("--allow-host", "allowed_hosts", metavar="ADDRESS", multiple=True, help="[default: any]")
-@click.option("--deny-host", "denied_hosts", metavar="ADDRESS", multiple=True, help="[default: any]")
-@click.option("--principal", "principals", metavar="User:NAME", multiple=True, help="With --list: only these.")
-@click.option("--producer", is_flag=True, help="Write, Describe and Create on the topics.")
-@click.option("--consumer", is_flag=True, help="Read and Describe on the topics, Read on the groups.")
-@click.option("--idempotent", is_flag=True, help="With --producer: IdempotentWrite on the cluster.")
-@click.option("--force", is_flag=True, help="Do not ask.")
+@click.option(
+    *("--allow-host", "allowed_hosts"),
+    metavar="ADDRESS",
+    multiple=True,
+    help="The address from which --allow-principal is allowed.  [default: any]",
+)
+@click.option(
+    *("--deny-host", "denied_hosts"),
+    metavar="ADDRESS",
+    multiple=True,
+    help="The address from which --deny-principal is denied.  [default: any]",
+)
+@click.option(
+    *("--principal", "principals"),
+    metavar="User:NAME",
+    multiple=True,
+    help="With --list, show only the ACLs of this principal.",
+)
+@click.option(
+    "--producer",
+    is_flag=True,
+    help="Use the operations that a producer needs: Write, Describe and Create on the topics.",
+)
+@click.option(
+    "--consumer",
+    is_flag=True,
+    help="Use the operations that a consumer needs: Read and Describe on the topics, and Read on the groups.",
+)
+@click.option("--idempotent", is_flag=True, help="With --producer, also include IdempotentWrite on the cluster.")
+@click.option("--force", is_flag=True, help="Do not ask before removing ACLs.")
 @click.option("--authorizer", hidden=True)
 @click.option("--authorizer-properties", hidden=True, multiple=True)
 def kafka_acls(

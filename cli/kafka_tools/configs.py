@@ -36,9 +36,13 @@ Entities = dict[str, str | None]
 @click.option("--add-config", "added", metavar="K1=V1,K2=[V2,V3]", multiple=True)
 @click.option("--delete-config", "deleted", metavar="K1,K2", multiple=True)
 @click.option(
-    "--all", "with_defaults", is_flag=True, help="With --describe of topics or groups: inherited settings too."
+    *("--all", "with_defaults"),
+    is_flag=True,
+    help="With --describe of topics or groups, also list the settings that they inherit.",
 )
-@click.option("--force", is_flag=True, expose_value=False, help="Accepted: this tool never asks.")
+@click.option(
+    "--force", is_flag=True, expose_value=False, help="Ignored, because this tool never asks for confirmation."
+)
 @click.argument("naming", metavar="ENTITY", nargs=-1, type=click.UNPROCESSED)
 def kafka_configs(
     *,

@@ -32,13 +32,20 @@ _COMPRESSIONS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 @click.option("--topic", required=True, metavar="NAME")
 @click.option("--compression-codec", type=click.Choice(_COMPRESSIONS), is_flag=False, flag_value="gzip")
 @click.option(
-    "--property", "--reader-property", "reader_texts", metavar="KEY=VALUE", multiple=True, help="parse.key..."
+    *("--property", "--reader-property", "reader_texts"),
+    metavar="KEY=VALUE",
+    multiple=True,
+    help="Set how lines are read, such as parse.key=true, key.separator=: or null.marker=NULL.",
 )
 @click.option("--producer-property", "--command-property", "producer_texts", metavar="KEY=VALUE", multiple=True)
 @click.option("--request-required-acks", "acks", type=click.Choice(["all", "-1", "1", "0"]))
-@click.option("--sync", is_flag=True, help="Accepted: a record counts once it is acknowledged anyway.")
-@click.option("--timeout", "linger_ms", metavar="MS", help="Accepted: lines are sent as soon as the writer pauses.")
-@click.option("--batch-size", metavar="N", help="Accepted, as --timeout.")
+@click.option(
+    "--sync", is_flag=True, help="Ignored, because a record always counts as written only when it is acknowledged."
+)
+@click.option(
+    "--timeout", "linger_ms", metavar="MS", help="Ignored, because lines are sent as soon as the input pauses."
+)
+@click.option("--batch-size", metavar="N", help="Ignored, for the same reason as --timeout.")
 def kafka_console_producer(
     *,
     bootstrap_server: str | None,
@@ -72,22 +79,28 @@ def kafka_console_producer(
 @click.command(context_settings=CONTEXT_SETTINGS)
 @bootstrap_options
 @click.option("--topic", metavar="NAME")
-@click.option("--include", "--whitelist", "include", metavar="REGEX", help="All topics that match.")
+@click.option("--include", "--whitelist", "include", metavar="REGEX", help="Read all topics whose name matches.")
 @click.option("--from-beginning", is_flag=True, help="Print existing records, then new ones.")
 @click.option("--max-messages", type=click.IntRange(min=1), metavar="N", help="Stop after N records.")
 @click.option("--timeout-ms", type=click.IntRange(min=1), metavar="MS", help="Stop after this time without a record.")
 @click.option("--partition", type=click.IntRange(min=0), metavar="N")
-@click.option("--offset", metavar="OFFSET", help="earliest, latest or a number; with --partition.")
+@click.option("--offset", metavar="OFFSET", help="Start at earliest, latest or this offset. This needs --partition.")
 @click.option("--group", metavar="GROUP", help="Share the partitions with the other members of this group.")
 @click.option(
     *("--property", "--formatter-property", "formatter_texts"),
     metavar="KEY=VALUE",
     multiple=True,
-    help="print.key=true, key.separator=: and so on.",
+    help="Set how records are printed, such as print.key=true or key.separator=:",
 )
 @click.option("--consumer-property", "--command-property", "consumer_texts", metavar="KEY=VALUE", multiple=True)
-@click.option("--isolation-level", metavar="LEVEL", help="read_committed (the default here), or read_uncommitted.")
-@click.option("--skip-message-on-error", is_flag=True, help="Accepted: bytes are printed as they are.")
+@click.option(
+    "--isolation-level",
+    metavar="LEVEL",
+    help="Either read_committed or read_uncommitted. Unlike in Kafka's tool, the default is read_committed.",
+)
+@click.option(
+    "--skip-message-on-error", is_flag=True, help="Ignored, because records are printed as they are, without decoding."
+)
 def kafka_console_consumer(
     *,
     bootstrap_server: str | None,

@@ -17,25 +17,41 @@ _DURATION_S: Final = (86_400, 3_600, 60, 1)
 @click.command(context_settings=CONTEXT_SETTINGS)
 @bootstrap_options
 @click.option("--list", "action", flag_value="list", help="List the names of all groups.")
-@click.option("--describe", "action", flag_value="describe", help="Committed offsets and lags.")
+@click.option("--describe", "action", flag_value="describe", help="Show the committed offsets and the lag of groups.")
 @click.option("--delete", "action", flag_value="delete", help="Delete groups without members.")
-@click.option("--reset-offsets", "action", flag_value="seek", help="Change offsets; a dry run without --execute.")
-@click.option("--group", "groups", metavar="GROUP", multiple=True)
-@click.option("--all-groups", is_flag=True, help="With --describe.")
-@click.option("--members", is_flag=True, help="With --describe: show members.")
 @click.option(
-    "--state", is_flag=False, flag_value="", metavar="[STATE]", help="Show states; with --list: only those in this one."
+    *("--reset-offsets", "action"),
+    flag_value="seek",
+    help="Change a group's offsets. Without --execute, only show the new offsets.",
 )
-@click.option("--type", "kind", is_flag=False, flag_value="", metavar="[TYPE]", help="With --list: as --state.")
-@click.option("--offsets", is_flag=True, help="With --describe: the default.")
-@click.option("--verbose", is_flag=True, help="More columns.")
+@click.option("--group", "groups", metavar="GROUP", multiple=True)
+@click.option("--all-groups", is_flag=True, help="With --describe, show all groups.")
+@click.option("--members", is_flag=True, help="With --describe, show the group's members.")
+@click.option(
+    "--state",
+    is_flag=False,
+    flag_value="",
+    metavar="[STATE]",
+    help="Show the state of each group. With --list and a STATE, list only the groups in that state.",
+)
+@click.option(
+    *("--type", "kind"),
+    is_flag=False,
+    flag_value="",
+    metavar="[TYPE]",
+    help="With --list, show the type of each group. With a TYPE, list only the groups of that type.",
+)
+@click.option("--offsets", is_flag=True, help="With --describe, show the offsets. This is the default.")
+@click.option("--verbose", is_flag=True, help="With --describe, show more columns.")
 @click.option("--topic", "topics", metavar="TOPIC[:N,N]", multiple=True)
 @click.option("--all-topics", is_flag=True)
 @click.option("--to-earliest", "place", flag_value="start")
 @click.option("--to-latest", "place", flag_value="end")
 @click.option("--to-offset", type=click.IntRange(min=0), metavar="N")
 @click.option("--to-datetime", metavar="TIME")
-@click.option("--by-duration", metavar="PnDTnHnMnS", help="To the offsets of this long ago.")
+@click.option(
+    "--by-duration", metavar="PnDTnHnMnS", help="Reset the offsets to this long ago, such as PT2H for two hours."
+)
 @click.option("--shift-by", type=int, metavar="N")
 @click.option("--dry-run", is_flag=True)
 @click.option("--execute", is_flag=True)
@@ -96,7 +112,9 @@ def kafka_consumer_groups(
 @click.command(context_settings=CONTEXT_SETTINGS)
 @bootstrap_options
 @click.option("--list", is_flag=True, required=True, expose_value=False, help="List the groups with their types.")
-@click.option("--group-type", "kind", metavar="TYPE", help="Only those of the type classic, consumer or share.")
+@click.option(
+    "--group-type", "kind", metavar="TYPE", help="List only the groups of this type: classic, consumer or share."
+)
 @click.option("--share", is_flag=True, help="The same as --group-type share.")
 def kafka_groups(*, bootstrap_server: str | None, zookeeper: str | None, kind: str | None, share: bool) -> list[str]:
     """List groups of all types. This takes the options of Kafka's tool, and runs kraft group list."""

@@ -67,9 +67,9 @@ def kafka_broker_api_versions(*, bootstrap_server: str | None, zookeeper: str | 
 
 @click.command(context_settings=CONTEXT_SETTINGS)
 @bootstrap_options
-@click.option("-b", "short_server", metavar="HOST:PORT[,...]", help="As --bootstrap-server.")
+@click.option("-b", "short_server", metavar="HOST:PORT[,...]", help="The same as --bootstrap-server.")
 @click.option(
-    "-c", "--config", metavar="FILE", expose_value=False, callback=remember_config, help="As --command-config."
+    "-c", "--config", metavar="FILE", expose_value=False, callback=remember_config, help="The same as --command-config."
 )
 @click.argument("action", type=click.Choice(["cluster-id"]), expose_value=False)
 def kafka_cluster(*, bootstrap_server: str | None, zookeeper: str | None, short_server: str | None) -> None:
@@ -79,8 +79,17 @@ def kafka_cluster(*, bootstrap_server: str | None, zookeeper: str | None, short_
 
 @click.command(context_settings=CONTEXT_SETTINGS)
 @bootstrap_options
-@click.option("--bootstrap-controller", metavar="HOST:PORT[,...]", help="Asks the usual listeners of these hosts.")
-@click.option("--status", "--replication", "--human-readable", is_flag=True, expose_value=False, help="Always shown.")
+@click.option(
+    "--bootstrap-controller",
+    metavar="HOST:PORT[,...]",
+    help="Ask the nodes on these hosts. The given ports are ignored, and the default ports are used instead.",
+)
+@click.option(
+    *("--status", "--replication", "--human-readable"),
+    is_flag=True,
+    expose_value=False,
+    help="Ignored, because the output is always the same.",
+)
 @click.argument("action", type=click.Choice(["describe"]), expose_value=False)
 def kafka_metadata_quorum(
     *, bootstrap_server: str | None, zookeeper: str | None, bootstrap_controller: str | None

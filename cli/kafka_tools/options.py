@@ -27,7 +27,7 @@ def bootstrap_options(function: Callable[..., Any]) -> Callable[..., Any]:
         "--broker-list",
         "bootstrap_server",
         metavar="HOST:PORT[,...]",
-        help="Kafka listeners of the cluster, or http://host:port.",
+        help="The cluster's Kafka listeners, or an HTTP listener as http://host:port.",
     )
     by_zookeeper = click.option("--zookeeper", metavar="ANYTHING", help="Ignored: no ZooKeeper is needed.")
     by_config = click.option(
@@ -37,7 +37,8 @@ def bootstrap_options(function: Callable[..., Any]) -> Callable[..., Any]:
         "command_config",
         metavar="FILE",
         envvar="KRAFT_COMMAND_CONFIG",
-        help="Client properties: security.protocol, sasl.jaas.config, ssl.truststore.location (PEM).",
+        help="Read the login and the TLS settings from this client properties file: security.protocol, "
+        "sasl.jaas.config and ssl.truststore.location (PEM).",
         expose_value=False,
         callback=remember_config,
     )

@@ -30,7 +30,12 @@ _READY: Final = b'"event": "ready"'
 @click.command(context_settings=CONTEXT_SETTINGS)
 @click.argument("config_file", metavar="FILE", type=click.Path(dir_okay=False))
 @click.option("-daemon", "--daemon", "is_daemon", is_flag=True, help="Run in the background, and log to a file.")
-@click.option("--override", "settings", metavar="KEY=VALUE", multiple=True, help="Overrides FILE.")
+@click.option(
+    *("--override", "settings"),
+    metavar="KEY=VALUE",
+    multiple=True,
+    help="Use this setting instead of its value in FILE. May be repeated.",
+)
 def kafka_server_start(*, config_file: str, settings: tuple[str, ...], is_daemon: bool) -> list[str] | None:
     """Run one node with a server.properties, in the foreground: kraft node -c FILE.
 

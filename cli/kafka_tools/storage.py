@@ -37,12 +37,14 @@ def random_uuid() -> None:
 
 @kafka_storage.command("format", context_settings={"ignore_unknown_options": True})
 @click.option("-c", "--config", "config_file", metavar="FILE", help="The node's server.properties.")
-@click.option("-t", "--cluster-id", expose_value=False, help="Ignored: the setting cluster.id counts.")
+@click.option(
+    "-t", "--cluster-id", expose_value=False, help="Ignored. To choose the cluster's id, use the setting cluster.id."
+)
 @click.option(
     *("-S", "--add-scram", "credentials"),
     metavar="CREDENTIAL",
     multiple=True,
-    help="A user of the new cluster: 'SCRAM-SHA-512=[name=admin,password=secret]'.",
+    help="Create this user in the new cluster, such as 'SCRAM-SHA-512=[name=admin,password=secret]'.",
 )
 @click.argument("ignored", metavar="[OPTIONS]", nargs=-1, type=click.UNPROCESSED)
 def format_storage(*, config_file: str | None, credentials: tuple[str, ...], ignored: tuple[str, ...]) -> None:  # noqa: ARG001 - accepted and ignored

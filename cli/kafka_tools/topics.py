@@ -13,18 +13,24 @@ from cli.terminal.invocation import CONTEXT_SETTINGS
 @bootstrap_options
 @click.option("--create", "action", flag_value="create", help="Create a topic.")
 @click.option("--list", "action", flag_value="list", help="List the names of all topics.")
-@click.option("--describe", "action", flag_value="describe", help="Partitions, leaders, replicas, settings.")
+@click.option(
+    "--describe", "action", flag_value="describe", help="Show the partitions, leaders, replicas and settings of topics."
+)
 @click.option("--alter", "action", flag_value="alter", help="Add partitions, or change settings.")
 @click.option("--delete", "action", flag_value="delete", help="Delete topics.")
-@click.option("--topic", "topic", metavar="NAME", help="A regular expression, except with --create.")
+@click.option(
+    *("--topic", "topic"),
+    metavar="NAME",
+    help="The topic's name. With --list, --describe and --delete, this is a regular expression.",
+)
 @click.option("--partitions", type=click.IntRange(min=1), metavar="N")
 @click.option("--replication-factor", type=click.IntRange(min=1), metavar="N")
 @click.option("--config", "settings", metavar="KEY=VALUE", multiple=True)
 @click.option("--delete-config", "deleted", metavar="KEY", multiple=True)
 @click.option("--if-not-exists", is_flag=True)
 @click.option("--if-exists", is_flag=True)
-@click.option("--exclude-internal", is_flag=True, help="With --list and --describe.")
-@click.option("--force", is_flag=True, help="Accepted: this tool never asks.")
+@click.option("--exclude-internal", is_flag=True, help="With --list and --describe, leave out the internal topics.")
+@click.option("--force", is_flag=True, help="Ignored, because this tool never asks for confirmation.")
 @click.option("--disable-rack-aware", is_flag=True, hidden=True)
 def kafka_topics(
     *,

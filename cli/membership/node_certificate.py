@@ -16,8 +16,13 @@ from cli.terminal.rendering import print_document
 
 @command()
 @click.argument("hosts", metavar="HOST...", nargs=-1, required=True)
-@click.option("-o", "--output", metavar="FILE", help="Where to write it.  [default: node-<id>.pem]")
-@click.option("--id", "node_id", type=click.IntRange(1), metavar="N", help="The node's id, to renew its certificate.")
+@click.option("-o", "--output", metavar="FILE", help="The file to write.  [default: node-<id>.pem]")
+@click.option(
+    *("--id", "node_id"),
+    type=click.IntRange(1),
+    metavar="N",
+    help="Renew the certificate of the existing node with this id.",
+)
 @data_directory_option
 def certificate(*, hosts: tuple[str, ...], output: str | None, node_id: int | None, data_directory: str) -> None:
     """Write a file with which a node on another machine joins this secure cluster.

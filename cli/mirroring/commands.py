@@ -50,25 +50,27 @@ def _source_options(function: Callable[..., None]) -> Callable[..., None]:
         click.option(
             *("--schemas", "registry_url"),
             metavar="URL",
-            help="Copy the schemas of this registry with their ids; its login is in --from-config.",
+            help="Also copy the schemas of the registry at URL, and keep their ids. Put the registry's login into the "
+            "file of --from-config.",
         ),
         click.option(
             *("--groups", "group_pattern"),
             type=topic_pattern,
             metavar="REGEX",
-            help="Only the groups whose whole name matches.  [default: all]",
+            help="Copy only the groups whose whole name matches.  [default: all]",
         ),
         click.option(
             *("--from-config", "config"),
             type=click.Path(dir_okay=False, path_type=Path),
             metavar="FILE",
-            help="A Java client's properties for the source: TLS (PEM or PKCS12) and a login (PLAIN or SCRAM).",
+            help="A client properties file for connecting to the source, with TLS settings (PEM or PKCS12) and a "
+            "login (PLAIN or SCRAM).",
         ),
         click.option(
             *("--from", "addresses"),
             type=source_addresses,
             metavar="SERVERS",
-            help="Kafka listeners of the source, as host:port,...",
+            help="The Kafka listeners of the cluster to copy from (the source), as host:port,...",
         ),
     ):
         function = option(function)
@@ -89,16 +91,23 @@ class _CommandWithCommands(KraftCommand, click.Group):
     *("--topics", "pattern"),
     type=topic_pattern,
     metavar="REGEX",
-    help="Only the topics whose whole name matches.  [default: all but internal ones]",
+    help="Copy only the topics whose whole name matches.  [default: all except the internal topics]",
 )
-@click.option("--acls", "copies_acls", is_flag=True, help="Add the source's ACLs, and name the users to create.")
+@click.option(
+    *("--acls", "copies_acls"),
+    is_flag=True,
+    help="Also copy the source's ACLs, and list the users that you have to create in this cluster.",
+)
 @click.option(
     *("-r", "--replication-factor"),
     type=click.IntRange(min=1),
     metavar="N",
-    help="Of new topics.  [default: the source's, at most the number of brokers]",
+    help="The number of replicas for the topics that the mirror creates.  "
+    "[default: as at the source, but at most the number of brokers]",
 )
-@click.option("--once", is_flag=True, help="Stop at the ends that the partitions have now.")
+@click.option(
+    "--once", is_flag=True, help="Copy the records that the source has now, and then stop instead of following it."
+)
 def mirror(
     *,
     addresses: list[Address] | None,
@@ -214,7 +223,11 @@ def _cancel_on_signals(task: "asyncio.Future[None]") -> list[int]:
 @command(short_help="Make mirrored topics writable, when their producers have stopped.")
 @click.argument("names", metavar="TOPIC...", nargs=-1, required=True, shell_complete=complete_topics)
 @_source_options
-@click.option("--force", is_flag=True, help="The source is lost: take the topics as they are, without asking it.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Promote the topics as they are, without contacting the source. Use this if the source is lost.",
+)
 def promote(
     *,
     names: tuple[str, ...],

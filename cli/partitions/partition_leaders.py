@@ -37,9 +37,18 @@ class _Elected(ElectedLeader):
 
 @command("transfer-leader")
 @click.argument("names", metavar="[TOPIC-PARTITION|TOPIC...]", nargs=-1, shell_complete=complete_partitions)
-@click.option("--to", "leader_id", type=click.IntRange(min=0), metavar="ID", help="The new leader.")
-@click.option("--preferred", is_flag=True, help="Elect the first replica, of all or the given partitions or topics.")
-@click.option("--unclean", is_flag=True, help="Where there is no leader, elect one that may lack records. Asks first.")
+@click.option("--to", "leader_id", type=click.IntRange(min=0), metavar="ID", help="Make this broker the leader.")
+@click.option(
+    "--preferred",
+    is_flag=True,
+    help="Make each partition's first replica its leader. Without names, this covers all partitions.",
+)
+@click.option(
+    "--unclean",
+    is_flag=True,
+    help="For partitions without a leader, elect a replica that is not in sync, which can lose records. This asks "
+    "first.",
+)
 def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred: bool, unclean: bool) -> None:
     """Make another in-sync replica the leader, without failed requests.
 

@@ -65,10 +65,24 @@ def parse_throttle(text: str) -> int | str:
 @click.argument("names", metavar="[TOPIC[:PARTITION,...]...]", nargs=-1, shell_complete=complete_topics)
 @click.option("--to", "to_text", metavar="IDS", help="The target brokers, such as 2,3,4.")
 @click.option("--from", "from_text", metavar="IDS", help="Replace only the replicas on these brokers.")
-@click.option("--plan", "plan_file", metavar="FILE", help="Take the moves from Kafka's reassignment JSON; - is stdin.")
+@click.option(
+    *("--plan", "plan_file"),
+    metavar="FILE",
+    help="Read the moves from a JSON file as kafka-reassign-partitions takes it, or from stdin if FILE is -.",
+)
 @click.option("--all", "is_all", is_flag=True, help="Move all partitions of the cluster.")
-@click.option("-r", "--replication-factor", type=click.IntRange(min=1), metavar="N", help="[default: unchanged]")
-@click.option("--throttle", type=parse_throttle, metavar="RATE", help="Copy limit per broker, such as 50MB/s; or none.")
+@click.option(
+    *("-r", "--replication-factor"),
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Change the partitions to N replicas.  [default: unchanged]",
+)
+@click.option(
+    "--throttle",
+    type=parse_throttle,
+    metavar="RATE",
+    help="Limit how fast each broker copies replicas, such as 50MB/s. Give none for no limit.",
+)
 @click.option("--wait/--no-wait", "waits", default=True, help="Wait until all partitions are moved.  [default: --wait]")
 @click.option("--cancel", is_flag=True, help="Cancel moves in progress; the old replicas stay.")
 @click.option("--dry-run", is_flag=True, help="Show the moves without starting them.")

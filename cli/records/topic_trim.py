@@ -32,10 +32,15 @@ COLUMNS: Final[Columns[_Trimmed]] = (
     *("-o", "--before", "before"),
     metavar="WHERE",
     required=True,
-    help="Delete records before this offset: end, 47, -1000 (all but the last thousand), @2025-01-01T00:00:00Z, @-1h.",
+    help="Delete the records before this position: an offset such as 47, a time such as @2025-01-01T00:00:00Z or "
+    "@-1h, -1000 to keep the last thousand, or end to delete all.",
 )
 @click.option(
-    "-p", "--partition", "partitions", type=click.IntRange(min=0), metavar="N", multiple=True, help="Only partition N."
+    *("-p", "--partition", "partitions"),
+    type=click.IntRange(min=0),
+    metavar="N",
+    multiple=True,
+    help="Trim only partition N. May be repeated.",
 )
 def trim(*, name: str, before: str, partitions: tuple[int, ...]) -> None:
     """Delete the oldest records of a topic. This can't be undone: at a terminal it asks first; -y means yes.

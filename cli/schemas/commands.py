@@ -36,9 +36,9 @@ COMMANDS: Final = {
     "list": ("cli.schemas.commands:list_schemas", "List the subjects, or the versions of one."),
     "get": ("cli.schemas.commands:get", "Print a schema."),
     "diff": ("cli.schemas.commands:diff", "Show how two versions differ."),
-    "compatibility": ("cli.schemas.commands:compatibility", "Show or set which changes are allowed."),
+    "compatibility": ("cli.schemas.commands:compatibility", "Show or set which changes to a schema are allowed."),
     "delete": ("cli.schemas.commands:delete", "Delete a subject or a version."),
-    "import": ("cli.schemas.commands:import_schemas", "Copy another registry, with its ids."),
+    "import": ("cli.schemas.commands:import_schemas", "Copy the schemas of another registry, and keep their ids."),
 }
 COLUMNS: Final[Columns[RegisteredSchema]] = (
     Column("SUBJECT", lambda row: row["subject"]),
@@ -95,19 +95,19 @@ def _schema_file(function: Callable[..., None]) -> Callable[..., None]:
             *("-I", "folders"),
             type=click.Path(path_type=Path, file_okay=False, exists=True),
             multiple=True,
-            help="Look for the imports of a .proto in this folder too.",
+            help="Also search this folder for the files that a .proto file imports.",
         ),
         click.option(
             *("--reference", "references"),
             type=parse_reference,
             metavar="NAME=SUBJECT[:VERSION]",
             multiple=True,
-            help="A registered schema that this one uses by that name.",
+            help="Declare that FILE uses the registered schema of SUBJECT under the name NAME. May be repeated.",
         ),
         click.option(
             *("--type", "schema_type"),
             type=click.Choice(["avro", "json", "protobuf"], case_sensitive=False),
-            help="[default: by the ending .avsc, .json or .proto]",
+            help="The type of the schema.  [default: by the file's extension, .avsc, .json or .proto]",
         ),
         click.argument("file", type=click.Path(path_type=Path, dir_okay=False)),
         click.argument("subject"),
@@ -226,7 +226,9 @@ def _versions(client: HttpClient, subject: str | None, *, deleted: bool) -> Iter
 
 @command()
 @click.argument("subject", required=False)
-@click.option("--deleted", is_flag=True, help="Include what is soft-deleted.")
+@click.option(
+    "--deleted", is_flag=True, help="Also list the subjects and versions that were deleted, but not permanently."
+)
 def list_schemas(*, subject: str | None, deleted: bool) -> None:
     """List the subjects with their last versions, or all versions of SUBJECT."""
     invocation, client = current(), HttpClient.of(current())
@@ -265,7 +267,12 @@ def _readable(text: str) -> str:
 @command()
 @click.argument("subject", required=False)
 @click.argument("version", default="latest")
-@click.option("--id", "schema_id", type=click.IntRange(min=0), metavar="N", help="The schema that a record names.")
+@click.option(
+    *("--id", "schema_id"),
+    type=click.IntRange(min=0),
+    metavar="N",
+    help="Print the schema with this id, which is how a record refers to its schema.",
+)
 def get(*, subject: str | None, version: str, schema_id: int | None) -> None:
     """Print the schema of a VERSION of SUBJECT, by default of its latest version."""
     if (subject is None) == (schema_id is None):
@@ -321,7 +328,7 @@ def _is_version(name: str) -> bool:
     *("--set", "level"),
     type=click.Choice([*(level.value for level in Level), DEFAULT_LEVEL], case_sensitive=False),
     metavar="LEVEL",
-    help="One of those above, or default.",
+    help="Set one of the levels above. The value default removes the level that was set.",
 )
 def compatibility(*, subject: str | None, level: str | None) -> None:
     """Show or set the compatibility level of SUBJECT. Without SUBJECT, show or set the default for all subjects.
@@ -351,7 +358,11 @@ def compatibility(*, subject: str | None, level: str | None) -> None:
 @command()
 @click.argument("subject")
 @click.argument("version", required=False)
-@click.option("--permanent", is_flag=True, help="Also remove the schemas: their records cannot be read any more.")
+@click.option(
+    "--permanent",
+    is_flag=True,
+    help="Delete the schemas for good. Records that were written with them can't be decoded any more.",
+)
 def delete(*, subject: str, version: str | None, permanent: bool) -> None:
     """Delete SUBJECT, or one VERSION of it. Without --permanent, records that were written with it stay readable."""
     invocation, client = current(), HttpClient.of(current())
@@ -393,11 +404,19 @@ def _pattern(text: str) -> re.Pattern[str]:
 
 @command()
 @click.option("--from", "url", required=True, metavar="URL", help="The other registry, such as http://registry:8081.")
-@click.option("--from-user", metavar="NAME", help="The user there, or the API key.")
+@click.option(
+    "--from-user", metavar="NAME", help="The user name or API key with which to log in to the other registry."
+)
 @click.option("--from-password-file", type=click.Path(path_type=Path), help="The file with that user's password.")
-@click.option("--from-ca-file", type=click.Path(path_type=Path), help="The certificate authority to trust there.")
-@click.option("--subjects", "pattern", type=_pattern, metavar="REGEX", help="Only subjects whose whole name matches.")
-@click.option("--dry-run", is_flag=True, help="Only check that all can be imported.")
+@click.option(
+    "--from-ca-file",
+    type=click.Path(path_type=Path),
+    help="Trust the certificate authority in this file when connecting to the other registry.",
+)
+@click.option(
+    "--subjects", "pattern", type=_pattern, metavar="REGEX", help="Import only the subjects whose whole name matches."
+)
+@click.option("--dry-run", is_flag=True, help="Import nothing, but check that everything can be imported.")
 def import_schemas(*, url: str, pattern: re.Pattern[str] | None, dry_run: bool, **login: Any) -> None:
     """Copy the schemas of another registry with their ids, versions and levels, so that its records stay readable.
 

@@ -107,8 +107,8 @@ def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
             ["-b", "--bootstrap-server", "bootstrap_servers"],
             metavar="SERVERS",
             envvar="KRAFT_BOOTSTRAP_SERVER",
-            help="HTTP listeners as host[:port],... to try in this order.  [default: those of ./kraft-data, "
-            "else 127.0.0.1:8082]",
+            help="The cluster's HTTP listeners as host[:port],..., which are tried in this order.  "
+            "[default: the cluster in ./kraft-data, or else 127.0.0.1:8082]",
             expose_value=False,
             callback=_store,
         ),
@@ -124,7 +124,7 @@ def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
             ["--password-file"],
             metavar="FILE",
             envvar="KRAFT_PASSWORD_FILE",
-            help="The user's password; without it KRAFT_PASSWORD, or a prompt.",
+            help="Read the user's password from FILE.  [default: use KRAFT_PASSWORD, or ask]",
             expose_value=False,
             callback=_store,
         ),
@@ -132,7 +132,7 @@ def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
             ["--command-config"],
             metavar="FILE",
             envvar="KRAFT_COMMAND_CONFIG",
-            help="Client properties of Java or librdkafka, with servers, user, password and authority.",
+            help="Read servers, login and TLS settings from a Java or librdkafka client properties file.",
             expose_value=False,
             callback=_store,
         ),
@@ -155,7 +155,7 @@ def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
         click.Option(
             ["-q", "--quiet"],
             is_flag=True,
-            help="No notices on stderr; lists print names only.",
+            help="Print no notices on stderr, and only the names in lists.",
             expose_value=False,
             callback=_store,
         ),
@@ -237,5 +237,5 @@ data_directory_option = click.option(
     type=click.Path(file_okay=False),
     metavar="FOLDER",
     callback=_store_folder,
-    help="The cluster's data and logs.  [default: ./kraft-data]",
+    help="The folder with the data and logs of the cluster on this machine.  [default: ./kraft-data]",
 )

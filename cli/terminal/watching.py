@@ -30,7 +30,7 @@ watch_option: Final = click.option(
     "watch_s",
     type=interval,
     metavar="[SECONDS]",
-    help=f"Refresh every {USUAL_S:g} s, or so many, until you press q.",
+    help=f"Refresh the output until you press q, every {USUAL_S:g} s unless you give SECONDS.",
 )
 
 
