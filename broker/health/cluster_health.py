@@ -206,7 +206,8 @@ class _Survey:
         if needed := sorted(to_start & self.holding):
             yield f"{_nodes_are(needed)} down: start {'it' if len(needed) == 1 else 'them'}"
         if unneeded := sorted(to_start - self.holding):
-            yield f"{_nodes_are(unneeded)} down, without replicas: start or unregister each"
+            them = "it" if len(unneeded) == 1 else "them"
+            yield f"{_nodes_are(unneeded)} down, without replicas: start {them}, or remove {them} from the cluster"
         if self.leaderless:
             yield f"{_counted(self.leaderless, 'has', 'have')} no leader{self._candidates_hint()}"
         if self.lost:
@@ -232,7 +233,7 @@ class _Survey:
         causes = {
             "are catching up": running - self.full - self.slow - cut_off,
             "have a full disk": running & self.full,
-            "stay out until their slow disk is well": (running & self.slow) - self.full,
+            "stay out of the in-sync replicas until their disks are fast again": (running & self.slow) - self.full,
         }
         hints = ", ".join(f"brokers {sorted(brokers)} {cause}" for cause, brokers in causes.items() if brokers)
         return f": {hints}" if hints else ""
@@ -257,8 +258,9 @@ def _lost_reason(partitions: list[NamedPartition]) -> str:
     topics = {topic for topic, _ in partitions}
     name = _names(partitions) if len(partitions) == 1 else topics.pop() if len(topics) == 1 else ""
     return (
-        f"{len(partitions)} of them ({_names(partitions)}) lost the last replica that had all records: its "
-        "directory is gone or older. Put the newest directory back, or go on with what is there: "
+        f"{len(partitions)} of them ({_names(partitions)}) lost the last replica that had all records: that "
+        "replica's directory is gone, or was replaced by an older copy. Put the newest directory back, or accept "
+        "that records may be lost and elect a leader from the replicas that are left: "
         f"`kraft partition transfer-leader {name}{' ' if name else ''}--unclean`"
     )
 
@@ -275,7 +277,7 @@ def growth_advice(image: Image, *, voters: Collection[int], wanted_voters: int, 
         steps = ["add a node"] if len(staying) < GROWN_REPLICAS else []
         steps += ["`kraft cluster upgrade`"] if image.cluster_metadata_version < OPERATIONS_METADATA_VERSION else []
         way = ", then ".join([*steps, "`kraft quorum keep 3`"])
-        yield f"node {min(voters)} is the only voter, so its loss stops the cluster; to have three: {way}"
+        yield f"node {min(voters)} is the only voter, so its loss stops the cluster; to get three voters: {way}"
     if min(len(staying), wanted_voters) < GROWN_REPLICAS or (
         image.first_voters_count >= GROWN_REPLICAS and not generation
     ):
@@ -285,7 +287,8 @@ def growth_advice(image: Image, *, voters: Collection[int], wanted_voters: int, 
         name = min(single, key=lambda name: (name in INTERNAL_TOPICS, name))
         subject = f"{name} has" if len(single) == 1 else f"{len(single):,} topics, such as {name}, have"
         yield (
-            f"{subject} one replica by a stated factor, which stays; to have three: `kraft partition move {name} -r "
+            f"{subject} only one replica, and the cluster does not change a replication factor that was chosen "
+            f"explicitly; to get three replicas: `kraft partition move {name} -r "
             f"{GROWN_REPLICAS} --to {','.join(map(str, staying))}`, then `kraft topic config {name} -c "
             f"min.insync.replicas={GROWN_MIN_IN_SYNC_REPLICAS}`"
         )

@@ -25,7 +25,7 @@ def readiness_reasons(
     elif not is_in_service:
         reasons.append("fenced: the controller has not taken this broker into service yet")
     if not has_committed_directory(quorum.status()):
-        reasons.append("the quorum has not let this voter's new metadata directory in yet")
+        reasons.append("this voter has a new metadata directory, and does not count until it has caught up")
     if not has_disk:
         reasons.append("every log directory is offline")
     return reasons

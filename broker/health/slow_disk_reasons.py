@@ -21,7 +21,10 @@ def slow_disk_reasons(speeds: DiskSpeeds, image: Image) -> Iterator[str]:
     running = {broker.broker_id for broker in image.brokers.values() if not broker.fenced}
     if len(running) > 1 and running <= {disk.broker_id for disk in slow} and not speeds.passed_over():
         times = "; ".join(f"node {disk.broker_id} needs {_seconds(disk)} for a sync in {disk.path}" for disk in slow)
-        yield f"the disks of all nodes are slow, so nothing moves ({times}): write less, or use faster disks"
+        yield (
+            f"the disks of all nodes are slow, so moving leaders would not help ({times}): "
+            "write less, or use faster disks"
+        )
         return
     for disk in slow:
         yield (
@@ -36,7 +39,7 @@ def recovering_disk_notices(speeds: DiskSpeeds) -> Iterator[str]:
         if disk.is_slow and disk.well_in_ms:
             yield (
                 f"the disk of node {disk.broker_id} was slow, a sync in log directory {disk.path} took "
-                f"{_seconds(disk)}: it counts as well again if its syncs stay fast for {-(-disk.well_in_ms // 1000)} s"
+                f"{_seconds(disk)}: it counts as healthy if its syncs stay fast for {-(-disk.well_in_ms // 1000)} s"
             )
 
 
@@ -48,8 +51,8 @@ def _consequence(disk: DiskSpeed, speeds: DiskSpeeds, running: Collection[int], 
     if not disk.may_yield:
         return f"Writes wait for it, because of {SLOW_DISK_HANDOVER}=false"
     if not any(speeds.must_yield(disk.broker_id, to=other) for other in running):
-        return "No other node is known to be ten times as fast, so it gives nothing up"
-    return "The node gives up its leaderships, and leaves the in-sync replicas where enough faster ones stay"
+        return "No other node is known to be ten times as fast, so this node keeps its leaderships"
+    return "The node gives up its leaderships, and leaves the in-sync replicas wherever enough faster replicas remain"
 
 
 def _seconds(disk: DiskSpeed) -> str:

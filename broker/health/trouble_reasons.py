@@ -24,10 +24,10 @@ from metadata.image import Loss, LossCause
 
 RECOVERY_ADVICE: Final = "`kraft quorum recover --dry-run` shows what can be saved"
 _LOSS_TEXTS: Final[dict[LossCause, str]] = {
-    "recovery": "a recovery has gone on with what its nodes had",
+    "recovery": "a recovery of the quorum has kept only the records that the remaining nodes had",
     "unclean election": "an unclean election has chosen a replica that was not in sync",
-    "shorter log": "a leader's log was shorter at its start, or was not synced when its node crashed",
-    "take-over": "a take-over has gone on from the store's checkpoint, without what was written after it",
+    "shorter log": "a leader's log was shorter after a restart than before, or was not synced when its node crashed",
+    "take-over": "a take-over has restored the store's checkpoint, which lacks the records written after it",
 }
 
 
@@ -72,7 +72,10 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[str]:
     for one, other in troubles.cut_links:
         yield _cut_reason(one, other)
     for node_id in troubles.hanging:
-        yield f"node {node_id} runs and is not in service: it starts, as its log says, or it hangs: then restart it"
+        yield (
+            f"node {node_id} runs and is not in service: its log shows whether it is still starting; "
+            "if not, it hangs, so restart it"
+        )
     for node_id in troubles.without_disk:
         yield f"node {node_id} has no log directory left: mend or replace its disk, then restart it"
     for node_id in troubles.overwhelmed:
@@ -106,8 +109,8 @@ def dropped_job_notices(troubles: ClusterTroubles) -> list[str]:
     return [
         f"share group {queue.group_id!r} has dropped {queue.dropped_count} "
         f"{'job' if queue.dropped_count == 1 else 'jobs'} of {queue.partition}: it gave them up without a dead letter; "
-        "name a topic for those in its setting errors.deadletterqueue.topic.name, or if it has one, look for "
-        '"jobs dropped" in the log of the partition\'s leader'
+        "name a topic for dead letters in the group's setting errors.deadletterqueue.topic.name, or if that is set, "
+        'look for "jobs dropped" in the log of the partition\'s leader'
         for queue in troubles.queues or ()
         if queue.dropped_count
     ]
@@ -118,7 +121,7 @@ def moved_group_notices(troubles: ClusterTroubles) -> list[str]:
     return [
         f"group {moved.group_id!r} was moved back from offset {moved.from_offset} to {moved.to_offset} of "
         f"{moved.partition}{', and in other partitions too' if moved.has_more else ''}: the log has lost its records "
-        "from there on, and the group reads the new ones that get their offsets"
+        f"from offset {moved.to_offset} on. New records reuse those offsets, and the group would otherwise skip them"
         for moved in troubles.moved_groups or ()
     ]
 
@@ -149,9 +152,9 @@ def refused_link_notices(view: NodeView) -> list[str]:
     Such a node belongs to another quorum, or is a second process with the same node id.
     """
     return [
-        f"node {view.node_id} has no link to another node: {reason}. Stop the one that is a restored copy, or has "
-        "begun a cluster of its own. To let it join, move its metadata directory away (after a cluster of its own, its "
-        "log directories too) and start it with --format"
+        f"node {view.node_id} has no link to another node: {reason}. One of the two nodes is a restored copy, or has "
+        "formed a cluster of its own. Stop that node. To let it join, move its metadata directory away, and its log "
+        "directories too if it had formed its own cluster. Then start it with --format"
         for reason in view.refused_links
     ]
 
@@ -208,7 +211,8 @@ def clock_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[str]:
         if ahead_ms is not None:
             yield (
                 f"the clock of node {node_id} is {_span(abs(ahead_ms))} {'ahead of' if ahead_ms > 0 else 'behind'} the "
-                "majority's, so that node deletes nothing by time: set its clock, and check its machine's time service"
+                "majority's, so retention by time is paused on that node: set its clock, and check its machine's "
+                "time service"
             )
 
 
@@ -250,11 +254,17 @@ def hanging_advice(cause: str, partition: str, producer_id: int) -> str:
             command = f"kraft transaction abort --partition {partition} --producer-id {producer_id}"
             return f"no coordinator will end it: `{command}`"
         case HangingCause.NO_COORDINATOR:
-            return f"it is open in {partition}, and a coordinator is away: `kraft transaction list` says which to mend"
+            return (
+                f"it is open in {partition}, and a coordinator that may know it does not answer: "
+                "`kraft transaction list` names that coordinator's partition; start or reconnect its brokers"
+            )
         case HangingCause.OVERDUE:
             return f"it has timed out, but {partition} takes no writes: start its brokers, or mend their disks"
         case HangingCause.UNFINISHED:
-            return "it is decided, but a partition takes no writes: `kraft transaction describe ID` shows which"
+            return (
+                "its commit or abort can't be completed, because a partition takes no writes: "
+                "`kraft transaction describe ID` shows which partition"
+            )
     return "see `kraft transaction list --hanging`"
 
 

@@ -74,7 +74,8 @@ def _loopback_findings(addresses: Sequence[Address]) -> Iterator[Finding]:
         if is_loopback(address.host):
             yield Finding(
                 "listeners",
-                f"node {address.node_id} gives {address} to {address.use}, which leads other machines to themselves",
+                f"node {address.node_id} advertises {address} ({address.use}), "
+                "a loopback address at which other machines can't reach it",
                 "set its advertised.listeners and advertised.http.listeners to the machine's name, and restart it",
                 address.node_id,
             )
@@ -97,7 +98,7 @@ def _node_findings(broker: BrokerData, scheme: str, access: ServerAccess) -> Ite
     values = {(name, path): float(value) for name, path, value in samples}
     for (name, path), free in values.items():
         if name == "kraft_setting_not_enforced":
-            yield Finding("settings", f"{path} does not hold", NOT_ENFORCED, node_id)
+            yield Finding("settings", f"{path} is set, but the node does not enforce it", NOT_ENFORCED, node_id)
         elif name == "kraft_log_directory_free_bytes":
             total = values["kraft_log_directory_size_bytes", path]
             reserved = int(configs.get("log.dir.reserved.bytes") or RESERVED_BYTES)

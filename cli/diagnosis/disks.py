@@ -36,7 +36,8 @@ def disk_findings(
             yield Finding(
                 "disks",
                 f"{other} and {directory} are on one disk",
-                "it fails for both, and its space counts twice: mount a disk for each, or keep one of them in log.dirs",
+                "they would fail together, and the disk's space is counted twice: "
+                "mount a disk for each directory, or keep only one of them in log.dirs",
                 node_id,
             )
 
@@ -52,7 +53,7 @@ def owner_findings(directory: Path, node_id: int) -> Iterator[Finding]:
     except OSError:
         return  # it does not exist yet, or has just changed
     if foreign:
-        advice = f"stop the node, and give it all: chown -R --reference={directory} {directory}"
+        advice = f"stop the node, and give all files to that owner: chown -R --reference={directory} {directory}"
         yield Finding("disks", f"{min(foreign)} does not belong to the owner of {directory}", advice, node_id)
 
 
@@ -99,6 +100,6 @@ def _kind(directory: Path, kind: str, node_id: int) -> Iterator[Finding]:
         yield Finding(
             "disks",
             f"{directory} is on a network file system ({kind})",
-            "a record may be lost although it was synced: use a local disk; replicas protect from its loss",
+            "a record may be lost although it was synced: use a local disk, and replicas in case that disk fails",
             node_id,
         )

@@ -2,7 +2,10 @@
 
 from typing import Any, NamedTuple
 
-RENEWAL = "renew it where the authority is, with the command that made the cluster, such as kraft init"
+RENEWAL = (
+    "renew it on the machine that has the cluster's certificate authority, "
+    "with the command that created the cluster, such as kraft init"
+)
 
 
 class Finding(NamedTuple):

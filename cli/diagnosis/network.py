@@ -105,7 +105,7 @@ def _visit(address: Address) -> Visit:
             with address.context.wrap_socket(connection, server_hostname=address.host) as encrypted:
                 return Visit(address, _lifetime_trouble(encrypted.getpeercert()))
     except ssl.SSLCertVerificationError as error:
-        advice = "name all hosts with kraft init --nodes NAME=OTHER-NAME, and install its files again"
+        advice = "list all names of the host with kraft init --nodes NAME=OTHER-NAME, and install the new files"
         what = f"the certificate is refused at {{}}: {error.verify_message}"
         return Visit(address, Trouble("certificates", what, advice))
     except (OSError, http.client.HTTPException) as error:
@@ -136,7 +136,7 @@ def _visit_http(address: Address) -> Visit:
 def _silence_trouble(address: Address, error: Exception, resolved: str) -> Trouble:
     if is_loopback(resolved) and not is_loopback(address.host):
         what = f"{{}} does not answer, and {address.host} is {resolved} on this machine"
-        return Trouble("names", what, "start the node if it is this machine's, else correct /etc/hosts")
+        return Trouble("names", what, "start the node if it belongs on this machine, or else correct /etc/hosts")
     if isinstance(error, ConnectionRefusedError):
         return Trouble("listeners", "nothing listens at {}", "start the node; its log has the reason")
     reason = "no answer" if isinstance(error, TimeoutError) else getattr(error, "strerror", None) or str(error)

@@ -90,7 +90,7 @@ def _addresses(config: NodeConfig) -> Iterator[Finding]:
         if is_loopback(host):
             yield Finding(
                 "listeners",
-                f"{setting} leads other machines to themselves",
-                "write this machine's name",
+                f"{setting} is a loopback address, at which other machines can't reach this node",
+                "use this machine's name instead",
                 config.node_id,
             )

@@ -129,7 +129,7 @@ def test_a_dead_broker_without_replicas_may_be_unregistered():
     world = World(brokers=2)
     world.ask(CreateTopicRequest(name="pay", replicas_assignments=((1,),)))
     world.pass_time(SESSION_MS + 1000, alive=(1,))
-    advice = "node 2 is down, without replicas: start or unregister each"
+    advice = "node 2 is down, without replicas: start it, or remove it from the cluster"
     assert [advice] == health(world).reasons
 
 
@@ -177,7 +177,10 @@ def test_a_fenced_broker_that_others_reach_is_not_reported_as_stopped():
         (ClusterTroubles(cut_links=((1, 3),)), "nodes 1 and 3 do not reach each other: mend the network between them"),
         (
             ClusterTroubles(hanging=(3,)),
-            "node 3 runs and is not in service: it starts, as its log says, or it hangs: then restart it",
+            (
+                "node 3 runs and is not in service: its log shows whether it is still starting; "
+                "if not, it hangs, so restart it"
+            ),
         ),
         (
             ClusterTroubles(without_disk=(3,)),
