@@ -89,8 +89,8 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Protocol of each listener name: `CLIENTS:SASL_SSL,BROKERS:SSL`.",
         field="listener_protocols", default_text="each protocol is its own name", kind="map"),
     Key("inter.broker.listener.name", word,
-        "Listener for replication between brokers, the same on all nodes. If other machines can reach it, it must use "
-        "SSL.",
+        "Listener for replication between brokers, the same on all nodes. If other machines can reach it, it needs "
+        "logins or client certificates.",
         field="replication_listener", default_text="`PLAINTEXT`, else the first", kind="name"),
     Key("controller.listener.names", split_list,
         "Names of the entries in `listeners` that are for the link between nodes, as in Kafka's files.",
@@ -118,7 +118,7 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Key of `kafka.ssl.certificate`, in PEM without a passphrase.",
         field="kafka_ssl_key", kind="path"),
     Key("kafka.ssl.authorities", word,
-        "Authorities that sign the certificates of other brokers on the replication listener.",
+        "Authorities that sign the certificates of clients, and of other brokers on the replication listener.",
         field="kafka_ssl_authorities", kind="path"),
     Key("peer.ssl.certificate", word,
         "PEM certificate for the link between nodes, with the name `node-<id>`. Set all three `peer.ssl.*` keys or "
