@@ -204,6 +204,10 @@ class RecordStream:
     # -- records ----------------------------------------------------------------------------------------------------
 
     async def _send_piece(self, piece: Piece) -> None:
+        """Send the first records of a piece, and move the position past them.
+
+        This may stop inside a batch: when the work for one answer is used up, and at a record that can't be read.
+        """
         at, batches = piece
         held = request_bytes()
         held.set_answer(len(batches.data))
@@ -281,10 +285,13 @@ class RecordStream:
         hits = await self._request.app[SEARCH_TURNS].search(batches.data, self._options.wanted)
         check_connected(self._request)
         for batch in hits:
-            check_connected(self._request)
-            await self._send_piece(
-                Piece(at, structs.replace(batches, data=batch.buffer, next_offset=batch.next_offset))
-            )
+            # A large batch takes several rounds. The search can't leave the rest to its next read, as a stream without
+            # a filter does, because it moves the position past the whole piece.
+            rest = structs.replace(batches, data=batch.buffer, next_offset=batch.next_offset)
+            while rest.has_moved:
+                check_connected(self._request)
+                await self._send_piece(Piece(at, rest))
+                rest = structs.replace(rest, start_offset=self._reader.offsets[at])
         held.set_answer(0)
         self._reader.offsets[at] = batches.next_offset
         if self._now_s() - self._progress_s >= PROGRESS_S:

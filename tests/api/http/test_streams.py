@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from api.http.protocol.errors import ApiError
+from api.http.reads.batch_records import ANSWER_WEIGHT_MAX
 from api.http.reads.leader_reads import Batches
 from api.http.reads.record_rendering import FetchedRecord
 from api.http.streams import search, stream, tails
@@ -19,11 +20,16 @@ from tests.api.http.conftest import waits_for_leaders
 from tests.api.http.event_streams import NDJSON, SSE, TOPIC, Events
 from tests.waiting import until
 from wire.record_batch import Compression, build_batch
+from wire.records import RUN_HEADERS_MAX
 
 
 async def send(api, *values: bytes, partition: int = 0, key: bytes | None = None, **options) -> None:
     """One batch of these values."""
     batch = build_batch([(key, value, (), 1000 + n) for n, value in enumerate(values)], **options)
+    await send_batch(api, batch, partition)
+
+
+async def send_batch(api, batch, partition: int = 0) -> None:
     headers = {"Content-Type": "application/vnd.kafka.recordbatch"}
     answer = await api("POST", f"{TOPIC}/partitions/{partition}/records", data=bytes(batch), headers=headers)
     assert 200 == answer.status, answer
@@ -351,6 +357,29 @@ async def test_a_search_finds_just_what_matches(two_nodes, query, found, compres
             msgspec.convert(lines, list[kind])
         assert found == [record["offset"] for record in records]
         assert ("6", 6, 0) == (end["id"], end["searched_records"], end["remaining_records"])
+
+
+@pytest.mark.parametrize("query", ["", "contains=needle", "contains=needle&format=schema"])
+async def test_a_batch_that_is_more_work_than_one_answer_is_sent_whole(api, query):
+    """Headers count as work, so that a few hundred records are enough for three answers."""
+    await api.topic()
+    headers = [("h", b"")] * (ANSWER_WEIGHT_MAX // 100)
+    values = [b"needle" if offset % 10 == 9 else b"hay" for offset in range(300)]
+    batch = build_batch([(None, value + b" " * 500, headers, 1) for value in values], compression=Compression.GZIP)
+    await send_batch(api, batch)
+    await send(api, b"needle")
+    answer = await api("GET", f"{TOPIC}/records:stream?offset=15&timeout=0&{query}", headers=NDJSON)
+    expected = [*range(19, 300, 10), 300] if query else list(range(15, 301))
+    assert expected == [line["offset"] for line in answer.body if "event" not in line]
+
+
+async def test_a_search_reports_an_unreadable_record_and_goes_on_in_the_same_batch(api):
+    await api.topic()
+    too_many = [("", b"")] * (RUN_HEADERS_MAX + 1)
+    await send_batch(api, build_batch([(None, b"needle", headers, 1) for headers in ((), too_many, ())]))
+    answer = await api("GET", f"{TOPIC}/records:stream?offset=0&timeout=0&contains=needle", headers=NDJSON)
+    lines = [line.get("event") or line["offset"] for line in answer.body if line.get("event") != "progress"]
+    assert ["start", 0, "gap", 2, "end"] == lines
 
 
 async def test_a_search_counts_records_and_not_offsets(api):
