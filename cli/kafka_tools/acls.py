@@ -10,9 +10,8 @@ import click
 
 from cli.access.acl import notice_control
 from cli.access.acl_words import OPERATIONS
-from cli.client.bootstrap import servers
 from cli.client.http_client import HttpClient
-from cli.kafka_tools.options import bootstrap_options, chosen_servers, command_config
+from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of
 from cli.terminal.invocation import CONTEXT_SETTINGS, Invocation
 
 if TYPE_CHECKING:
@@ -139,18 +138,13 @@ def kafka_acls(
         zookeeper = authorizer_properties[0]
     patterns = _patterns(**options)
     wanted = {} if action == "list" else _wanted(patterns, **options)
-    client = HttpClient(
-        chosen_servers(bootstrap_server, zookeeper) or servers(Invocation(command_config=command_config()))
-    )
-    try:
+    with client_of(chosen_servers(bootstrap_server, zookeeper)) as client:
         if action == "add":
             _add(client, wanted)
         elif action == "remove":
             _remove(client, wanted, force=force)
         else:
             _list(client, patterns, principals)
-    finally:
-        client.close()
 
 
 # -- what the options mean --------------------------------------------------------------------------------------------

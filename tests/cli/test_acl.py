@@ -177,3 +177,9 @@ async def test_kafka_acls_refuses_what_kafkas_tool_refuses(kraft, options, reaso
     server = ("--bootstrap-server", f"http://{kraft.address}")
     ended = await kraft("shims", "kafka-acls", *server, *options.split())
     assert (2, True) == (ended.code, reason in ended.err), ended
+
+
+async def test_kafka_acls_finds_its_cluster_in_the_environment(kraft, monkeypatch):
+    monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", kraft.address)
+    await kraft.says("shims", "kafka-acls", "--add", "--allow-principal", "User:zed", "--topic", "t1")
+    assert "zed" in (await kraft("acl", "list")).out
