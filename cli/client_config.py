@@ -127,16 +127,18 @@ def _write(lines: Sequence[str], output: str | None) -> None:
 
 
 def _describe(known: Sequence[Server], login: Login | None) -> tuple[Server, ClusterData]:
-    """Return the first server, with the login that was used, and the cluster's description.
+    """Return the server that answered, with the login that was used, and the cluster's description.
 
     If access is denied and the operator has no login, try again with the application's `login`.
     """
     client = HttpClient(known)
     try:
-        return client.server, client.api.get_cluster()
+        cluster = client.api.get_cluster()
     except RequestFailure as refused:
         if refused.exit_code is not ExitCode.DENIED or login is None or client.server.access.login is not None:
             raise
+    else:
+        return client.server, cluster
     finally:
         client.close()
     return _describe([server._replace(access=replace(server.access, login=login)) for server in known], None)

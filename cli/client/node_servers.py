@@ -42,6 +42,8 @@ def _may_have_password(server: Server, reached: Server) -> bool:
 
 def add_nodes(invocation: Invocation, client: HttpClient, brokers: Sequence[BrokerData] | None = None) -> None:
     """Add the cluster's other nodes to the client's servers, so that it can go on when its own servers fail."""
-    listed = node_servers(invocation, client.server, list_brokers(client) if brokers is None else brokers)
+    # The request comes first, because only then is `client.server` the server that has answered.
+    brokers = list_brokers(client) if brokers is None else brokers
+    listed = node_servers(invocation, client.server, brokers)
     places = {(server.host, server.port) for server in client.servers}
     client.servers += [server for server in listed.values() if (server.host, server.port) not in places]

@@ -1,10 +1,14 @@
 """`kraft client-config`: each client's own way to write the same facts."""
 
+import socket
 import stat
 
 import pytest
 
+from cli.client.bootstrap import servers
+from cli.client_config import _describe
 from cli.security.client_settings import LANGUAGES, Connection
+from cli.terminal.invocation import Invocation
 
 SECURE = {
     "name": "SASL_SSL",
@@ -98,3 +102,11 @@ def test_an_authority_that_only_a_properties_file_has_is_not_left_out(kraft, des
     ended = kraft("client-config", "--for", language, "--user", "alice", "--command-config", "client.properties")
     assert "ca.pem" in ended.out
     assert "The application needs ca.pem from the folder security" in ended.err
+
+
+def test_the_settings_are_those_of_the_server_that_answered(away, cluster, describe):
+    describe(OPEN)
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        known = servers(Invocation(bootstrap_servers=f"127.0.0.1:{refusing.getsockname()[1]},{cluster.address}"))
+        assert known[1] == _describe(known, None)[0]
