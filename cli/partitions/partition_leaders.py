@@ -63,7 +63,8 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
     --unclean elects a replica that is not in sync for partitions that have no leader. It covers the partitions or
     topics that you name, or else all partitions. Records that the new leader lacks are no longer served, even if
     consumers have read them. A replica that returns with such records sets them aside, and kraft log can read them
-    there.
+    there. The election does not compare logs, so name the broker with the longest log with --to. On each node, kraft
+    log dirs shows the END-OFFSET of its logs.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     if preferred and (leader_id is not None or unclean):
@@ -79,7 +80,7 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
         if not rows:
             _report([], rows, f"Every partition{' of ' + ', '.join(names) if names else ''} has a leader.")
             return
-        invocation.confirm(_question(rows))
+        invocation.confirm(_question(rows, has_choice=leader_id is None))
         request["accept_data_loss"] = True
     else:
         has_topics = preferred and names
@@ -144,12 +145,18 @@ def _unclean_partitions(client: HttpClient, names: Sequence[str]) -> list[Partit
     return [row for row in partitions_of(client, selections) if row["leader_id"] is None or key_of(row) in named]
 
 
-def _question(rows: Sequence[PartitionData]) -> str:
+def _question(rows: Sequence[PartitionData], *, has_choice: bool) -> str:
+    """Return the question before an unclean election. With `has_choice`, the cluster chooses among the replicas."""
     named = ", ".join(map(name_of, rows[:NAMED_MAX])) + (", ..." if len(rows) > NAMED_MAX else "")
     question = (
         f"Elect a leader for {named if len(rows) == 1 else f'{len(rows):,} partitions ({named})'} that may lack "
         "acknowledged records, which other replicas then set aside?"
     )
+    if has_choice and any(len(row["replica_ids"]) > 1 for row in rows):
+        question = (
+            "Without --to, a replica with a shorter log may be elected. To lose the fewest records, name the broker "
+            f"that has the partition's highest END-OFFSET in kraft log dirs. {question}"
+        )
     waiting = [row for row in rows if row["leader_id"] is None and _complete_replicas(row)]
     if not waiting:
         return question

@@ -309,14 +309,17 @@ def _cancel(invocation: Invocation, client: HttpClient, selections: Sequence[Sel
         answer = client.api.using(repeatable=False).update_reassignments(
             {"reassignments": cancellations[start : start + AT_ONCE]}
         )
-        # a move that has just finished is no failure
-        failures += [failure for failure in answer["failures"] if failure["error_code"] not in GONE]
+        for failure in answer["failures"]:
+            moving.pop(key_of(failure), None)
+            # A move that has just finished was not cancelled, but that is no failure.
+            if failure["error_code"] not in GONE:
+                failures.append(failure)
     done = [{"topic_name": topic, "partition_id": partition, "state": "cancelled"} for topic, partition in moving]
     if invocation.is_machine_readable:
         print_rows(invocation, (), done)
-    elif not done:
-        click.echo("Nothing is being moved.")
-    else:
+    elif done:
         click.echo(f"Cancelled the move of {count(len(done), 'partition')}.")
+    elif not failures:
+        click.echo("Nothing is being moved.")
     if failures:
         raise Failure(failures_text(failures, "could not be cancelled"))

@@ -144,6 +144,21 @@ def test_a_move_is_cancelled(kraft, replication, monkeypatch):
     assert "Nothing is being moved.\n" == kraft("partition", "move", "--all", "--cancel").out
 
 
+def test_a_move_that_goes_on_or_has_finished_is_not_reported_as_cancelled(kraft, replication, monkeypatch):
+    replication.looks_per_move = 10_000
+    replication.place("a", (1,), (1,), (1,))
+    kraft("partition", "move", "a", "--to", "3", "--no-wait")
+    failures = [
+        {"topic_name": "a", "partition_id": partition, "error_code": code, "message": "no"}
+        for partition, code in ((0, 409), (1, 404))
+    ]
+    monkeypatch.setattr(replication, "_reassign", lambda _: (207, {"successes": [], "failures": failures}))
+    ended = kraft("partition", "move", "a", "--cancel", "--format", "json")
+    assert (1, [2]) == (ended.code, [row["partition_id"] for row in json.loads(ended.out)])
+    assert "1 partition could not be cancelled" in ended.err
+    assert "" == kraft("partition", "move", "a:0", "--cancel").out
+
+
 def test_a_cancelled_move_is_not_reported_as_done(kraft, replication, cluster, monkeypatch):
     monkeypatch.setattr("cli.partitions.reassignment_watch.SETTLE_S", 0.0)
     replication.place("a", (1,))
@@ -251,6 +266,12 @@ def test_an_unclean_election_needs_a_confirmation(kraft, replication):
     assert [] == replication.elections
     assert 0 == kraft("partition", "transfer-leader", "a-0", "--unclean", "-y").code
     assert (True, "UNCLEAN") == (replication.elections[0]["accept_data_loss"], replication.elections[0]["election"])
+
+
+def test_an_unclean_election_warns_that_it_may_choose_the_shorter_log(kraft, replication):
+    replication.place("a", (1, 2), (1,), in_sync_replica_ids=[])
+    for arguments, warns in ((["a-0"], True), (["a-0", "--to", "2"], False), (["a-1"], False)):
+        assert warns == ("a shorter log" in kraft("partition", "transfer-leader", *arguments, "--unclean").err)
 
 
 def elected(replication):
