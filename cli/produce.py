@@ -167,9 +167,9 @@ def produce(
       kraft consume orders --from-beginning --format ndjson |
         kraft produce copy --input ndjson     the same records in another topic
 
-    Records with a key go to the partition that every Kafka client would choose. Batches of records without a key rotate
-    over the partitions. With --acks all, the default, a record is acknowledged once all in-sync replicas have it on
-    disk.
+    Records with a key go to the partition that Kafka's Java client would choose. librdkafka chooses the same only with
+    partitioner=murmur2_random. Batches of records without a key rotate over the partitions. With --acks all, the
+    default, a record is acknowledged once all in-sync replicas have it on disk.
 
     After a failure it prints how many records were acknowledged and the line from which to resume.
     """  # noqa: D301 - click's mark for "keep these lines"

@@ -1,4 +1,4 @@
-"""Choose the partition of a keyed record as Kafka's default partitioner does.
+"""Choose the partition of a keyed record as Kafka's Java client does by default.
 
 Source: org.apache.kafka.common.utils.Utils.murmur2 and BuiltInPartitioner.
 

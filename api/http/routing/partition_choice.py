@@ -2,7 +2,7 @@
 
 Records without keys stay together, because a batch costs as much as a single record. The next request gets the next
 partition that has a leader, as with Kafka's sticky partitioner (KIP-480). Small requests that arrive together count as
-one request (`writes/joined_writes.py`). A key maps to the same partition as in Kafka's clients.
+one request (`writes/joined_writes.py`). A key maps to the same partition as in Kafka's Java client.
 """
 
 from __future__ import annotations

@@ -199,7 +199,7 @@ class ProduceRequest(Struct, forbid_unknown_fields=True, kw_only=True):
     """A record to write."""
 
     partition_id: PartitionField | None = None
-    """The partition to write to. If it is left out, the key chooses the partition, as in Kafka's clients."""
+    """The partition to write to. If it is left out, the key chooses the partition, as in Kafka's Java client."""
     headers: Headers | None = None
     key: ProduceRequestData | None = None
     value: ProduceRequestData | None = None
