@@ -59,14 +59,13 @@ VAGUE_WORDS = {
 VAGUE_WORD = re.compile(rf"(?<![a-z])({'|'.join(VAGUE_WORDS)})(?![a-z]|(?<=\.tell)\(\))", re.IGNORECASE)
 """A stream's own `.tell()` is none."""
 VAGUE_WORDS_LEFT = {
-    "api": 6,
+    "api": 2,
     "cli": 2,
-    "kraft": 2,
     "metadata": 1,
     "tests/broker": 1,
 }
 """How often vague words occur in the Python files of a package and in its tests: only lower these numbers. Those
-left in `cli`, `kraft` and `metadata` are names that are stored, sent or printed as headings."""
+left in `api`, `cli` and `metadata` are names that are stored, sent or printed as headings."""
 IMPURE_CALLS = {"open", "print", "input", "uuid1", "uuid4", "now", "utcnow", "today", "fromtimestamp"}
 CITED_INVARIANT = re.compile(r"(?<![\w\\-])[STLGMQCVRH][1-9]\d?(?![\w:]\d|\w)")
 POSTPONED = re.compile(r"\b(" + "|".join(("TO" + "DO", "FIX" + "ME", "X" + "XX", "HA" + "CK")) + r")\b")
