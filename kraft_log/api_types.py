@@ -16,7 +16,7 @@ class CommittedPosition(TypedDict):
     topic_name: str
     partition_id: int
     offset: int | None
-    """null if the group has committed none."""
+    """The offset that the group has committed for the partition, or null if it has committed none."""
 
 
 class Error(TypedDict):
@@ -25,32 +25,35 @@ class Error(TypedDict):
     error_code: int
     message: str
     outcome: NotRequired[str]
-    """Of a write: `not_written`, `unknown` (it may be in the log) or `written` (by an earlier request)."""
+    """What became of a failed write: `not_written`, `unknown` or `written`.
+
+    With `unknown` the records may be in the log. With `written` an earlier request has written them.
+    """
     field: NotRequired[str]
-    """`replication_factor`, if the cluster can't give a topic that many replicas."""
+    """The field of the request that was refused: `replication_factor`, if a topic can't get that many replicas."""
     record_errors: NotRequired[list[RecordError]]
-    """The invalid records of a write that writes all or none."""
+    """The invalid records that made a write fail, if that write had to store either all of its records or none."""
     schema_error_code: NotRequired[int]
-    """Of a write: the code with which the schema registry has refused the schema of a record."""
+    """The schema registry's own error code, if a write has failed because the registry refused a record's schema."""
     expected_offset: NotRequired[int]
     log_end_offset: NotRequired[int]
     earliest_offset: NotRequired[int]
     latest_offset: NotRequired[int]
     partition_id: NotRequired[int]
-    """The partition that failed, of several."""
+    """The partition that failed, if the request was about several partitions."""
     offset: NotRequired[int]
     next_offset: NotRequired[int]
     """Where a reader can go on."""
     cause: NotRequired[str]
-    """Why a batch that the disk has whole can't be read: it is `too_large` or `malformed`."""
+    """Why a batch can't be read although it is intact on the disk: `too_large` to decompress, or `malformed`."""
     topic: NotRequired[str]
     partition: NotRequired[int]
     members_count: NotRequired[int]
-    """Of a group that must be empty."""
+    """How many members the group has, if the request was refused because the group is not empty."""
     sequence: NotRequired[int]
-    """The last one that the writer of an atomic batch has committed."""
+    """The last sequence that this writer has committed, if an atomic batch was refused for its sequence."""
     offsets: NotRequired[list[CommittedPosition]]
-    """The group's committed offsets, if an atomic batch does not begin there."""
+    """The group's committed offsets, if an atomic batch was refused because it does not begin at these offsets."""
 
 
 class OrphanToAbort(TypedDict):
@@ -66,7 +69,7 @@ class AbortedOrphanData(TypedDict):
 
 class ResourceMetadata(TypedDict):
     self: str
-    """The resource's own address."""
+    """The URL of this resource."""
     resource_name: str
 
 
@@ -75,7 +78,7 @@ class TransactionPartitionData(TypedDict):
     partition_id: int
     leader_id: int | None
     problem: str | None
-    """Why the partition takes no marker now."""
+    """Why the transaction's marker can't be written to this partition now, or null if it can."""
 
 
 class TransactionData(TypedDict):
@@ -92,43 +95,56 @@ class TransactionData(TypedDict):
     producer_epoch: int
     timeout_ms: int
     open_ms: int | None
-    """The age of the transaction by the wall clock; null if none is open."""
+    """How many ms the transaction has been open, by the wall clock. Null if no transaction is open."""
     update_timestamp: int
     partitions_count: int
     partitions: NotRequired[list[TransactionPartitionData]]
-    """Those of topics that the client may describe. Lists leave them out."""
+    """The transaction's partitions, in the topics that the client may describe.
+
+    Lists of transactions omit this field.
+    """
 
 
 class AcknowledgeRequest(TypedDict):
-    """Receipts by what to do with their records."""
+    """The receipts of acquired records, in one list for each thing that can be done with a record."""
 
     accept: NotRequired[Sequence[str]]
-    """The job is done."""
+    """The receipts of the jobs that are done."""
     release: NotRequired[Sequence[str]]
-    """Give it out again after a delay."""
+    """The receipts of the jobs that are to be delivered again after a delay."""
     reject: NotRequired[Sequence[str]]
-    """No worker can do it: it goes to the dead letters."""
+    """The receipts of the jobs that no worker can do. These jobs go to the dead letters."""
     renew: NotRequired[Sequence[str]]
-    """Begin the lock again; from now on it outlives the partition's leader."""
+    """The receipts of the jobs whose lock time is to start again.
+
+    After a renewal, a lock also survives a change of the partition's leader.
+    """
     delay_ms: NotRequired[int | None]
-    """For `release`, instead of the group's delay."""
+    """How long the released jobs wait before their next delivery. The default is the group's delay."""
     reason: NotRequired[str | None]
-    """For `release` and `reject`: why the jobs have failed. A dead letter has the last one, cut to 500 characters."""
+    """Why the released and rejected jobs have failed.
+
+    A dead letter gets the job's last reason, cut to 500 characters.
+    """
 
 
 class AcknowledgeSuccess(TypedDict):
     receipt: str
     error_code: int
-    """200."""
+    """Always 200."""
 
 
 class AcknowledgeFailure(TypedDict):
     receipt: str
     error_code: int
-    """40004: no receipt of this group. 40909: its lock has ended. 40401: its topic is deleted. 50003: try again."""
+    """Why the receipt has failed.
+
+    40004: it is not a receipt of this group. 40909: its lock has ended. 40401: its topic was deleted. 50003: the
+    failure is temporary, so try again.
+    """
     message: str
     outcome: NotRequired[str]
-    """`unknown` with 50003: it may have taken effect."""
+    """With the error 50003 this is `unknown`, because the acknowledgement may have taken effect."""
 
 
 class AcknowledgeResponse(TypedDict):
@@ -140,11 +156,11 @@ class AcquireRequest(TypedDict):
     topics: Sequence[str]
     max_records: NotRequired[int]
     timeout: NotRequired[int]
-    """Wait for so many ms until there is a record."""
+    """How long to wait, in ms, until a record is available."""
     lock_ms: NotRequired[int | None]
-    """For how long the records are locked, from now and from each renewal; by default as the group's setting says."""
+    """How long the records stay locked, from now and from each renewal. The default is the group's setting."""
     is_busy: NotRequired[bool]
-    """The worker runs other jobs, and so takes no record at its last delivery."""
+    """Set this if the worker is running other jobs. It then gets no job at its last delivery, which must run alone."""
 
 
 class FetchedHeader(TypedDict):
@@ -156,14 +172,17 @@ class FetchedData(TypedDict):
     """A key or value."""
 
     type: Literal["AVRO", "BINARY", "JSON", "JSONSCHEMA", "PROTOBUF", "STRING"]
-    """How `data` is written: as text, as the JSON that it is, as bytes in base64, or as JSON decoded by a schema."""
+    """How `data` is written: `STRING` as text, `JSON` as JSON, and `BINARY` as base64.
+
+    With one of the other types, `data` is the JSON that a schema of that type has decoded.
+    """
     data: Any
     size: NotRequired[int]
-    """Its length in bytes, if `data` is only the beginning (`max_value_bytes`)."""
+    """The full length of the key or value in bytes. It is present only if `max_value_bytes` has cut `data`."""
     schema_id: NotRequired[int]
-    """With `format=schema`: the id that it names."""
+    """With `format=schema`: the id of the schema with which the key or value was written."""
     error: NotRequired[str]
-    """With `format=schema`: why it is not decoded, although it names a schema."""
+    """With `format=schema`: why the key or value could not be decoded, although it was written with a schema."""
 
 
 class AcquiredRecord(TypedDict):
@@ -172,31 +191,34 @@ class AcquiredRecord(TypedDict):
     partition_id: int
     offset: int
     timestamp: int
-    """Milliseconds since the epoch."""
+    """The record's time, in milliseconds since the epoch."""
     timestamp_type: Literal["CREATE_TIME", "LOG_APPEND_TIME"]
-    """Whose time it is: the producer's, or the leader's."""
+    """Who set the timestamp: the producer (`CREATE_TIME`) or the partition's leader (`LOG_APPEND_TIME`)."""
     headers: list[FetchedHeader]
     key: FetchedData | None
     value: FetchedData | None
     topic_name: str
     delivery_count: int
-    """1 the first time."""
+    """How often the job has been delivered, including this time. It is 1 for the first delivery."""
     is_last_delivery: bool
-    """If so, it is the only record of the answer."""
+    """Whether the job gets no further delivery if it fails. Such a job is the only record of its answer."""
     receipt: str
-    """The name of this delivery, for `records:acknowledge`."""
+    """The text that identifies this delivery. Send it to `records:acknowledge`."""
 
 
 class AcquiredRecords(TypedDict):
     records: list[AcquiredRecord]
     lock_ms: int | None
-    """For how long they are locked; null without records."""
+    """How long the records stay locked, or null if there are no records."""
     last_delivery_waits: bool
-    """With `is_busy`: the next record is at its last delivery. Ask for it when the other jobs have ended."""
+    """Whether a job at its last delivery was withheld because of `is_busy`.
+
+    Ask again when the other jobs have ended.
+    """
 
 
 class VoterChangeData(TypedDict):
-    """The voters after a change. The cluster no longer keeps their number by itself."""
+    """The voters after a change. Such a change switches off the automatic choice of voters."""
 
     kind: Literal["KraftVoterChange"]
     cluster_id: str
@@ -209,22 +231,28 @@ class Adoption(TypedDict):
     newest_checkpoint: NotRequired[int | None]
     """The number of the store's newest checkpoint, if `checkpoint` is an earlier one."""
     after_rehearsal: NotRequired[bool]
-    """The store was this cluster's: keep its topics as they are, and give up what the last owner has written."""
+    """Set it to take back a store that this cluster has owned before.
+
+    The cluster keeps its topics as they are, and gives up what the store's last owner has written.
+    """
     replication_factor: NotRequired[int | None]
-    """Of the topics that are created; null: as it was."""
+    """The replication factor of the topics that are created. Null keeps the factor that each topic had."""
     configs: NotRequired[Mapping[str, str]]
     """Settings for the topics that are created."""
     damaged_topics: NotRequired[Mapping[str, str]]
-    """Compacted topics that can't be copied, each with the name under which it stays in the store, read-only."""
+    """Maps each compacted topic that can't be copied to a new name, under which it stays in the store, read-only."""
     validate_only: NotRequired[bool]
 
 
 class AdoptionData(TypedDict):
     kind: Literal["KraftAdoption"]
     topics: list[str]
-    """Those whose records stay in the store."""
+    """The adopted topics, whose records stay in the store."""
     is_owner: bool
-    """An interrupted take-over has made this cluster the owner. Only the copied topics are still to be opened."""
+    """True if an interrupted take-over has already made this cluster the store's owner.
+
+    The only step left is then to open the copied topics for writes.
+    """
 
 
 class InstancePartition(TypedDict):
@@ -243,11 +271,11 @@ class NewAcl(TypedDict):
     """`TOPIC`, `GROUP`, `CLUSTER`, `TRANSACTIONAL_ID` or another type of Kafka's."""
     resource_name: str
     pattern_type: str
-    """`LITERAL`, or `PREFIXED` for all resources whose names begin so."""
+    """`LITERAL` for exactly this name, or `PREFIXED` for all resources whose names begin with `resource_name`."""
     principal: str
-    """As `User:alice`; `User:*` is every user."""
+    """The user to whom the ACL applies, such as `User:alice`. `User:*` means every user."""
     host: str
-    """The client's IP address; `*` is every address."""
+    """The client IP address to which the ACL applies. `*` means every address."""
     operation: str
     """`READ`, `WRITE`, `CREATE`, `DELETE`, `ALTER`, `DESCRIBE`, `ALL` or another operation of Kafka's."""
     permission: str
@@ -260,7 +288,7 @@ class NewAcls(TypedDict):
 
 class AclMetadata(TypedDict):
     self: str
-    """The address of a list that has only this ACL."""
+    """The URL of the ACL list, with a filter that selects only this ACL."""
 
 
 class AclData(TypedDict):
@@ -278,10 +306,10 @@ class AclData(TypedDict):
 
 class AclDecision(TypedDict):
     is_allowed: bool
-    """By the ACLs, also while they are not applied."""
+    """Whether the ACLs allow the operation. The answer is the same whether access control is on or not."""
     is_super_user: bool
     acl: AclData | None
-    """The ACL that decides; null if none matches, or if the user is a super user."""
+    """The ACL that decides. Null if no ACL matches, or if the user is a super user."""
     access_control: Literal["off", "report", "on"]
 
 
@@ -289,13 +317,13 @@ class SchemaReference(TypedDict):
     """Another schema that a schema uses."""
 
     name: str
-    """As the schema names it: an Avro type, the address in a `$ref`, or an imported file."""
+    """The name by which the schema refers to the other one: an Avro type, a `$ref` address, or an imported file."""
     subject: str
     version: int
 
 
 class SchemaMetadata(TypedDict):
-    """What clients store with a schema. It is part of the schema's identity; see `metadata_rules`."""
+    """The tags and properties that a client stores with a schema. They are part of the schema's identity."""
 
     tags: NotRequired[Mapping[str, Sequence[str]] | None]
     properties: NotRequired[Mapping[str, str] | None]
@@ -303,7 +331,7 @@ class SchemaMetadata(TypedDict):
 
 
 class DraftSchema(TypedDict):
-    """A schema that would be registered before the one that is checked, and that has the same type."""
+    """An unregistered schema that the checked schema may refer to. It has the same type as the checked schema."""
 
     subject: str
     schema: str
@@ -311,28 +339,31 @@ class DraftSchema(TypedDict):
 
 
 class CheckSchemaRequest(TypedDict):
-    """A schema to check."""
+    """A schema whose compatibility is to be checked."""
 
     schema: NotRequired[str]
-    """Its text; of Protobuf also a `FileDescriptorProto` in base64."""
+    """The text of the schema. A Protobuf schema may also be given as a `FileDescriptorProto` in base64."""
     schemaType: NotRequired[str | None]
     references: NotRequired[Sequence[SchemaReference] | None]
     metadata: NotRequired[SchemaMetadata | None]
-    """Without it, a new version has that of the last one; `{}` gives it none."""
+    """The schema's metadata. If it is left out, a new version inherits the last version's metadata. `{}` means none."""
     version: NotRequired[int | None]
-    """The number that the new version must get."""
+    """The version number that the new version must get."""
     id: NotRequired[int | None]
-    """Only in the mode IMPORT."""
+    """The id that the schema must get. It is allowed only in the mode IMPORT."""
     guid: NotRequired[str | None]
-    """Only with `id`."""
+    """The GUID that the schema must get. It is used only together with `id`."""
     drafts: NotRequired[Sequence[DraftSchema]]
-    """Only in Kraft: a reference to the version -1 of a draft's subject means that draft."""
+    """Schemas that are not registered yet. A reference to version -1 of a draft's subject means that draft.
+
+    This field is an extension of Kraft.
+    """
 
 
 class CompatibilityCheck(TypedDict):
     is_compatible: bool
     messages: list[str]
-    """With `verbose`: each place that is not compatible, and why."""
+    """Each place at which the schema is not compatible, with the reason. The list is empty without `verbose`."""
 
 
 class OffsetToCommit(TypedDict):
@@ -341,20 +372,20 @@ class OffsetToCommit(TypedDict):
     offset: int
     """The next offset to read."""
     metadata: NotRequired[str]
-    """Any text, kept beside the offset."""
+    """Any text that is to be stored with the offset."""
     leader_epoch: NotRequired[int]
 
 
 class GroupOffsetCommit(TypedDict):
     offsets: Sequence[OffsetToCommit]
     only_forward: NotRequired[bool]
-    """Whether to leave out the offsets that the group has reached already. The answer lists the others."""
+    """If true, offsets that the group has already reached are not committed. The answer lists the committed offsets."""
 
 
 class ListMetadata(TypedDict):
     self: str
     next: str | None
-    """The address of the next page; null on the last one."""
+    """The URL of the next page, or null on the last page."""
 
 
 class ConsumerGroupOffsetData(TypedDict):
@@ -365,7 +396,7 @@ class ConsumerGroupOffsetData(TypedDict):
     topic_name: str
     partition_id: int
     offset: int | None
-    """The committed offset, the next one to read; null if the group has none here now."""
+    """The committed offset, which is the next offset to read. Null if the group has none in this partition."""
 
 
 class ConsumerGroupOffsetDataList(TypedDict):
@@ -388,14 +419,14 @@ class InstanceOffsets(TypedDict):
 class NamedOffsetCommit(TypedDict):
     offsets: Sequence[OffsetToCommit]
     only_forward: NotRequired[bool]
-    """Whether to leave out the offsets that the group has reached already. The answer lists the others."""
+    """If true, offsets that the group has already reached are not committed. The answer lists the committed offsets."""
     group_id: str
 
 
 class ConfirmationData(TypedDict):
     kind: Literal["KraftConfirmation"]
     had_moved: bool
-    """False if the cluster needed no confirmation."""
+    """True if the cluster's directories had moved. False if the cluster needed no confirmation."""
 
 
 class ConsumePosition(TypedDict):
@@ -404,16 +435,16 @@ class ConsumePosition(TypedDict):
 
 
 class ConsumeRequest(TypedDict):
-    """Positions by partition; without them, every partition is read from its start, its end or a time."""
+    """Where to read and how much. Without `offsets`, every partition is read from its start, its end or a time."""
 
     offsets: NotRequired[Sequence[ConsumePosition] | None]
     from_beginning: NotRequired[bool]
     timestamp: NotRequired[int | None]
-    """Start at the first records with this time or a later one, in ms since the epoch."""
+    """Start each partition at its first record with this timestamp or a later one, in ms since the epoch."""
     max_poll_records: NotRequired[int]
-    """Of all partitions together."""
+    """The most records to return, for all partitions together."""
     fetch_max_bytes: NotRequired[int]
-    """Of all partitions together."""
+    """The most bytes of records to return, for all partitions together. The first record is returned in any case."""
 
 
 class FetchedRecord(TypedDict):
@@ -422,29 +453,32 @@ class FetchedRecord(TypedDict):
     partition_id: int
     offset: int
     timestamp: int
-    """Milliseconds since the epoch."""
+    """The record's time, in milliseconds since the epoch."""
     timestamp_type: Literal["CREATE_TIME", "LOG_APPEND_TIME"]
-    """Whose time it is: the producer's, or the leader's."""
+    """Who set the timestamp: the producer (`CREATE_TIME`) or the partition's leader (`LOG_APPEND_TIME`)."""
     headers: list[FetchedHeader]
     key: FetchedData | None
     value: FetchedData | None
 
 
 class ConsumedPartition(TypedDict):
-    """The records of a partition, or the error why it cannot be read now."""
+    """The records of one partition, or the error that says why the partition can't be read at the moment."""
 
     partition_id: int
     next_offset: NotRequired[int]
-    """Where to continue; of an error the first offset after what cannot be read, if that helps."""
+    """The offset at which to continue. With an error, it is the first offset after the unreadable records, if any."""
     high_watermark: NotRequired[int]
     last_stable_offset: NotRequired[int]
-    """The end for readers of committed records: the start of the oldest open transaction, or the high watermark."""
+    """The offset up to which readers of committed records can read.
+
+    It is the start of the oldest open transaction, or the high watermark if no transaction is open.
+    """
     log_start_offset: NotRequired[int]
     records: NotRequired[list[FetchedRecord]]
     error_code: NotRequired[int]
     message: NotRequired[str]
     cause: NotRequired[str]
-    """With error 50002 if the disk is not at fault: the batch is `too_large` to decompress, or `malformed`."""
+    """Why an intact batch can't be read (error 50002): it is `too_large` to decompress, or `malformed`."""
 
 
 class ConsumeResponse(TypedDict):
@@ -457,17 +491,17 @@ class CopyReceipt(TypedDict):
     topic_name: str
     partition_id: int
     log_end_offset: int
-    """All in-sync replicas have the records below it."""
+    """The partition's end offset after the write. All in-sync replicas have the records below it."""
 
 
 class OffsetCopy(TypedDict):
     topic_name: str
     partition_id: int
     offset: int
-    """The next offset to read; of a share group the first unfinished one."""
+    """The next offset to read. For a share group, the first offset that is not finished."""
     metadata: NotRequired[str]
     is_guess: NotRequired[bool]
-    """Whether to take it only if the group has no offset in this partition."""
+    """If true, the offset is used only if the group has no offset in this partition yet."""
 
 
 class GroupOffsetsCopy(TypedDict):
@@ -481,12 +515,12 @@ class KeptOffset(TypedDict):
     partition_id: int
     offset: int
     is_own: bool
-    """Whether a consumer, a worker or an operator has set it here; otherwise it is an earlier copy."""
+    """True if a consumer, a worker or an operator has set the offset in this cluster. False for an earlier copy."""
 
 
 class KeptOffsets(TypedDict):
     kept: list[KeptOffset]
-    """The partitions in which the group has another offset than the request, or an own one."""
+    """The group's offsets that differ from those in the request, or that were set in this cluster."""
 
 
 class CheckpointData(TypedDict):
@@ -497,15 +531,18 @@ class CheckpointData(TypedDict):
     created_ms: int
     stored_topics: list[str]
     other_topics: list[str]
-    """Without `remote.storage.enable`: the checkpoint has their settings, and no records."""
+    """The topics without `remote.storage.enable`. The checkpoint has their settings but not their records."""
     groups_count: int
     size_bytes: int
     stale_partitions: list[str]
-    """Those that the checkpoint has only in part."""
+    """The partitions of which the checkpoint has only a part of the committed records."""
     has_stale_groups: bool
-    """The groups' offsets are those of an earlier checkpoint: records are lacking, or a coordinator did not answer."""
+    """True if the groups' offsets come from an earlier checkpoint.
+
+    That happens if this checkpoint lacks records, or if a coordinator did not answer.
+    """
     lacks: list[str]
-    """What the checkpoint lacks and why, in sentences; empty if it is complete."""
+    """Sentences that say what the checkpoint lacks and why. Empty if the checkpoint is complete."""
 
 
 NewInstance = TypedDict(
@@ -526,11 +563,11 @@ NewInstance = TypedDict(
 class CreatedInstance(TypedDict):
     instance_id: str
     base_uri: str
-    """The address that all other requests to the instance begin with."""
+    """The URL with which all further requests to the instance begin."""
 
 
 class KnownProducer(TypedDict):
-    """The producer whose epoch is to be raised; both fields or none."""
+    """The existing producer whose epoch is to be raised. Give both fields, or neither to get a new producer id."""
 
     producer_id: NotRequired[int | None]
     producer_epoch: NotRequired[int | None]
@@ -560,14 +597,14 @@ class NewTopic(TypedDict):
     partitions_count: NotRequired[int | None]
     replication_factor: NotRequired[int | None]
     replicas_assignments: NotRequired[Mapping[str, Sequence[int]] | Sequence[ReplicasAssignment] | None]
-    """The brokers of each partition; `{'0':[1,2]}` works too."""
+    """The brokers for each partition. A map from partitions to brokers, as in `{'0':[1,2]}`, is accepted too."""
     configs: NotRequired[Sequence[NewConfig] | None]
     validate_only: NotRequired[bool]
 
 
 class Relationship(TypedDict):
     related: str
-    """The address of the related resource or list."""
+    """The URL of the related resource or list."""
 
 
 class TopicData(TypedDict):
@@ -576,7 +613,7 @@ class TopicData(TypedDict):
     cluster_id: str
     topic_name: str
     topic_id: str | None
-    """Kafka's id of the topic; null for one that was only validated."""
+    """Kafka's id of the topic, or null if the topic was only validated and not created."""
     is_internal: bool
     replication_factor: int
     partitions_count: int
@@ -585,7 +622,7 @@ class TopicData(TypedDict):
     partition_reassignments: Relationship
     authorized_operations: NotRequired[list[str]]
     mirror_source: NotRequired[str]
-    """The setting `mirror.source`, while the topic is a read-only copy: a mirror, or a restore that is not complete."""
+    """The setting `mirror.source`. It is present only while the topic is a mirror or is being restored."""
 
 
 class NewUser(TypedDict):
@@ -601,7 +638,7 @@ class UserData(TypedDict):
     mechanisms: list[str]
     """The SASL mechanisms that the user can log in with."""
     iterations: dict[str, int]
-    """For each of them, how often the password is hashed."""
+    """For each of the user's mechanisms, how many iterations the password's hash takes."""
 
 
 class AclDataList(TypedDict):
@@ -638,9 +675,12 @@ class NamedPartition(TypedDict):
 class Election(TypedDict):
     election: NotRequired[Literal["DESIGNATED", "PREFERRED", "UNCLEAN"]]
     partitions: NotRequired[Sequence[NamedPartition] | None]
-    """Without it: all that need it (only with PREFERRED)."""
+    """The partitions to elect leaders for.
+
+    A PREFERRED election may omit it, and then covers all that need an election.
+    """
     leader_id: NotRequired[int | None]
-    """The broker that is to lead (not with PREFERRED)."""
+    """The broker that is to become the leader. It is not allowed in a PREFERRED election."""
     accept_data_loss: NotRequired[bool]
     """Must be true for an UNCLEAN election, which may lose acknowledged records."""
 
@@ -651,7 +691,7 @@ class ElectedLeader(TypedDict):
     leader_id: int | None
     changed: bool
     message: NotRequired[str]
-    """Why the leader has not changed."""
+    """Why the leader has not changed. Only present if `changed` is false."""
 
 
 class PartitionFailure(TypedDict):
@@ -668,17 +708,17 @@ class ElectionOutcomes(TypedDict):
 
 class EncodeRequest(TypedDict):
     documents: Sequence[str]
-    """Each is JSON, in base64."""
+    """The JSON documents to encode, each in base64."""
     subject: NotRequired[str | None]
-    """The subject whose latest schema encodes them; by default `TOPIC-value`."""
+    """The subject whose latest schema encodes the documents. The default is `TOPIC-value`."""
     schema_id: NotRequired[int | None]
 
 
 class EncodedDocument(TypedDict):
     data: NotRequired[str]
-    """The key or value, with the schema's id before the payload."""
+    """The encoded key or value: the schema's id, followed by the payload."""
     error: NotRequired[str]
-    """Instead of `data`: the place that does not fit the schema, and why."""
+    """Why the document does not fit the schema, and at which place. It is present instead of `data`."""
 
 
 class EncodeResponse(TypedDict):
@@ -687,25 +727,25 @@ class EncodeResponse(TypedDict):
 
 
 class SchemaSource(TypedDict):
-    """A schema as a client gives it."""
+    """A schema as a client sends it: its type, text, references and metadata."""
 
     schema_type: Literal["AVRO", "JSON", "PROTOBUF"]
     text: str
     descriptor: NotRequired[str]
-    """Of Protobuf: the `FileDescriptorProto` that `text` stands for."""
+    """For Protobuf, the serialized `FileDescriptorProto` that `text` compiles to. Empty for the other types."""
     references: NotRequired[Sequence[SchemaReference]]
     metadata: NotRequired[SchemaMetadata | None]
 
 
 class StoredSchema(TypedDict):
-    """The schema of an id, which never changes (C1)."""
+    """A registered schema with its id. An id always names the same schema (C1)."""
 
     schema_id: int
     guid: NotRequired[str | None]
     other_guids: NotRequired[Sequence[str]]
-    """Those that it had in the registries from which it was imported later."""
+    """More GUIDs of this schema, which later imports have brought from other registries."""
     fingerprint: NotRequired[str]
-    """Equal for two spellings of one schema. An import computes it again."""
+    """A hash that identifies the schema, and is equal for two spellings of it. An import computes the hash again."""
     source: SchemaSource
 
 
@@ -717,7 +757,7 @@ class StoredVersion(TypedDict):
     schema_id: int
     created_ms: NotRequired[int]
     is_deleted: NotRequired[bool]
-    """Soft deletion: lists leave it out, but its records can still be read."""
+    """Whether the version is soft-deleted. Lists then leave the version out, but its records can still be read."""
 
 
 class RetiredId(TypedDict):
@@ -728,7 +768,7 @@ class RetiredId(TypedDict):
 
 
 class SubjectSettings(TypedDict):
-    """The settings of a subject; the empty subject has those of all others."""
+    """The settings of one subject. The settings of the subject '' are the defaults for all subjects."""
 
     subject: str
     level: NotRequired[
@@ -737,39 +777,45 @@ class SubjectSettings(TypedDict):
     ]
     mode: NotRequired[Literal["READWRITE", "READONLY", "IMPORT"] | None]
     normalize: NotRequired[bool | None]
-    """Kept for tools that set it and read it back. It has no effect, because look-ups always normalize."""
+    """Confluent's `normalize` setting, which is stored only so that tools can set it and read it back.
+
+    The setting has no effect, because look-ups always normalize.
+    """
 
 
 class RegistryPart(TypedDict):
-    """As much of a registry as one request has."""
+    """A part of a registry's content that is small enough for one request."""
 
     schemas: NotRequired[Sequence[StoredSchema]]
     versions: NotRequired[Sequence[StoredVersion]]
     retired: NotRequired[Sequence[RetiredId]]
     settings: NotRequired[Sequence[SubjectSettings]]
     highest_id: NotRequired[int | None]
-    """New schemas get higher ids than this, also if the copy has only some subjects."""
+    """The highest schema id that may be in use, even if the copy has only some subjects. New schemas get higher ids."""
 
 
 class RegistryPage(TypedDict):
     part: RegistryPart
     next_page: str | None
-    """null on the last page."""
+    """The value of the parameter `page` for the next page, or null on the last page."""
 
 
 class FetchedRecords(TypedDict):
     records: list[FetchedRecord]
     next_offset: int
-    """Where to continue."""
+    """The offset at which to continue reading."""
     high_watermark: int
-    """The end of what all in-sync replicas have."""
+    """The offset below which all in-sync replicas have the records."""
     last_stable_offset: int
-    """The end for readers of committed records: the start of the oldest open transaction, or the high watermark."""
+    """The offset up to which readers of committed records can read.
+
+    It is the start of the oldest open transaction, or the high watermark if no transaction is open.
+    """
     log_start_offset: int
 
 
 class JsonFetchedRecordV2(TypedDict):
-    """A record of v2 whose key and value are the JSON that they hold."""
+    """A record of the v2 API whose key and value are returned as JSON."""
 
     topic: str
     key: Any
@@ -779,7 +825,7 @@ class JsonFetchedRecordV2(TypedDict):
 
 
 class Refusal(TypedDict):
-    """Who may not do what: `operation` and `resource_type` by their names, as in ACLs."""
+    """A right that a client needed and did not have. `operation` and `resource_type` are named as in ACLs."""
 
     principal: str
     host: str
@@ -787,7 +833,7 @@ class Refusal(TypedDict):
     resource_type: str
     name: str
     is_enforced: bool
-    """False while access control only reports."""
+    """Whether the request was refused. False while access control only reports, and serves such requests."""
     count: int
 
 
@@ -798,7 +844,10 @@ class AccessControlData(TypedDict):
     control: Literal["off", "report", "on"]
     acls_count: int
     refusals: list[Refusal]
-    """What the nodes refused lately, or would have refused, the most frequent first."""
+    """The requests that nodes have refused lately, or in the mode `report` would have refused.
+
+    The most frequent first.
+    """
 
 
 class EndpointData(TypedDict):
@@ -812,36 +861,39 @@ class BrokerData(TypedDict):
     cluster_id: str
     broker_id: int
     host: str
-    """The address of its first Kafka listener, as is `port`; that of its HTTP API if it has none."""
+    """The host of the broker's first Kafka listener, or of its HTTP API if it has none. `port` belongs to this host."""
     port: int
     rack: str | None
     broker_epoch: int
-    """Grows with each start of the broker."""
+    """The number of the broker's registration, which grows with each start of the broker."""
     is_fenced: bool
-    """Whether it is out of service: it has stopped, or the controller does not get its heartbeats."""
+    """Whether the broker is out of service, because it has stopped or the controller does not get its heartbeats."""
     is_draining: bool
-    """Whether it is shutting down and passes on its leaderships."""
+    """Whether the broker is shutting down and is handing its leaderships to other brokers."""
     is_drained: bool
-    """Whether an operator empties it, so that the cluster gives it neither replicas nor a vote by itself."""
+    """Whether an operator has marked the broker to be emptied.
+
+    The cluster then does not give it replicas or a vote automatically.
+    """
     replicas_count: int
     leaders_count: int
     out_of_sync_replicas_count: int
     listeners: dict[str, EndpointData]
     """The advertised Kafka listeners, by name."""
     replication_listener: str | None
-    """The name of the listener that followers fetch from; null if it has no Kafka listener."""
+    """The name of the listener that followers fetch from. Null if the broker has no Kafka listener."""
     http: EndpointData
     peer: EndpointData
-    """Where the other nodes reach it for the metadata quorum."""
+    """The address at which other nodes reach the broker for the metadata quorum."""
     configs: Relationship
     partition_replicas: Relationship
     lag_offsets_max: NotRequired[int | None]
-    """With `lag`: how far its replicas are behind their leaders at most; null if no leader knows."""
+    """Only with `lag`: the largest lag of any of the broker's replicas, in offsets. Null if no leader knows a lag."""
     lag_offsets_total: NotRequired[int | None]
 
 
 class ConfigSynonymData(TypedDict):
-    """One of the values that a setting could have in force."""
+    """The value that one source gives to a setting. It may be overridden by the value from another source."""
 
     name: str
     value: str
@@ -863,14 +915,14 @@ class BrokerConfigData(TypedDict):
     cluster_id: str
     name: str
     value: str | None
-    """The value in force; null if there is none, or if it is a secret."""
+    """The value that applies, or null if the setting has no value or is a secret."""
     type: Literal["BOOLEAN", "INT", "LONG", "DOUBLE", "STRING", "LIST", "PASSWORD"]
     is_default: bool
     is_read_only: bool
-    """Whether only the configuration file can change it."""
+    """Whether the setting can be changed only in the configuration file."""
     is_sensitive: bool
     has_effect: bool
-    """False for a setting of Kafka that is accepted and ignored."""
+    """False for a setting of Kafka that Kraft accepts but ignores."""
     source: Literal[
         "DYNAMIC_TOPIC_CONFIG",
         "DYNAMIC_BROKER_CONFIG",
@@ -883,22 +935,22 @@ class BrokerConfigData(TypedDict):
     ]
     documentation: str
     synonyms: list[ConfigSynonymData]
-    """The values from each source, the one in force first."""
+    """The values that the setting has from each source. The value that applies comes first."""
     broker_id: int
 
 
 class BrokerRates(TypedDict):
-    """The averages of some seconds."""
+    """A broker's average rates over an interval of a few seconds."""
 
     timestamp: int
-    """When they ended, in milliseconds since 1970."""
+    """When the interval ended, in milliseconds since 1970."""
     records_in_per_s: float
-    """Records written to partitions that the broker leads."""
+    """Records per second written to the partitions that the broker leads."""
     bytes_in_per_s: float
     bytes_out_per_s: float
-    """Read by clients; what followers copy does not count."""
+    """Bytes per second that clients have read. What followers copy does not count."""
     requests_per_s: float
-    """Of clients, over Kafka's protocol and HTTP."""
+    """Requests per second from clients, over Kafka's protocol and HTTP together."""
 
 
 class BrokerRatesData(TypedDict):
@@ -907,7 +959,7 @@ class BrokerRatesData(TypedDict):
     cluster_id: str
     broker_id: int
     samples: list[BrokerRates] | None
-    """The oldest first, one for each 5 s; null if the broker did not answer."""
+    """The broker's rates for each 5 s, the oldest first. Null if the broker did not answer."""
 
 
 class Readiness(TypedDict):
@@ -919,11 +971,11 @@ class Readiness(TypedDict):
 
 
 class ListenerData(TypedDict):
-    """What a Kafka client must know of a listener, which all nodes have under the same name."""
+    """What a Kafka client needs to connect to a listener. All nodes have the listener under the same name."""
 
     name: str
     security_protocol: str
-    """`PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`, as clients call it."""
+    """The value for a client's `security.protocol`: `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`."""
     sasl_mechanisms: list[str]
     needs_certificate: bool
     """Whether a client must present a certificate."""
@@ -937,7 +989,7 @@ class ClusterData(TypedDict):
     metadata: ResourceMetadata
     cluster_id: str
     controller_id: int | None
-    """The node that leads the metadata quorum; null if none does now."""
+    """The id of the active controller, which is the leader of the metadata quorum. Null while there is none."""
     controller: Relationship | None
     brokers: Relationship
     topics: Relationship
@@ -953,21 +1005,21 @@ class ClusterData(TypedDict):
 
 
 class ClusterConfigData(TypedDict):
-    """A setting for all brokers. What is set for a single broker goes before it."""
+    """A setting for all brokers. A value that is set for a single broker overrides it."""
 
     kind: Literal["KafkaClusterConfig"]
     metadata: ResourceMetadata
     cluster_id: str
     name: str
     value: str | None
-    """The value in force; null if there is none, or if it is a secret."""
+    """The value that applies, or null if the setting has no value or is a secret."""
     type: Literal["BOOLEAN", "INT", "LONG", "DOUBLE", "STRING", "LIST", "PASSWORD"]
     is_default: bool
     is_read_only: bool
-    """Whether only the configuration file can change it."""
+    """Whether the setting can be changed only in the configuration file."""
     is_sensitive: bool
     has_effect: bool
-    """False for a setting of Kafka that is accepted and ignored."""
+    """False for a setting of Kafka that Kraft accepts but ignores."""
     source: Literal[
         "DYNAMIC_TOPIC_CONFIG",
         "DYNAMIC_BROKER_CONFIG",
@@ -980,7 +1032,7 @@ class ClusterConfigData(TypedDict):
     ]
     documentation: str
     synonyms: list[ConfigSynonymData]
-    """The values from each source, the one in force first."""
+    """The values that the setting has from each source. The value that applies comes first."""
     config_type: Literal["BROKER"]
 
 
@@ -996,7 +1048,7 @@ class ConsumerData(TypedDict):
     host: str
     """The client's address."""
     protocol: Literal["CLASSIC", "CONSUMER", "SHARE"]
-    """CLASSIC in a group of the type CONSUMER: the member has not moved yet."""
+    """The protocol that the member uses. A group of the type CONSUMER may still have CLASSIC members."""
     session_timeout_ms: int
     rebalance_timeout_ms: int
     assignments: Relationship
@@ -1022,17 +1074,23 @@ class ConsumerGroupData(TypedDict):
     cluster_id: str
     consumer_group_id: str
     is_simple: bool
-    """It has only committed offsets and never had members: its consumers assign their own partitions."""
+    """True if the group only stores committed offsets and never had members.
+
+    Its consumers assign their own partitions.
+    """
     partition_assignor: str
     """The assignment strategy; empty for a classic group that is not stable."""
     state: Literal["ASSIGNING", "COMPLETING_REBALANCE", "DEAD", "EMPTY", "PREPARING_REBALANCE", "RECONCILING", "STABLE"]
     type: Literal["CLASSIC", "CONSUMER", "SHARE"]
     is_mixed_consumer_group: bool
-    """A group of the type CONSUMER still has classic members."""
+    """True if the group has the type CONSUMER and still has members that use the classic protocol."""
     protocol_type: str
-    """`consumer`; another word for a group of other members, such as Kafka Connect's; empty if it never had any."""
+    """`consumer` for consumers, or another word for other members such as Kafka Connect's.
+
+    Empty if it never had any.
+    """
     generation_id: int
-    """The number of the last rebalance; of the type CONSUMER, the group's epoch."""
+    """The number of the group's last rebalance. For a group of the type CONSUMER, the group's epoch."""
     members_count: int
     coordinator_id: int
     """The broker that coordinates the group."""
@@ -1043,31 +1101,40 @@ class ConsumerGroupData(TypedDict):
 
 
 class QueueCounts(TypedDict):
-    """The first six are null while a leader does not answer."""
+    """The numbers of a share group's jobs by state.
+
+    `lag`, its four parts and the two `oldest` fields are null while a partition's leader does not answer.
+    """
 
     lag: int | None
-    """All records that are not finished, given out or not: the sum of the next four."""
+    """How many records are not finished: the sum of the waiting, acquired, delayed and dying jobs."""
     waiting_count: int | None
-    """For a worker. Markers of transactions and compacted offsets count until the group reaches them."""
+    """How many jobs wait for a worker. Transaction markers and compacted offsets count until the group reaches them."""
     acquired_count: int | None
     delayed_count: int | None
     dying_count: int | None
-    """Rejected or out of deliveries, and not yet copied to the dead letters."""
+    """How many jobs were rejected or have used up their deliveries, and are not yet copied to the dead letters."""
     oldest_timestamp: int | None
-    """Of the first record that is not finished, in ms since 1970; null also without one."""
+    """The timestamp of the oldest record that is not finished, in ms since 1970. Null if there is no such record."""
     oldest_age_ms: int | None
     dead_count: int
-    """Dead letters that wait for a person: they were neither tried again nor discarded."""
+    """How many dead letters wait for an operator, because they were neither tried again nor discarded."""
     dropped_count: int
-    """Given up without a copy, since the group began or was reset; the next one counts from then too."""
+    """How many jobs were given up without a dead letter, since the group began or was last reset."""
     expired_count: int
-    """Removed from the topic before they were finished, by retention, a trim or compaction: at most so many."""
+    """At most how many jobs retention, a trim or compaction has removed from the topic before they were finished.
+
+    It counts since the group began or was last reset.
+    """
     expired_count_min: int
-    """At least so many. It is lower if some of the removed offsets may have been markers or aborted records."""
+    """At least how many jobs have expired.
+
+    It is below `expired_count` if some of the removed offsets may have been markers or aborted records.
+    """
 
 
 class ConsumerGroupLagSummaryData(TypedDict):
-    """The partition with the largest lag, and sums. All `max_lag` fields are null if no lag is known."""
+    """A group's total lag, and the partition with the largest lag. All `max_lag` fields are null if no lag is known."""
 
     kind: Literal["KafkaConsumerGroupLagSummary"]
     metadata: ResourceMetadata
@@ -1082,12 +1149,12 @@ class ConsumerGroupLagSummaryData(TypedDict):
     max_lag_consumer: Relationship | None
     max_lag_partition: Relationship | None
     total_lag: int
-    """The sum over all partitions whose lag is known."""
+    """The sum of the lags of all partitions whose lag is known."""
     partitions_count: int
     unknown_count: int
-    """Partitions without a committed offset, or whose leader does not answer."""
+    """How many partitions have an unknown lag, because nothing is committed or their leader does not answer."""
     queue: NotRequired[QueueCounts]
-    """The jobs of a share group."""
+    """The numbers of jobs by state. Only a share group has this field."""
 
 
 class AssignedPartition(TypedDict):
@@ -1103,7 +1170,7 @@ class InstanceCommit(TypedDict):
     topic: str
     partition: int
     offset: int
-    """The next offset to read."""
+    """The committed offset, which is the next offset to read."""
     metadata: str
 
 
@@ -1123,19 +1190,22 @@ class ConsumerLagData(TypedDict):
     topic_name: str
     partition_id: int
     consumer_id: str | None
-    """The member that reads the partition; null if none does now. So are the next three."""
+    """The member that reads the partition. If none does, this field, `instance_id`, `client_id` and `host` are null."""
     instance_id: str | None
     client_id: str | None
     host: str | None
     current_offset: int | None
-    """The committed offset, the next one to read; null if the group has committed none here."""
+    """The committed offset, which is the next offset to read.
+
+    Null if the group has committed none in this partition.
+    """
     metadata_text: str | None
-    """The text that the consumer committed with it."""
+    """The text that the consumer committed together with the offset."""
     log_start_offset: int | None
     log_end_offset: int | None
-    """The end of what consumers can read; null if the partition's leader does not answer."""
+    """The offset after the last record that consumers can read. Null if the partition's leader does not answer."""
     lag: int | None
-    """The number of readable offsets from the committed one on; null if either is unknown."""
+    """The number of offsets from `current_offset` to `log_end_offset`. Null if either is unknown."""
 
 
 class GroupConfigData(TypedDict):
@@ -1144,14 +1214,14 @@ class GroupConfigData(TypedDict):
     cluster_id: str
     name: str
     value: str | None
-    """The value in force; null if there is none, or if it is a secret."""
+    """The value that applies, or null if the setting has no value or is a secret."""
     type: Literal["BOOLEAN", "INT", "LONG", "DOUBLE", "STRING", "LIST", "PASSWORD"]
     is_default: bool
     is_read_only: bool
-    """Whether only the configuration file can change it."""
+    """Whether the setting can be changed only in the configuration file."""
     is_sensitive: bool
     has_effect: bool
-    """False for a setting of Kafka that is accepted and ignored."""
+    """False for a setting of Kafka that Kraft accepts but ignores."""
     source: Literal[
         "DYNAMIC_TOPIC_CONFIG",
         "DYNAMIC_BROKER_CONFIG",
@@ -1164,35 +1234,39 @@ class GroupConfigData(TypedDict):
     ]
     documentation: str
     synonyms: list[ConfigSynonymData]
-    """The values from each source, the one in force first."""
+    """The values that the setting has from each source. The value that applies comes first."""
     group_id: str
 
 
 class StoreData(TypedDict):
-    """The cluster's store."""
+    """The state of the cluster's store for tiered storage."""
 
     checkpoint: int | None
-    """The number of the newest checkpoint; null before the first."""
+    """The number of the newest checkpoint. Null if none has been written yet."""
     checkpoint_age_ms: int | None
-    """What a lost cluster would lose."""
+    """The age of the newest checkpoint. If the whole cluster were lost, the changes of this time would be lost too."""
     size_bytes: int
-    """Of the records in the store."""
+    """The size of the records in the store."""
     waiting_bytes: int
-    """Of the records of stored topics that the store does not have yet."""
+    """The size of the records in stored topics that are not uploaded to the store yet."""
 
 
 class HealthData(TypedDict):
-    """The cluster's health. The counts are of all partitions, the lists name the first ones."""
+    """The cluster's health. Each count covers all partitions, but each list names only the first `limit` of them."""
 
     kind: Literal["KraftHealth"]
     cluster_id: str
     healthy: bool
     reasons: list[str]
-    """What is wrong, and what to do about it."""
+    """Sentences that say what is wrong, and what to do about it."""
     notices: list[str]
-    """What an operator should know although nothing is wrong now, such as records that are set aside."""
+    """Sentences on what an operator should know although nothing is wrong now, such as records that are set aside."""
     keeping: list[str]
-    """What the cluster moves by itself or waits for, and why; and what it needs to outlast the loss of a node."""
+    """Sentences on the cluster's automatic upkeep of voters and replicas.
+
+    They say what the cluster is moving or waiting for and why, and what it would need to survive the loss of a
+    node.
+    """
     brokers_count: int
     fenced_brokers: list[int]
     draining_brokers: list[int]
@@ -1207,37 +1281,37 @@ class HealthData(TypedDict):
     under_replicated_partitions: list[NamedPartition]
     under_min_isr_partitions_count: int
     under_min_isr_partitions: list[NamedPartition]
-    """Fewer replicas are in sync than writes with `acks=all` need."""
+    """The partitions with fewer in-sync replicas than writes with `acks=all` need."""
     at_min_isr_partitions_count: int
     at_min_isr_partitions: list[NamedPartition]
-    """Just as many replicas are in sync as writes with `acks=all` need."""
+    """The partitions with exactly as many in-sync replicas as writes with `acks=all` need."""
     reassigning_partitions_count: int
     reassigning_partitions: list[NamedPartition]
     offline_replicas_count: int
-    """Replicas on fenced brokers."""
+    """How many replicas are on fenced brokers."""
     one_machine_partitions_count: int
     one_machine_partitions: list[NamedPartition]
-    """All replicas are on the same machine, although brokers on others are in service."""
+    """The partitions whose replicas are all on one machine, although brokers on other machines are in service."""
     remote_storage: StoreData | None
-    """null while no topic is stored."""
+    """The state of tiered storage. Null while no topic uses the store."""
 
 
 class HighestSchemaId(TypedDict):
     highest_id: int
-    """A new schema gets the next one; 0 in a new registry."""
+    """The highest id that the registry has used, or 0 in a new registry. A new schema gets the next id."""
 
 
 class KeepingData(TypedDict):
-    """What the cluster keeps by itself. Health says what moves or waits."""
+    """The settings for the automatic upkeep of voters and replicas. The cluster's health shows what the upkeep does."""
 
     kind: Literal["KraftKeeping"]
     cluster_id: str
     wanted_voters: int
-    """`controller.quorum.wanted.voters`; with 0 the voters change only on request."""
+    """How many voters the cluster maintains (`controller.quorum.wanted.voters`). With 0 they change only on request."""
     replica_moves: str
-    """`auto.replica.moves`: `off`, `repair` or `balance`."""
+    """Which moves of replicas the cluster makes by itself (`auto.replica.moves`): `off`, `repair` or `balance`."""
     lost_after_ms: int
-    """`broker.lost.after.ms`."""
+    """How long a broker must be down before the cluster may replace it (`broker.lost.after.ms`)."""
 
 
 class Liveness(TypedDict):
@@ -1247,14 +1321,14 @@ class Liveness(TypedDict):
 class LogDirectory(TypedDict):
     path: str
     is_offline: bool
-    """Whether it has failed; the broker goes on with its others."""
+    """Whether the directory has failed. The broker then goes on with its other directories."""
     total_bytes: int | None
-    """Of the file system; null if it cannot be read."""
+    """The size of the directory's file system. Null if it cannot be read."""
     usable_bytes: int | None
-    """What is left for records; null if it cannot be read."""
+    """The free space that is left for records. Null if it cannot be read."""
     replicas_count: int
     size_bytes: int
-    """Of the records."""
+    """The total size of the partition logs in the directory."""
 
 
 class LogDirectoriesData(TypedDict):
@@ -1263,7 +1337,7 @@ class LogDirectoriesData(TypedDict):
     cluster_id: str
     broker_id: int
     log_directories: list[LogDirectory] | None
-    """Null if the broker did not answer."""
+    """The broker's log directories. Null if the broker did not answer."""
 
 
 class MetadataVersionData(TypedDict):
@@ -1272,37 +1346,37 @@ class MetadataVersionData(TypedDict):
     cluster_id: str
     version: int
     latest_version: int
-    """The latest that the node which was asked knows."""
+    """The highest metadata version that the answering node supports."""
     older_broker_ids: list[int]
-    """The brokers whose release does not know the latest version."""
+    """The brokers whose release does not support `latest_version`."""
 
 
 class StoredState(TypedDict):
-    """What the cluster's store has of a partition."""
+    """What tiered storage holds of a partition."""
 
     size_bytes: int
     end_offset: int
-    """The store has the records below it."""
+    """The offset below which the store has the partition's records."""
     local_start_offset: int
-    """Records below it are only in the store."""
+    """The first offset on the leader's disk. Earlier records are only in the store."""
     waiting_bytes: int
-    """Of the records on the leader's disk that the store does not have yet."""
+    """The size of the records on the leader's disk that the store does not have yet."""
 
 
 class FollowerState(TypedDict):
-    """A follower's progress, as its leader knows it from fetches: offsets that the follower holds durably."""
+    """A follower's progress, as the leader knows it from the follower's fetches. It counts only synced records."""
 
     broker_id: int
     is_in_sync: bool
     log_end_offset: int | None
-    """null: it has not fetched in this leader epoch."""
+    """The end of the follower's synced log, or null if the follower has not fetched in this leader epoch."""
     lag: int | None
     caught_up_ms_ago: int | None
-    """0 if it is caught up; null if it never was in this leader epoch."""
+    """How long ago the follower last had all records: 0 if it has them, null if it never had in this leader epoch."""
 
 
 class PartitionData(TypedDict):
-    """A partition. Its leader reports offsets, size and followers: they are null if it does not answer."""
+    """A partition. Its offsets, size and followers come from its leader, and are null if the leader does not answer."""
 
     kind: Literal["KafkaPartition"]
     metadata: ResourceMetadata
@@ -1310,16 +1384,16 @@ class PartitionData(TypedDict):
     topic_name: str
     partition_id: int
     leader_id: int | None
-    """null if there is no leader in service."""
+    """The id of the broker that leads the partition, or null if it has no leader in service."""
     leader_epoch: int
-    """Grows with each election."""
+    """A number that grows with each election of a leader."""
     partition_epoch: int
-    """Grows with each change of the partition's metadata."""
+    """A number that grows with each change of the partition's metadata."""
     replica_ids: list[int]
     """The brokers with a replica, the preferred leader first."""
     in_sync_replica_ids: list[int]
     eligible_leader_replica_ids: list[int]
-    """Brokers that are not in sync, but have every committed record too."""
+    """The brokers that are not in sync, but have every committed record and so may become the leader."""
     adding_replica_ids: list[int]
     removing_replica_ids: list[int]
     min_in_sync_replicas: int
@@ -1329,16 +1403,19 @@ class PartitionData(TypedDict):
     is_preferred_leader: bool
     log_start_offset: int | None
     high_watermark: int | None
-    """Consumers can read the records below it; null also while a new leader does not know it yet."""
+    """The offset below which consumers can read. It is also null while a new leader does not know it yet."""
     last_stable_offset: int | None
-    """The end for readers of committed records: the start of the oldest open transaction, or the high watermark."""
+    """The offset up to which readers of committed records can read.
+
+    It is the start of the oldest open transaction, or the high watermark if no transaction is open.
+    """
     log_end_offset: int | None
     has_transactions: bool | None
-    """Whether transactions have written here: their markers and aborted records use up offsets."""
+    """Whether transactions have written to the partition. Their markers and aborted records use up offsets."""
     size_bytes: int | None
-    """On the leader's disk."""
+    """The size of the partition's log on the leader's disk."""
     remote: StoredState | None
-    """null unless the topic has `remote.storage.enable`."""
+    """What tiered storage holds of the partition, or null unless the topic has `remote.storage.enable`."""
     followers: list[FollowerState] | None
     leader: Relationship | None
     replicas: Relationship
@@ -1348,7 +1425,7 @@ class PartitionData(TypedDict):
 class PartitionOffsetsV2(TypedDict):
     beginning_offset: int
     end_offset: int
-    """The next offset that will be readable."""
+    """The offset after the last record that can be read."""
 
 
 class ReplicaV2(TypedDict):
@@ -1360,26 +1437,26 @@ class ReplicaV2(TypedDict):
 class PartitionV2(TypedDict):
     partition: int
     leader: int
-    """The leader's broker id; -1 while there is none."""
+    """The broker id of the partition's leader, or -1 while the partition has no leader."""
     replicas: list[ReplicaV2]
 
 
 class VoterData(TypedDict):
-    """A voter. Only the quorum's leader knows its progress: otherwise that is null."""
+    """A voter of the metadata quorum. Its progress is null unless the answer comes from the quorum's leader."""
 
     node_id: int
     host: str
     port: int
     match_index: int | None
-    """The last entry of the leader's log that the voter has."""
+    """The index of the last entry of the leader's log that the voter has."""
     lag: int | None
-    """How many entries it lacks."""
+    """How many entries of the leader's log the voter lacks."""
     last_heard_ms: int | None
-    """The time since its last answer."""
+    """How many ms ago the voter last answered the leader."""
     directory_ok: bool
-    """Whether it has the metadata directory with which it became a voter."""
+    """Whether the voter still has the metadata directory with which it became a voter."""
     directory_id: str | None
-    """The id of that directory; null while a new one is being admitted."""
+    """The id of the metadata directory with which the node became a voter. Null while a new one is being admitted."""
 
 
 class ObserverData(TypedDict):
@@ -1391,11 +1468,11 @@ class ObserverData(TypedDict):
     last_heard_ms: int
     directory_id: str
     may_vote: bool
-    """Whether its `process.roles` allow it to become a voter."""
+    """Whether the node's `process.roles` allow it to become a voter."""
 
 
 class QuorumData(TypedDict):
-    """The metadata quorum, as its leader sees it, or else the node that was asked."""
+    """The state of the metadata quorum as its leader sees it, or as the asked node does if no leader answers."""
 
     kind: Literal["KraftQuorum"]
     cluster_id: str
@@ -1404,22 +1481,22 @@ class QuorumData(TypedDict):
     term: int
     leader_id: int | None
     commit_index: int
-    """The last entry that a majority has."""
+    """The index of the last entry that a majority of the voters has."""
     last_applied: int
     log_start_index: int
     log_end_index: int
     snapshot_index: int
     voters: list[VoterData]
     observers: list[ObserverData]
-    """Only the leader knows them, from metadata version 4 on."""
+    """The nodes that keep the log without a vote. Only the leader lists them, and only from metadata version 4 on."""
     wanted_voters: int
-    """How many voters the cluster keeps by itself; 0 if they change only on request."""
+    """How many voters the cluster maintains automatically. 0 if the voters change only on an operator's request."""
     generation: int
     """How often the quorum was recovered from the loss of a majority."""
 
 
 class ReassignmentData(TypedDict):
-    """A move in progress. The partition's leader reports offsets, size and followers: they are null without it."""
+    """A move in progress. The offsets, the size and `followers` are null if the partition's leader does not answer."""
 
     kind: Literal["KafkaReassignment"]
     metadata: ResourceMetadata
@@ -1443,19 +1520,19 @@ class ReassignmentData(TypedDict):
     size_bytes: int | None
     followers: list[FollowerState] | None
     remaining_offsets: int | None
-    """How many offsets the slowest new replica lacks; null if that is unknown."""
+    """How many offsets the slowest of the new replicas still lacks. Null if that is unknown."""
     replicas: Relationship
 
 
 class RecordSchema(TypedDict):
-    """A schema as the registry has it."""
+    """The schema with which a record was written, as the registry has it."""
 
     schema_id: int
     schema_type: str
-    """`AVRO`, `JSON` or `PROTOBUF`."""
+    """The type of the schema: `AVRO`, `JSON` or `PROTOBUF`."""
     schema: str
     references: list[str]
-    """The schemas that it refers to, also through others."""
+    """The texts of all schemas that this schema refers to, directly or indirectly."""
 
 
 RegistryClusters = TypedDict(
@@ -1478,12 +1555,12 @@ class RegistryId(TypedDict):
 
 class RegistryVersion(TypedDict):
     version: str
-    """The release of Confluent's registry whose API this one follows."""
+    """The release of Confluent's registry whose API Kraft follows."""
     commitId: str
 
 
 class ReplicaData(TypedDict):
-    """A replica, as its partition's leader knows it: offsets are null if the leader does not answer."""
+    """A replica, as the partition's leader knows it. Its offsets are null if the leader does not answer."""
 
     kind: Literal["KafkaReplica"]
     metadata: ResourceMetadata
@@ -1494,17 +1571,17 @@ class ReplicaData(TypedDict):
     is_leader: bool
     is_in_sync: bool
     is_adding: bool
-    """Whether a reassignment adds it."""
+    """Whether a running reassignment is adding this replica."""
     is_removing: bool
     leader_epoch: int
     log_start_offset: int | None
-    """null for a follower, as is its high watermark."""
+    """The first offset of the log. Like `high_watermark`, it is null for a follower."""
     high_watermark: int | None
     log_end_offset: int | None
     lag: int | None
     """How many offsets the replica is behind its leader."""
     caught_up_ms_ago: int | None
-    """The time since it had every record of its leader; null if it never had in this leader epoch."""
+    """How long ago the replica last had all of its leader's records, or null if it never had in this leader epoch."""
     broker: Relationship
 
 
@@ -1513,79 +1590,85 @@ class ReplicationThrottleData(TypedDict):
     metadata: ResourceMetadata
     cluster_id: str
     bytes_per_s: int | None
-    """For each broker; null: no limit."""
+    """How many bytes per second each broker may fetch for replicas that move to it. Null if there is no limit."""
 
 
 class ApiRoot(TypedDict):
-    """Where the API begins."""
+    """The answer at `/`, which links to the list of clusters."""
 
     clusters: Relationship
 
 
 class SchemaString(TypedDict):
-    """A schema."""
+    """A registered schema with its id."""
 
     id: int
     guid: str | None
     schemaType: Literal["AVRO", "JSON", "PROTOBUF"]
     schema: str
-    """As it was registered first; a Protobuf descriptor as the text of its file."""
+    """The schema's text as it was first registered. A Protobuf descriptor is shown as the text of a `.proto` file."""
     references: NotRequired[list[SchemaReference]]
     metadata: NotRequired[SchemaMetadata]
 
 
 class HttpWorkerData(TypedDict):
-    """Workers that have the same address and User-Agent count as one."""
+    """An HTTP worker of the group. Workers that have the same address and User-Agent count as one worker."""
 
     user_agent: str
     host: str
     acquired_count: int
     idle_ms: int
-    """The time since it last asked for records or renewed a lock."""
+    """The time since the worker last asked for records or renewed a lock."""
 
 
 class SharePartitionData(TypedDict):
     lag: int | None
-    """All records that are not finished, given out or not: the sum of the next four."""
+    """How many records are not finished: the sum of the waiting, acquired, delayed and dying jobs."""
     waiting_count: int | None
-    """For a worker. Markers of transactions and compacted offsets count until the group reaches them."""
+    """How many jobs wait for a worker. Transaction markers and compacted offsets count until the group reaches them."""
     acquired_count: int | None
     delayed_count: int | None
     dying_count: int | None
-    """Rejected or out of deliveries, and not yet copied to the dead letters."""
+    """How many jobs were rejected or have used up their deliveries, and are not yet copied to the dead letters."""
     oldest_timestamp: int | None
-    """Of the first record that is not finished, in ms since 1970; null also without one."""
+    """The timestamp of the oldest record that is not finished, in ms since 1970. Null if there is no such record."""
     oldest_age_ms: int | None
     dead_count: int
-    """Dead letters that wait for a person: they were neither tried again nor discarded."""
+    """How many dead letters wait for an operator, because they were neither tried again nor discarded."""
     dropped_count: int
-    """Given up without a copy, since the group began or was reset; the next one counts from then too."""
+    """How many jobs were given up without a dead letter, since the group began or was last reset."""
     expired_count: int
-    """Removed from the topic before they were finished, by retention, a trim or compaction: at most so many."""
+    """At most how many jobs retention, a trim or compaction has removed from the topic before they were finished.
+
+    It counts since the group began or was last reset.
+    """
     expired_count_min: int
-    """At least so many. It is lower if some of the removed offsets may have been markers or aborted records."""
+    """At least how many jobs have expired.
+
+    It is below `expired_count` if some of the removed offsets may have been markers or aborted records.
+    """
     topic_name: str
     partition_id: int
     start_offset: int | None
-    """The first one that is not finished; null until the group has started here."""
+    """The first offset that is not finished, or null until the group has started to read this partition."""
     log_end_offset: int | None
     copy_failure: str | None
-    """Why dead letters wait."""
+    """Why failed jobs can't be copied to the topic of dead letters at the moment, or null if there is no failure."""
 
 
 class ShareGroupData(TypedDict):
-    """The counts are sums of those of the partitions, and are null if one of these is."""
+    """A share group in detail. Each count is the sum over its partitions, and is null if any partition's count is."""
 
     kind: Literal["KraftShareGroup"]
     metadata: ResourceMetadata
     cluster_id: str
     share_group_id: str
     state: Literal["ASSIGNING", "COMPLETING_REBALANCE", "DEAD", "EMPTY", "PREPARING_REBALANCE", "RECONCILING", "STABLE"]
-    """`EMPTY` without members of Kafka's protocol, whether or not HTTP workers run."""
+    """The group's state. It is `EMPTY` if the group has no members of Kafka's protocol, even if HTTP workers run."""
     members_count: int
     coordinator_id: int
     consumers: Relationship
-    """Its members."""
+    """The link to the group's members."""
     configs: Relationship
     lag: int | None
     waiting_count: int | None
@@ -1599,11 +1682,11 @@ class ShareGroupData(TypedDict):
     expired_count: int
     expired_count_min: int
     presets: dict[str, str]
-    """The settings that the group got from its first acquire over HTTP; its own settings override them."""
+    """The settings that the group got at its first acquire over HTTP. The group's own settings override them."""
     settings: dict[str, str]
-    """Those in force."""
+    """The settings that apply to the group."""
     http_workers: list[HttpWorkerData]
-    """Those that hold locks or have asked for records within 30 s, up to 200. They are no members."""
+    """Up to 200 HTTP workers that hold locks or have asked for records in the last 30 s. They are not members."""
     partitions: list[SharePartitionData]
 
 
@@ -1614,13 +1697,13 @@ class RegisteredSchema(TypedDict):
     guid: str | None
     schemaType: Literal["AVRO", "JSON", "PROTOBUF"]
     schema: str
-    """As it was registered first; a Protobuf descriptor as the text of its file."""
+    """The schema's text as it was first registered. A Protobuf descriptor is shown as the text of a `.proto` file."""
     references: NotRequired[list[SchemaReference]]
     metadata: NotRequired[SchemaMetadata]
     subject: str
     version: int
     ts: int
-    """When it was registered, in ms since the epoch."""
+    """When the version was registered, in ms since the epoch."""
     deleted: bool
 
 
@@ -1630,14 +1713,14 @@ class TopicConfigData(TypedDict):
     cluster_id: str
     name: str
     value: str | None
-    """The value in force; null if there is none, or if it is a secret."""
+    """The value that applies, or null if the setting has no value or is a secret."""
     type: Literal["BOOLEAN", "INT", "LONG", "DOUBLE", "STRING", "LIST", "PASSWORD"]
     is_default: bool
     is_read_only: bool
-    """Whether only the configuration file can change it."""
+    """Whether the setting can be changed only in the configuration file."""
     is_sensitive: bool
     has_effect: bool
-    """False for a setting of Kafka that is accepted and ignored."""
+    """False for a setting of Kafka that Kraft accepts but ignores."""
     source: Literal[
         "DYNAMIC_TOPIC_CONFIG",
         "DYNAMIC_BROKER_CONFIG",
@@ -1650,17 +1733,17 @@ class TopicConfigData(TypedDict):
     ]
     documentation: str
     synonyms: list[ConfigSynonymData]
-    """The values from each source, the one in force first."""
+    """The values that the setting has from each source. The value that applies comes first."""
     topic_name: str
     warning: NotRequired[str]
-    """Why the value does not have its full effect."""
+    """A warning that says why the setting's value does not have its full effect."""
 
 
 class TopicMinute(TypedDict):
-    """The averages of a minute; null for a topic that was not among the 100 busiest of a broker."""
+    """A topic's average rates over one minute. They are null if the topic was not among a broker's 100 busiest."""
 
     timestamp: int
-    """When it ended, in milliseconds since 1970."""
+    """When the minute ended, in milliseconds since 1970."""
     records_in_per_s: float | None
     bytes_in_per_s: float | None
     bytes_out_per_s: float | None
@@ -1672,19 +1755,19 @@ class TopicRatesData(TypedDict):
     cluster_id: str
     topic_name: str
     samples: list[TopicMinute]
-    """The last hour, the oldest first."""
+    """The topic's rates for each minute of the last hour, the oldest first."""
 
 
 class TopicV2(TypedDict):
     name: str
     configs: dict[str, str]
-    """The settings that the topic has of its own; none if the client may not see them."""
+    """The settings that were set on the topic itself, without defaults. Empty if the client may not see them."""
     partitions: list[PartitionV2]
 
 
 class RegistryImport(TypedDict):
     added_versions: int
-    """Those that the registry did not have yet."""
+    """How many of the imported versions the registry did not have yet."""
 
 
 class BrokerConfigDataList(TypedDict):
@@ -1720,9 +1803,9 @@ class BrokerRatesDataList(TypedDict):
 class BrokerVersion(TypedDict):
     broker_id: int
     version: str | None
-    """Of Kraft; null if the broker did not answer, or runs a release before 0.2.0."""
+    """The release of Kraft that the broker runs. Null if the broker did not answer, or runs a release before 0.2.0."""
     metadata_version_max: int
-    """The latest metadata version that it knew when it last started."""
+    """The highest metadata version that the broker supported when it last started."""
 
 
 class BrokerVersionList(TypedDict):
@@ -1768,12 +1851,12 @@ class CommittedOffsetData(TypedDict):
     topic_name: str
     partition_id: int
     offset: int | None
-    """The committed offset, the next one to read; null if the group has none here now."""
+    """The committed offset, which is the next offset to read. Null if the group has none in this partition."""
     metadata_text: str
     leader_epoch: int | None
-    """The leader epoch of the record before it; null if the consumer named none."""
+    """The leader epoch of the record before the committed offset. Null if the consumer gave none."""
     commit_timestamp: int
-    """Milliseconds since 1970."""
+    """When the offset was committed, in milliseconds since 1970."""
 
 
 class CommittedOffsetDataList(TypedDict):
@@ -1808,18 +1891,21 @@ class GroupConfigDataList(TypedDict):
 
 class HangingTransactionData(TypedDict):
     cause: str
-    """`orphaned`: open in the partition, and no coordinator has it. `no_coordinator`: open in the partition, and a
-    coordinator can't be asked. `overdue`: not aborted after its timeout. `unfinished`: decided, but not complete.
+    """Why the transaction hangs.
+
+    `orphaned`: it is open in the partition, but no coordinator has it. `no_coordinator`: it is open in the
+    partition, and a coordinator can't be asked. `overdue`: it was not aborted after its timeout. `unfinished`: it
+    is decided, but not complete.
     """
     advice: str
     topic_name: str
-    """Where it is open; of `overdue` and `unfinished`, the coordinator's topic."""
+    """The topic in which the transaction is open. For `overdue` and `unfinished`, the coordinator's internal topic."""
     partition_id: int
     producer_id: int
     first_offset: int | None
-    """Where readers of committed records wait."""
+    """The transaction's first offset, where readers of committed records wait. Null for `overdue` and `unfinished`."""
     transactional_id: str | None
-    """Null if it is unknown, or the client may not describe it."""
+    """The producer's transactional id. Null if it is unknown, or if the client may not describe it."""
 
 
 class HangingTransactionDataList(TypedDict):
@@ -1827,7 +1913,7 @@ class HangingTransactionDataList(TypedDict):
     metadata: ListMetadata
     data: list[HangingTransactionData]
     total_count: int
-    """`data` has the first 100 of each broker."""
+    """How many hanging transactions were found. `data` has only the first 100 of each broker."""
     unanswered: list[str]
     """Which brokers could not be asked, and why."""
 
@@ -1849,13 +1935,19 @@ class PartitionWithOffsetsData(TypedDict):
     """The offset after the last record that consumers can read."""
     leader_epoch: int
     offset: NotRequired[int]
-    """With `timestamp`: the first offset from then on, or the latest offset if there is none."""
+    """The offset of the first record at or after the requested `timestamp`, or the latest offset if there is none."""
     timestamp: NotRequired[int | None]
-    """With `timestamp`: that of the record at `offset`; null if there is none."""
+    """The timestamp of the record at `offset`, or null if there is none.
+
+    Present only if a `timestamp` was requested.
+    """
 
 
 class QuotaEntityData(TypedDict):
-    """Whom a quota limits; at least one field. null is the default of all without a quota of their own."""
+    """The user, client id or address that a quota limits. At least one field must be given.
+
+    A value of null stands for the default, which applies to all who have no quota of their own.
+    """
 
     user: NotRequired[str | None]
     client_id: NotRequired[str | None]
@@ -1890,24 +1982,24 @@ class SubjectVersion(TypedDict):
 class DeadLetter(TypedDict):
     partition_id: int
     offset: int
-    """The place of the letter in the topic of dead letters."""
+    """The offset of the letter in the topic of dead letters. The failed job's own offset is `job_offset`."""
     job_topic_name: str
     job_partition_id: int
     job_offset: int
     delivery_count: int
     reason: str | None
-    """The last one that a worker gave, or else how the job ended; null if the client may not read the letters."""
+    """The last reason that a worker gave, or else how the job ended. Null if the client may not read the letters."""
     problem: str | None
-    """Why it can't be tried again."""
+    """Why the job can't be retried, or null if it can."""
 
 
 class DeadLetterList(TypedDict):
     topic_name: str
-    """The topic of dead letters."""
+    """The name of the group's topic of dead letters."""
     letters: list[DeadLetter]
-    """By partition and offset, about 1,000 at most; there may be none although more follow."""
+    """Up to about 1,000 letters, sorted by partition and offset. The list may be empty even though more follow."""
     cursor: str | None
-    """Null at the end of the topic."""
+    """The value to send as `cursor` to get the next letters, or null at the end of the topic."""
 
 
 class ShareGroupEntry(TypedDict):
@@ -1916,11 +2008,11 @@ class ShareGroupEntry(TypedDict):
     cluster_id: str
     share_group_id: str
     state: Literal["ASSIGNING", "COMPLETING_REBALANCE", "DEAD", "EMPTY", "PREPARING_REBALANCE", "RECONCILING", "STABLE"]
-    """`EMPTY` without members of Kafka's protocol, whether or not HTTP workers run."""
+    """The group's state. It is `EMPTY` if the group has no members of Kafka's protocol, even if HTTP workers run."""
     members_count: int
     coordinator_id: int
     consumers: Relationship
-    """Its members."""
+    """The link to the group's members."""
     configs: Relationship
 
 
@@ -1932,52 +2024,54 @@ class ShareGroupList(TypedDict):
 
 class LagSample(TypedDict):
     timestamp: int
-    """In milliseconds since 1970."""
+    """When the sample was taken, in milliseconds since 1970."""
     lag: int | None
 
 
 class TopicLag(TypedDict):
-    """A group on one topic."""
+    """The lag of one group on one topic."""
 
     consumer_group_id: str
     topic_name: str
     state: Literal["ASSIGNING", "COMPLETING_REBALANCE", "DEAD", "EMPTY", "PREPARING_REBALANCE", "RECONCILING", "STABLE"]
     members_count: int
-    """The members that read this topic now."""
+    """How many members of the group read this topic now."""
     lag: int | None
-    """The sum over the partitions with a committed offset; null if there is none, or if a leader does not answer. It
-    is that of the last sample if the request covers more than 20 topics at one coordinator.
+    """The sum of the lags of the partitions that have a committed offset.
+
+    It is null if no partition has a committed offset, or if a leader does not answer. If the request covers more
+    than 20 topics at one coordinator, it is the lag of the last sample.
     """
     samples: list[LagSample]
-    """The oldest first, one for each 30 s, since the group has its coordinator."""
+    """The earlier lags, the oldest first, one for each 30 s. They go back at most to the last change of coordinator."""
 
 
 class TopicLagList(TypedDict):
     kind: Literal["KraftTopicLagList"]
     metadata: ListMetadata
     data: list[TopicLag]
-    """The largest lag first."""
+    """One entry for each group and topic, the largest lag first."""
     total_count: int
-    """How many there are without `limit`."""
+    """How many entries there would be without `limit`."""
     is_complete: bool
     """False if groups may be missing, because a coordinator is down, loading, or of an older release."""
 
 
 class TopicRates(TypedDict):
-    """The averages of about the last half minute."""
+    """A topic's average rates over about the last half minute."""
 
     topic_name: str
     records_in_per_s: float
     bytes_in_per_s: float
     bytes_out_per_s: float
-    """Read by clients; what followers copy does not count."""
+    """Bytes per second that clients have read. What followers copy does not count."""
 
 
 class TopicRatesList(TypedDict):
     kind: Literal["KraftTopicRatesList"]
     metadata: ListMetadata
     data: list[TopicRates]
-    """The busiest first, by bytes; topics without traffic are left out."""
+    """The rates of the topics, the busiest by bytes first. Topics without traffic are left out."""
 
 
 class TopicSummary(TypedDict):
@@ -1988,17 +2082,20 @@ class TopicSummary(TypedDict):
     leaderless_partitions_count: int
     under_replicated_partitions_count: int
     size_bytes: int | None
-    """Of the records, without the copies of followers; null if a leader did not answer."""
+    """The size of the topic's records on its leaders, without the followers' copies.
+
+    Null if a leader did not answer.
+    """
     remote_size_bytes: int | None
-    """Of the records in the cluster's store; null unless the topic has `remote.storage.enable`."""
+    """The size of the topic's records in tiered storage, or null unless the topic has `remote.storage.enable`."""
     cleanup_policy: str | None
-    """This and what follows are null if the client may not read the topic's settings."""
+    """The setting `cleanup.policy`. It and the retention fields are null if the client may not read the settings."""
     retention_ms: int | None
-    """-1: for ever."""
+    """How long records are kept, or -1 if they are kept for ever."""
     retention_bytes: int | None
-    """Of each partition; -1: without a limit."""
+    """How many bytes each partition keeps, or -1 if there is no limit."""
     mirror_source: NotRequired[str]
-    """The setting `mirror.source`, while the topic is a read-only copy."""
+    """The setting `mirror.source`. It is present only while the topic is a read-only copy."""
 
 
 class TopicSummaryList(TypedDict):
@@ -2018,9 +2115,9 @@ class TransactionDataList(TypedDict):
     metadata: ListMetadata
     data: list[TransactionData]
     total_count: int
-    """Of all pages."""
+    """How many ids match the query, on all pages together."""
     unanswered: list[str]
-    """Which coordinators could not be asked, and why: their ids are missing."""
+    """Which coordinators could not be asked, and why. Their transactional ids are missing from the list."""
 
 
 class UserDataList(TypedDict):
@@ -2030,30 +2127,30 @@ class UserDataList(TypedDict):
 
 
 class RegisterSchemaRequest(TypedDict):
-    """A schema."""
+    """A schema to register or to look up."""
 
     schema: NotRequired[str]
-    """Its text; of Protobuf also a `FileDescriptorProto` in base64."""
+    """The text of the schema. A Protobuf schema may also be given as a `FileDescriptorProto` in base64."""
     schemaType: NotRequired[str | None]
     references: NotRequired[Sequence[SchemaReference] | None]
     metadata: NotRequired[SchemaMetadata | None]
-    """Without it, a new version has that of the last one; `{}` gives it none."""
+    """The schema's metadata. If it is left out, a new version inherits the last version's metadata. `{}` means none."""
     version: NotRequired[int | None]
-    """The number that the new version must get."""
+    """The version number that the new version must get."""
     id: NotRequired[int | None]
-    """Only in the mode IMPORT."""
+    """The id that the schema must get. It is allowed only in the mode IMPORT."""
     guid: NotRequired[str | None]
-    """Only with `id`."""
+    """The GUID that the schema must get. It is used only together with `id`."""
 
 
 class PolledPartition(TypedDict):
     topic_name: str
     partition_id: int
     next_offset: int
-    """Where the next request goes on."""
+    """The offset at which the next request continues in this partition."""
     high_watermark: int
     last_stable_offset: int
-    """The end for readers of committed records: the start of the oldest open transaction, or the high watermark."""
+    """Where readers of committed records stop: at the oldest open transaction, or else at the high watermark."""
     log_start_offset: int
     records: list[FetchedRecord]
 
@@ -2063,7 +2160,7 @@ class PolledPartitions(TypedDict):
 
 
 class ProduceRequestHeader(TypedDict):
-    """A record header; its value is base64."""
+    """A header of a record. Its value is given in base64."""
 
     name: str
     value: NotRequired[str | None]
@@ -2073,31 +2170,32 @@ class ProduceRequestData(TypedDict):
     """A key or value."""
 
     type: NotRequired[Literal["AVRO", "BINARY", "JSON", "JSONSCHEMA", "PROTOBUF", "STRING"]]
-    """How `data` is written: as text, as any JSON, as bytes in base64, or as JSON that a schema encodes.
+    """How `data` is given: `STRING` as text, `JSON` as any JSON, and `BINARY` as base64.
 
-    Without it a schema does: by default the latest of the subject `TOPIC-key` or `TOPIC-value`.
+    With one of the other types, `data` is JSON that the node encodes with a schema of that type. A schema is also
+    used if `type` is left out. The default is the latest schema of the subject `TOPIC-key` or `TOPIC-value`.
     """
     data: Any
-    """The content; null is a null key or value."""
+    """The content of the key or value. With null, the record has a null key or value."""
     schema_id: NotRequired[int | None]
     subject: NotRequired[str | None]
-    """The subject that has the schema, instead of the topic's."""
+    """The subject from which to take the schema, instead of `TOPIC-key` or `TOPIC-value`."""
     schema_version: NotRequired[int | None]
-    """The version of the subject, instead of the latest."""
+    """The version of the subject to use, instead of the latest version."""
     schema: NotRequired[str | None]
-    """With `type`: the text of a schema, which is registered if the subject lacks it."""
+    """The text of the schema to use, which is registered if the subject does not have it yet. It needs `type`."""
 
 
 class ProduceRequest(TypedDict):
-    """A record."""
+    """A record to write."""
 
     partition_id: NotRequired[int | None]
-    """Without it the key chooses the partition, as in Kafka's clients."""
+    """The partition to write to. If it is left out, the key chooses the partition, as in Kafka's Java client."""
     headers: NotRequired[Sequence[ProduceRequestHeader] | None]
     key: NotRequired[ProduceRequestData | None]
     value: NotRequired[ProduceRequestData | None]
     timestamp: NotRequired[int | str | None]
-    """Milliseconds since the epoch, or RFC 3339; by default the time of the request."""
+    """The record's time, in ms since the epoch or as RFC 3339 text. The default is the time of the request."""
 
 
 class ProduceResponseData(TypedDict):
@@ -2106,16 +2204,16 @@ class ProduceResponseData(TypedDict):
     type: Literal["AVRO", "BINARY", "JSON", "JSONSCHEMA", "PROTOBUF", "STRING"]
     size: int
     schema_id: NotRequired[int]
-    """Of the schema by which it is encoded."""
+    """The id of the schema with which the key or value was encoded, if a schema was used."""
     subject: NotRequired[str]
     schema_version: NotRequired[int]
 
 
 class ProduceResponse(TypedDict):
-    """The receipt of a record: where it is."""
+    """The receipt of a written record, with its partition and offset."""
 
     error_code: int
-    """200."""
+    """Always 200."""
     cluster_id: str
     topic_name: str
     partition_id: int
@@ -2124,19 +2222,19 @@ class ProduceResponse(TypedDict):
     key: ProduceResponseData | None
     value: ProduceResponseData | None
     duplicate: NotRequired[bool]
-    """True if the record had been appended earlier, at this offset; otherwise left out."""
+    """True if an earlier request had already appended the record, at this offset. Otherwise the field is left out."""
 
 
 class OffsetV2(TypedDict):
-    """Where a record is, or why it was not written."""
+    """The partition and offset of a written record, or the error that says why the write has failed."""
 
     partition: int
     offset: int | None
     error_code: int | None
-    """null if the record was written."""
+    """The code of the error, or null if the record was written."""
     error: str | None
     outcome: str | None
-    """Of a failure: `not_written`, or `unknown` (it may be in the log)."""
+    """What became of a record that failed: `not_written`, or `unknown` if it may be in the log."""
 
 
 class OffsetsV2(TypedDict):
@@ -2144,17 +2242,17 @@ class OffsetsV2(TypedDict):
 
     offsets: list[OffsetV2]
     key_schema_id: int | None
-    """Of the schema by which the keys are encoded; null without one."""
+    """The id of the schema with which the keys were encoded, or null if no schema was used."""
     value_schema_id: int | None
     duplicate: NotRequired[bool]
-    """True if all records had been appended earlier, at these offsets; otherwise left out."""
+    """True if an earlier request had already appended all records, at these offsets. Otherwise it is left out."""
 
 
 class RecordBatchResponse(TypedDict):
-    """The receipt of Kafka's record batches."""
+    """The receipt for a body of Kafka's record batches."""
 
     error_code: int
-    """200."""
+    """Always 200."""
     cluster_id: str
     topic_name: str
     partition_id: int
@@ -2163,22 +2261,22 @@ class RecordBatchResponse(TypedDict):
     last_offset: int
     record_count: int
     timestamp: int
-    """When the leader appended them, in ms since the epoch; -1 if each record keeps its own time."""
+    """When the leader appended the records, in ms since the epoch, or -1 if each record keeps its own timestamp."""
     duplicate: NotRequired[bool]
-    """True if the batch had been appended earlier, at these offsets; otherwise left out."""
+    """True if an earlier request had already appended the batch, at these offsets. Otherwise the field is left out."""
 
 
 class AtomicBatchRequestEntry(TypedDict):
     partition_id: NotRequired[int | None]
-    """Without it the key chooses the partition, as in Kafka's clients."""
+    """The partition to write to. If it is left out, the key chooses the partition, as in Kafka's Java client."""
     headers: NotRequired[Sequence[ProduceRequestHeader] | None]
     key: NotRequired[ProduceRequestData | None]
     value: NotRequired[ProduceRequestData | None]
     timestamp: NotRequired[int | str | None]
-    """Milliseconds since the epoch, or RFC 3339; by default the time of the request."""
+    """The record's time, in ms since the epoch or as RFC 3339 text. The default is the time of the request."""
     topic_name: str
     id: NotRequired[str | None]
-    """The client's own name for the record; by default its index."""
+    """A name that the client gives the entry, and that the answer repeats. The default is the entry's index."""
 
 
 ConsumedRange = TypedDict(
@@ -2202,22 +2300,29 @@ class ConsumedOffsets(TypedDict):
 
 class AtomicBatchRequest(TypedDict):
     atomic: bool
-    """Must be true."""
+    """Confirms that all entries are to be written or none. Must be true."""
     entries: Sequence[AtomicBatchRequestEntry]
-    """May be empty if there are `offsets`."""
+    """The records to write. The list may be empty if the request has `offsets`."""
     writer: NotRequired[str | None]
-    """A lasting name of the client, which sends one batch at a time."""
+    """A name that the client keeps across restarts, so that the cluster can recognize a repeated batch.
+
+    A writer must send one batch at a time.
+    """
     sequence: NotRequired[int | None]
-    """With `writer`: higher than that of its last batch. A repeat of the last batch gets the first answer."""
+    """The number of this batch, required with `writer`. It must be higher than the number of the writer's last
+    batch.
+
+    A repeat of the last batch, with the same number, writes nothing and gets the first answer again.
+    """
     offsets: NotRequired[ConsumedOffsets | None]
 
 
 class ProduceBatchResponseSuccessEntry(TypedDict):
-    """The receipt of an entry."""
+    """The receipt of an entry that was written, with its partition and offset."""
 
     id: str
     error_code: int
-    """200."""
+    """Always 200."""
     cluster_id: str
     topic_name: str
     partition_id: int
@@ -2230,23 +2335,26 @@ class ProduceBatchResponseSuccessEntry(TypedDict):
 
 class AtomicBatchResponse(TypedDict):
     successes: list[ProduceBatchResponseSuccessEntry]
-    """One for each entry, in their order."""
+    """Where each entry was written, in the order of the request's entries."""
     duplicate: bool
     """True if an earlier request with this `writer` and `sequence` has written the records."""
     is_readable: bool
-    """False if readers may still have to wait, since an older transaction is open in one of the partitions."""
+    """Whether readers of committed records can see the batch already.
+
+    If false, they may have to wait for an older transaction that is open in one of the partitions.
+    """
 
 
 class ProduceBatchRequestEntry(TypedDict):
     partition_id: NotRequired[int | None]
-    """Without it the key chooses the partition, as in Kafka's clients."""
+    """The partition to write to. If it is left out, the key chooses the partition, as in Kafka's Java client."""
     headers: NotRequired[Sequence[ProduceRequestHeader] | None]
     key: NotRequired[ProduceRequestData | None]
     value: NotRequired[ProduceRequestData | None]
     timestamp: NotRequired[int | str | None]
-    """Milliseconds since the epoch, or RFC 3339; by default the time of the request."""
+    """The record's time, in ms since the epoch or as RFC 3339 text. The default is the time of the request."""
     id: str
-    """The client's own name for the record, unique in the request."""
+    """An id that the client chooses for the record, by which the answer names it. It must be unique in the request."""
 
 
 class ProduceBatchRequest(TypedDict):
@@ -2260,7 +2368,7 @@ class ProduceBatchResponseFailureEntry(TypedDict):
     error_code: int
     message: str
     outcome: NotRequired[str]
-    """`not_written`, or `unknown`: it may be in the log."""
+    """What became of the entry: `not_written`, or `unknown` if it may be in the log."""
 
 
 class ProduceBatchResponse(TypedDict):
@@ -2284,18 +2392,21 @@ class JsonRecords(TypedDict):
 
 class RecoveryRequest(TypedDict):
     dry_run: NotRequired[bool]
-    """Only report what the recovery would do."""
+    """If true, only report what the recovery would do."""
     lost_node_ids: NotRequired[Sequence[int] | None]
-    """After the loss of a majority: exactly the nodes that do not answer. A dry run may leave them out."""
+    """After the loss of a majority, the ids of exactly those nodes that do not answer.
+
+    A dry run may omit this field.
+    """
 
 
 class UnknownTopicData(TypedDict):
-    """A topic with folders that the metadata lacks."""
+    """A topic whose folders are on the disks, but which the metadata does not have."""
 
     topic_name: str
     partitions_count: int
     size_bytes: int
-    """Of one replica of each partition."""
+    """The size of the topic's records, counting one replica of each partition."""
 
 
 class RecoveryData(TypedDict):
@@ -2305,37 +2416,40 @@ class RecoveryData(TypedDict):
     cluster_id: str
     dry_run: bool
     node_ids: list[int]
-    """The nodes among which the longest log of each partition leads."""
+    """The nodes that take part in the recovery. In each partition, the node with the longest log becomes the leader."""
     silent_node_ids: list[int]
     """The nodes that are down. Records that only they have are set aside when they start."""
     partitions_count: int
     partitions_without_log_count: int
-    """Partitions of which no running node has a log; they get no leader now."""
+    """How many partitions have no log on any running node. They get no leader now."""
     partitions_behind_count: int
-    """Partitions of which no running node was in sync: they may lack acknowledged records."""
+    """How many partitions had no in-sync replica on a running node. They may lack acknowledged records."""
     generation: int | None
-    """The quorum's new generation; null if it has not lost its majority."""
+    """The quorum's new generation. Null if the quorum had not lost its majority."""
     was_done: bool
-    """An earlier request has done this recovery, and the counts are no longer known."""
+    """True if an earlier request has already done this recovery. The counts are then unknown."""
     unknown_topics_count: int
     unknown_topics: list[UnknownTopicData]
-    """The first of the topics whose folders are set aside."""
+    """The first of the topics that the metadata does not have. Their folders are set aside."""
 
 
 class GroupOffsetReset(TypedDict):
-    """The partitions, by default all with a committed offset, and one of `to`, `offset`, `timestamp` and `shift`."""
+    """Says which partitions to reset, and to where. Give exactly one of `to`, `offset`, `timestamp` and `shift`.
+
+    Without `topics` or `partitions`, all partitions with a committed offset are reset.
+    """
 
     topics: NotRequired[Sequence[str] | None]
-    """All partitions of these topics."""
+    """Reset all partitions of these topics."""
     partitions: NotRequired[Sequence[GroupPartition] | None]
     to: NotRequired[Literal["earliest", "latest"] | None]
     offset: NotRequired[int | None]
     timestamp: NotRequired[int | str | None]
-    """The first record from this time on, in milliseconds since 1970 or as a date."""
+    """Reset to the first record at or after this time, given in milliseconds since 1970 or as a date."""
     shift: NotRequired[int | None]
-    """So many records on from the committed offset; negative: back."""
+    """Move each committed offset forward by this many offsets, or back if the number is negative."""
     dry_run: NotRequired[bool]
-    """Whether only to say what the offsets would be."""
+    """If true, the answer shows the new offsets, but nothing is changed."""
 
 
 class ResetOffsetData(TypedDict):
@@ -2346,7 +2460,7 @@ class ResetOffsetData(TypedDict):
     topic_name: str
     partition_id: int
     offset: int | None
-    """The committed offset, the next one to read; null if the group has none here now."""
+    """The committed offset, which is the next offset to read. Null if the group has none in this partition."""
     old_offset: int | None
     new_offset: int
 
@@ -2363,46 +2477,58 @@ class UnfinishedRange(TypedDict):
     count: int
     delivery_count: NotRequired[int]
     state: NotRequired[Literal["available", "delayed", "exhausted", "rejected"]]
-    """The last two wait to be copied to the dead letters."""
+    """The state of the records. `rejected` and `exhausted` records wait to be copied to the dead letters."""
     wait_ms: NotRequired[int]
-    """The rest of a delay."""
+    """How much of their delay the `delayed` records still have to wait."""
 
 
 class RestoredPartition(TypedDict):
     topic_name: str
     partition_id: int
     next_offset: int
-    """All records before it are finished, except those of `unfinished`."""
+    """The offset below which all records are finished, except the records in `unfinished`."""
     unfinished: NotRequired[Sequence[UnfinishedRange]]
-    """In the order of their offsets."""
+    """The ranges of unfinished records below `next_offset`, in the order of their offsets."""
     dead_count: NotRequired[int]
     dropped_count: NotRequired[int]
     expired_count: NotRequired[int]
     seal_key: NotRequired[int]
-    """The secret with which the group has sealed its dead letters; 0 keeps the group's own, with its letters."""
+    """The secret with which the group has sealed its dead letters.
+
+    With 0, the group keeps its own secret and letters.
+    """
     waiting_letters: NotRequired[Sequence[Sequence[int]]]
-    """Ranges of sealed letters among `dead_count`: first number, count, and the lowest offset of their jobs."""
+    """The sealed dead letters that still wait, which `dead_count` includes.
+
+    Each range has the number of its first letter, its count of letters, and the lowest offset of their jobs.
+    """
 
 
 class NamedShareGroupRestore(TypedDict):
     partitions: Sequence[RestoredPartition]
     has_presets: NotRequired[bool | None]
-    """For a group that has had no worker: whether it counts as begun over HTTP; null leaves that to its first one."""
+    """Whether the group gets the presets, as if its first worker had used HTTP.
+
+    This applies only to a group that has had no worker yet. With null, its first worker decides.
+    """
     only_forward: NotRequired[bool]
-    """Whether to leave a partition as it is unless this moves its first unfinished offset forward."""
+    """If true, a partition is changed only if that moves its first unfinished offset forward."""
     group_id: str
 
 
 class ShareGroupRestore(TypedDict):
     partitions: Sequence[RestoredPartition]
     has_presets: NotRequired[bool | None]
-    """For a group that has had no worker: whether it counts as begun over HTTP; null leaves that to its first one."""
+    """Whether the group gets the presets, as if its first worker had used HTTP.
+
+    This applies only to a group that has had no worker yet. With null, its first worker decides.
+    """
     only_forward: NotRequired[bool]
-    """Whether to leave a partition as it is unless this moves its first unfinished offset forward."""
+    """If true, a partition is changed only if that moves its first unfinished offset forward."""
 
 
 class Verifier(TypedDict):
-    """What a node keeps of a password (RFC 5802); bytes are in base64."""
+    """The salted hashes that a node stores instead of a password (RFC 5802). Bytes are given in base64."""
 
     salt: str
     iterations: int
@@ -2417,74 +2543,80 @@ class RestoredUser(TypedDict):
 
 class ChosenLetter(TypedDict):
     offset: int
-    """Of the letter in the topic of dead letters."""
+    """The offset of the letter in the topic of dead letters."""
     partition_id: NotRequired[int]
 
 
 class RetryRequest(TypedDict):
     letters: NotRequired[Sequence[ChosenLetter] | None]
-    """By default all."""
+    """The letters to retry or discard. The default is all letters that wait."""
     discard: NotRequired[bool]
-    """Give the letters up instead: they no longer count or can be tried, but stay in their topic."""
+    """Discard the letters instead of retrying them. They stay in their topic, but no longer count or can be retried."""
     cursor: NotRequired[str | None]
-    """That of the previous answer."""
+    """The `cursor` of the previous answer, to continue with the remaining letters."""
 
 
 class RetryResponse(TypedDict):
     topic_name: str
-    """The topic of dead letters."""
+    """The name of the group's topic of dead letters."""
     cleared_count: int
-    """Letters whose records are jobs again now, or that are discarded."""
+    """How many letters this request has cleared, by making their records jobs again or by discarding them."""
     kept: list[DeadLetter]
-    """Letters with a problem."""
+    """The letters that could not be cleared, each with its `problem`."""
     cursor: str | None
-    """Unless it is null, letters are left: send the request again with it."""
+    """Null if the request is finished. Otherwise letters remain, so send the request again with this cursor."""
     waits_for_space: bool
-    """The next letter's partition has its most unfinished jobs: pause until workers have finished some."""
+    """Whether the next letter's partition is at its limit of unfinished jobs.
+
+    If so, wait for workers to finish some.
+    """
     dead_count: int
-    """The letters that the group still counts."""
+    """How many dead letters of the group still wait."""
 
 
 class NewSubscription(TypedDict):
     topics: NotRequired[Sequence[str] | None]
     topic_pattern: NotRequired[str | None]
-    """Not supported."""
+    """Not supported: a request with a pattern is refused."""
 
 
 class NewestCheckpoint(TypedDict):
-    """The checkpoint to go on from, as the client has read it in the store."""
+    """The checkpoint that the cluster is to take over, with the number and token that the client read in the store."""
 
     checkpoint: int
     token: str
     newest_checkpoint: NotRequired[int | None]
     """The number of the store's newest checkpoint, if `checkpoint` is an earlier one."""
     after_rehearsal: NotRequired[bool]
-    """The store was this cluster's: keep its topics as they are, and give up what the last owner has written."""
+    """Set it to take back a store that this cluster has owned before.
+
+    The cluster keeps its topics as they are, and gives up what the store's last owner has written.
+    """
 
 
 class OwnershipData(TypedDict):
     kind: Literal["KraftStoreOwnership"]
     checkpoint: int
-    """The first one with this cluster's token."""
+    """The number of the first checkpoint with this cluster's token, which makes the cluster the store's owner."""
 
 
 class Trim(TypedDict):
     before_offset: int | None
-    """The first offset to keep; null deletes all records that can be read now."""
+    """The first offset to keep. With null, all records that consumers can read at the moment are deleted."""
 
 
 class TrimmedPartition(TypedDict):
     topic_name: str
     partition_id: int
     log_start_offset: int
-    """The first offset that is left."""
+    """The first offset that the partition still has."""
     high_watermark: int
 
 
 class NewAccessControl(TypedDict):
     control: Literal["off", "report", "on"]
     force: NotRequired[bool]
-    """Whether to switch on although the client could not switch off again."""
+    """If true, switch access control on even if this client would then lack the right to switch it off again."""
 
 
 class ConfigValue(TypedDict):
@@ -2498,7 +2630,7 @@ class AlteredConfig(TypedDict):
 
 
 class AlteredConfigs(TypedDict):
-    """Changes that take place together or not at all."""
+    """Changes of settings. Either all of them are made, or none."""
 
     data: Sequence[AlteredConfig]
     validate_only: NotRequired[bool]
@@ -2506,10 +2638,10 @@ class AlteredConfigs(TypedDict):
 
 class LevelUpdate(TypedDict):
     compatibility: NotRequired[str | None]
-    """`NONE`, `BACKWARD`, `FORWARD` or `FULL`; the last three also with `_TRANSITIVE`."""
+    """The level: `NONE`, `BACKWARD`, `FORWARD` or `FULL`. The last three may also have the suffix `_TRANSITIVE`."""
     compatibilityLevel: NotRequired[str | None]
     normalize: NotRequired[bool | None]
-    """It is only stored: all spellings of a schema are the same one, whatever it says."""
+    """This setting is stored but has no effect, because all spellings of a schema always count as the same schema."""
 
 
 class UpdatedLevel(TypedDict):
@@ -2521,11 +2653,11 @@ class UpdatedLevel(TypedDict):
 
 class ModeUpdate(TypedDict):
     mode: NotRequired[str | None]
-    """`READWRITE`, `READONLY` or `IMPORT`."""
+    """The mode to set: `READWRITE`, `READONLY` or `IMPORT`."""
 
 
 class NewKeeping(TypedDict):
-    """What is left out stays as it is."""
+    """New settings for the automatic upkeep of voters and replicas. A field that is left out stays unchanged."""
 
     wanted_voters: NotRequired[Literal[0, 1, 3, 5] | None]
     replica_moves: NotRequired[Literal["balance", "off", "repair"] | None]
@@ -2548,11 +2680,14 @@ class GrownTopic(TypedDict):
 class AlteredQuota(TypedDict):
     entity: QuotaEntityData
     limits: Mapping[str, float | None]
-    """New limits by name, as `producer_byte_rate`; null removes one. The others stay."""
+    """The new limits by name, such as `producer_byte_rate`.
+
+    null removes a limit, and limits that are not named stay.
+    """
 
 
 class AlteredQuotas(TypedDict):
-    """Changes that take place together or not at all."""
+    """Changes of quotas, of which either all are made or none."""
 
     data: Sequence[AlteredQuota]
     validate_only: NotRequired[bool]
@@ -2563,7 +2698,7 @@ class NewReplicas(TypedDict):
 
     replicas: Sequence[int]
     throttle_bytes_per_s: NotRequired[int | None]
-    """How fast each broker may copy replicas that it gets; it holds for all moves."""
+    """How many bytes per second each broker may fetch for the replicas that it gets. The limit applies to all moves."""
 
 
 class Reassignment(TypedDict):
@@ -2586,12 +2721,12 @@ class ReassignmentOutcomes(TypedDict):
 
 class NewReplicationThrottle(TypedDict):
     bytes_per_s: int | None
-    """For each broker; null: no limit."""
+    """How many bytes per second each broker may fetch for replicas that move to it. Null removes the limit."""
 
 
 class NewPassword(TypedDict):
     password: str
     mechanism: NotRequired[Literal["SCRAM-SHA-256", "SCRAM-SHA-512"] | None]
-    """Set the password for this mechanism only, and create the user if there is none."""
+    """If given, the password is set for this mechanism only, and the user is created if it does not exist."""
     iterations: NotRequired[int]
-    """How often the password is hashed."""
+    """How many iterations the password's hash takes."""
