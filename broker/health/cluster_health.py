@@ -253,8 +253,8 @@ def _names(partitions: list[NamedPartition]) -> str:
 def _lost_reason(partitions: list[NamedPartition]) -> str:
     """Return the reason for partitions in which no replica has all committed records.
 
-    It advises an unclean election, because only an operator may accept the loss (L2). The metadata does not say how long
-    each replica's log is, so the operator must choose the longest.
+    It advises an unclean election, because only an operator may accept the loss (L2). The metadata does not say how
+    long each replica's log is, so the operator must choose the longest.
     """
     topics = {topic for topic, _ in partitions}
     name = _names(partitions) if len(partitions) == 1 else topics.pop() if len(topics) == 1 else ""
