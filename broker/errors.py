@@ -76,7 +76,7 @@ class StoreUnavailableError(RefusedError):
 
 
 class StoreConflictError(RefusedError):
-    """Refuses a take-over, because the store or the cluster is not in the state that the take-over needs."""
+    """Refuses `kraft restore --take-over`, because the tiered store or the cluster is not in the state it needs."""
 
     def __init__(self, message: str) -> None:
         super().__init__(ErrorCode.INVALID_REQUEST, message)

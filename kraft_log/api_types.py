@@ -1415,7 +1415,7 @@ class PartitionData(TypedDict):
     size_bytes: int | None
     """The size of the partition's log on the leader's disk."""
     remote: StoredState | None
-    """What tiered storage holds of the partition, or null unless the topic has `remote.storage.enable`."""
+    """What tiered storage holds of the partition. Null without `remote.storage.enable`, or if no leader answers."""
     followers: list[FollowerState] | None
     leader: Relationship | None
     replicas: Relationship

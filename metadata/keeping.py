@@ -35,7 +35,10 @@ class KeepingSettings(NamedTuple):
 
 
 def keeping_settings(image: Image, stated: Mapping[str, str]) -> KeepingSettings:
-    """Return the settings in force. Dynamic values in the image override those `stated` in a node's file."""
+    """Return the settings by which the cluster chooses its voters and moves replicas by itself.
+
+    Dynamic values in the image override the values `stated` in a node's file.
+    """
     values = {
         WANTED_VOTERS: str(image.first_voters_count),
         REPLICA_MOVES: "repair" if image.first_voters_count else "off",

@@ -1,7 +1,8 @@
 """The node's side of `kraft restore --take-over`, by which this cluster becomes the owner of a store.
 
-There are two steps. `adopt` enters the store's records into the metadata, without copying them. `complete` writes the
-checkpoint again with a token of this cluster, and nothing in the store changes before that step.
+There are two steps. `adopt` notes in the metadata where the store has each partition's records, without copying them.
+`complete` writes the checkpoint again with a token that marks it as this cluster's. Nothing in the store changes before
+that second step.
 
 Each step names a checkpoint, is refused if the store has got a newer checkpoint meanwhile, and can be repeated.
 """

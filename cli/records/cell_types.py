@@ -52,7 +52,7 @@ class CellTypes(NamedTuple):
 
 
 def cell_types(schema_type: str, text: str) -> CellTypes:
-    """Return the types of a schema that the registry has accepted."""
+    """Return the types that a CSV cell may take for each field of a schema. The schema is known to be valid."""
     if schema_type == "PROTOBUF":
         return CellTypes(_NESTED, _protobuf_fields(text))
     schema = msgspec.json.decode(text)

@@ -223,7 +223,7 @@ class Producer:
             topic.count_waiters(-1, -records_bytes)
 
     def _add(self, lane: Lane, parcel: Parcel, now_s: float) -> None:
-        """Give the parcel to the lane, or fail it at once if the lane is stalled and too many bytes are waiting."""
+        """Give the parcel to the lane, or fail it at once if the lane is stalled and the client's buffer is full."""
         if now_s > lane.stalls_s and self._waiting_bytes() > WAITING_BYTES_MAX:
             parcel.error = _too_much_waits()
             parcel.ended.set()

@@ -57,7 +57,7 @@ class Recovery:
         - `point` is the recovery point, or None if nothing is known to be synced.
         - `producers_end_offset` says that no batch between it and `point` has a producer id. It is None if the
           checkpoint does not have it.
-        - `has_transactions` is the checkpointed flag of that name.
+        - `has_transactions` says that the log may have a batch of a transaction.
         - `tail_may_be_torn` is False if the recovery points were lost. Recovery then truncates nothing, because a
           broken tail may have been acknowledged.
         - `may_have_holes` says that the log is or was compacted.

@@ -122,7 +122,7 @@ def test_the_console_of_a_secure_cluster_has_the_address_for_other_machines(away
     (away / "kraft-data").mkdir()
     secure = plan(away / "kraft-data", 1, any_port=False).reached_by(SecureAccess("kafka1.example.com"))
     write_cluster(secure)
-    monkeypatch.setattr(HttpClient, "request", lambda *_, **__: None)
+    monkeypatch.setattr(HttpClient, "ask", lambda *_, **__: None)
     assert 0 == run(["open", "--print"])
     assert "https://kafka1.example.com:8082/console\n" == capfd.readouterr().out
 

@@ -1,13 +1,16 @@
 """Every command and every Python program of the README, the tutorial and the guides works as its page says."""
 
+import re
 import shutil
 import subprocess
 import sys
 
 import pytest
 
-from tests.manual.blocks import PROJECT
+from tests.manual.blocks import PROJECT, RUNNABLE_LANGUAGES, blocks_of, pages_that_run
 from tests.manual.newcomer import NAMESPACES
+
+each_page = pytest.mark.parametrize("page", pages_that_run(), ids=lambda page: str(page.relative_to(PROJECT)))
 
 
 @pytest.fixture(scope="module")
@@ -25,6 +28,25 @@ def follow():
         return subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=False)
 
     return run
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@each_page
+def test_a_newcomer_can_follow_the_page(page, follow):
+    result = follow(page)
+    assert 0 == result.returncode, result.stderr
+
+
+@each_page
+def test_no_command_escapes_the_test_in_a_block_of_another_language(page):
+    command = re.compile(r"(?m)^(\$ |kraft [a-z]+ |curl |from \w+ import |import \w+$)")
+    assert [] == [
+        block.line
+        for block in blocks_of(page)
+        if not block.language
+        or (block.language not in RUNNABLE_LANGUAGES and not block.mark and command.search(block.text))
+    ], "begin the block with ```sh or ```python, and put what it prints into a block of its own"
 
 
 @pytest.mark.parametrize(

@@ -120,7 +120,11 @@ class WholeCluster(OperatedCluster):
         return self._folder / str(name)
 
     def config_of(self, node_id: int) -> NodeConfig:
-        own = (f"node.directory={self.folder_of(node_id)}", f"cluster.id={self.cluster_id}")
+        own = (
+            f"node.directory={self.folder_of(node_id)}",
+            f"cluster.id={self.cluster_id}",
+            f"http.listeners=http://127.0.0.1:{http_port_of(node_id)}",
+        )
         settings, voters = (*self.settings, *own, "process.roles=broker,controller"), self.voters
         if node_id == REHEARSAL:
             settings, voters = (*settings, f"cluster.id={new_cluster_id()}", *ONE_REPLICA), (node_id,)
