@@ -30,9 +30,9 @@ resources:
   requests: {cpu: 500m, memory: 512Mi}
   limits: {memory: 2Gi}
 
-# The pause after each pod of an upgrade. It must outlast the caches of DNS, so that the other nodes know the pod's new
-# address before it gets leaderships.
-minReadySeconds: 30
+# How long the DNS may cache the old address of a pod. A pod that starts is not ready before this time has passed, so
+# that the other nodes know its new address before an upgrade or an eviction stops the next pod.
+dnsCacheSeconds: 30
 
 # More fields for the specification of all pods: nodeSelector, tolerations, imagePullSecrets, serviceAccountName.
 pod: {}

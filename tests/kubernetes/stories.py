@@ -16,7 +16,7 @@ PASSWORD = 'a "pass\\word" of $(admin)'
 EVERYTHING = "tls.secret=tls,tls.adminSecret=admin,store.url=s3://logs/a,store.secret=s3,settingsSecret=more"
 PATIENT_VALUES = {
     "image": "kraft:8",
-    "minReadySeconds": 0,  # so the readiness probe alone paces an upgrade
+    "dnsCacheSeconds": 0,  # so /caughtupz alone paces an upgrade
     "settings": {"controller.quorum.election.timeout.ms": 2000, "broker.session.timeout.ms": 20000},
 }
 

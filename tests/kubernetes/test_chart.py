@@ -78,6 +78,29 @@ def test_settings_restart_the_pods_and_replicas_do_not(helm):
     assert single == five != changed
 
 
+def test_readiness_itself_waits_for_the_dns_because_evictions_wait_for_nothing_else(helm):
+    (container,) = rendered(helm)["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    assert 30 == container["readinessProbe"]["initialDelaySeconds"]
+
+
+def test_a_hook_gets_the_fields_of_the_pods_except_those_that_could_keep_it_from_running(helm):
+    machines = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": []}}}
+    apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "host"}]}}
+    for_all = {"tolerations": [{"key": "log"}], "affinity": machines}
+    for_nodes = {"topologySpreadConstraints": [{"maxSkew": 1}], "initContainers": [{"name": "prepare"}]}
+    pod = for_all | for_nodes | {"affinity": machines | apart}
+    objects = rendered(helm, pod=pod)
+    node, hook = (objects[kind]["spec"]["template"]["spec"] for kind in ("StatefulSet", "Job"))
+    assert pod == {name: node[name] for name in pod}
+    assert for_all == {name: hook[name] for name in pod if name in hook}
+
+
+def test_the_largest_numbers_arrive_whole(helm):
+    settings = {"log.flush.interval.messages": str(2**63 - 1), "log.retention.bytes": 10**15 - 1}
+    lines = rendered(helm, settings=settings)["ConfigMap"]["data"]["server.properties"].splitlines()
+    assert {f"{key}={value}" for key, value in settings.items()} <= set(lines)
+
+
 @pytest.mark.parametrize(
     ("values", "message"),
     [
@@ -89,6 +112,7 @@ def test_settings_restart_the_pods_and_replicas_do_not(helm):
         ({"store": {"url": "s3://key:hidden@logs"}}, "store.secret"),
         ({"settings": {"ssl.key.password": "hidden"}}, "as KAFKA_SSL_KEY_PASSWORD"),
         ({"settings": {"schema.registry.url": "https://me:hidden@registry"}}, "settingsSecret"),
+        ({"settings": {"log.flush.interval.messages": 2**63 - 1}}, "put it in quotes"),
         ({"settings": {"node.id": 1}}, "the chart sets node.id itself"),
         ({"settings": {"num": {"partitions": 1}}}, "settings"),
         ({"settings": {"broker.rack": "a\nnode.id=1"}}, "broker.rack"),

@@ -24,6 +24,10 @@
   {{- if or $isSecret (regexMatch "://[^/]*@" (toString $value)) }}
     {{- fail (printf "settings: %s has a secret, and settings are stored in a ConfigMap: put it into the Secret of settingsSecret, as KAFKA_%s" $key ($key | upper | replace "." "_")) }}
   {{- end }}
+  {{- /* Helm reads numbers as floats, also those that it reuses, and a float rounds what has more than 15 digits. */}}
+  {{- if and (not (kindIs "string" $value)) (regexMatch "^-?[0-9]{16}|e\\+" (toJson $value)) }}
+    {{- fail (printf "settings: Helm would round the large number of %s: put it in quotes, or use --set-string" $key) }}
+  {{- end }}
   {{- if regexMatch "^((node|broker)\\.id|log\\.dirs?|node\\.directory|metadata\\.log\\.dir|process\\.roles|controller\\.quorum\\.voters|controller\\.listener\\.names|(advertised\\.)?(http|peer)\\.listeners)$" $key }}
     {{- fail (printf "settings: the chart sets %s itself, and its pods and Services depend on that: remove it" $key) }}
   {{- end }}

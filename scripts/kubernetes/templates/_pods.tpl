@@ -13,13 +13,25 @@ securityContext:
   seccompProfile: {type: RuntimeDefault}
 {{- end }}
 
-{{/* The defaults in the first argument, where each field of the value `pod` replaces the field of that name. */}}
+{{/* The defaults in the first argument, where each field of the second replaces the field of that name. */}}
 {{- define "kraft.podFields" -}}
 {{- $fields := index . 0 | fromYaml }}
-{{- range $name, $value := (index . 1).Values.pod }}
+{{- range $name, $value := index . 1 }}
   {{- $_ := set $fields $name $value }}
 {{- end }}
 {{- toYaml $fields }}
+{{- end }}
+
+{{/*
+The fields of a hook's pod, without those of the value `pod` that suit only nodes. With a rule of one node for each
+machine, a hook could find no machine, and an init container may mount the volume `data`, which a hook lacks.
+*/}}
+{{- define "kraft.hookFields" -}}
+{{- $fields := omit (.Values.pod | default dict) "topologySpreadConstraints" "initContainers" }}
+{{- with $fields.affinity }}
+  {{- $_ := set $fields "affinity" (omit . "podAntiAffinity") }}
+{{- end }}
+{{- include "kraft.podFields" (list (include "kraft.podDefaults" .) $fields) }}
 {{- end }}
 
 {{- define "kraft.container" -}}

@@ -23,7 +23,7 @@ spec:
         app.kubernetes.io/component: {{ $step }}
     spec:
       restartPolicy: Never
-      {{- include "kraft.podFields" (list (include "kraft.podDefaults" .) .) | nindent 6 }}
+      {{- include "kraft.hookFields" . | nindent 6 }}
       containers:
         - name: {{ $step }}
           {{- include "kraft.container" . | nindent 10 }}

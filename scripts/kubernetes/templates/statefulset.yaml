@@ -9,7 +9,6 @@ spec:
   serviceName: {{ .Release.Name }}-nodes
   # The first voter is not ready without the others, so they can't wait for it. Upgrades still go pod by pod.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "kraft.selector" . | nindent 6 }}
   template:
@@ -23,7 +22,7 @@ spec:
         prometheus.io/path: /metrics
     spec:
       {{- $defaults := printf "%s\n%s" (include "kraft.podDefaults" .) (include "kraft.spreading" .) }}
-      {{- include "kraft.podFields" (list $defaults .) | nindent 6 }}
+      {{- include "kraft.podFields" (list $defaults .Values.pod) | nindent 6 }}
       containers:
         - name: kraft
           {{- include "kraft.container" . | nindent 10 }}
@@ -61,6 +60,9 @@ spec:
           # Upgrades and evictions wait for this probe. Its failures must outlast an election, which all nodes report.
           readinessProbe:
             httpGet: {path: /caughtupz, port: 8082, scheme: {{ upper $scheme }}}
+            # The other nodes must know the pod's new address before the next pod hands over its leaderships.
+            # minReadySeconds would not do: evictions ignore it, and so do parallel pods on older Kubernetes.
+            initialDelaySeconds: {{ int .Values.dnsCacheSeconds }}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 5
