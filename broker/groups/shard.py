@@ -1,4 +1,7 @@
-"""The driver of `GroupCoordinator`, for one partition of the offsets topic that this broker leads."""
+"""Runs a `GroupCoordinator` for one partition of the offsets topic that this broker leads.
+
+The coordinator does no I/O itself. This module loads its groups from the partition, and writes its records there.
+"""
 
 import asyncio
 from collections.abc import Iterable, Mapping

@@ -360,7 +360,7 @@ class ReplicaRole:
         self._holds_writes = True
 
     def resume_writes(self) -> None:
-        """Undo `hold_writes` if this broker still leads."""
+        """Undo `hold_writes`, so that a replica that still leads accepts writes again."""
         self._holds_writes = False
 
     # ---- in-sync replicas

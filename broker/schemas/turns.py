@@ -95,7 +95,10 @@ class Turns:
     """A lock that is fair between users. Call its methods on the node's loop."""
 
     def __init__(self, now_s: Callable[[], float] | None = None, *, limits_costly: bool = True) -> None:
-        """With `limits_costly`, a user whose turns are costly may have only `COSTLY_WAITING_MAX` jobs waiting."""
+        """With `limits_costly`, a user whose jobs are slow may have only `COSTLY_WAITING_MAX` jobs waiting.
+
+        A user's jobs count as slow if at least two of the last four have held the lock for longer than `COSTLY_S`.
+        """
         self._limits_costly = limits_costly
         self._now_s = now_s or (lambda: asyncio.get_running_loop().time())
         self._users: dict[str, _User] = {}

@@ -304,7 +304,10 @@ class _Run:
             await self._store.put(UNFINISHED, encode_checkpoint(progress))
 
     def checkpoint(self, transactional_ids: Mapping[int, str]) -> Checkpoint:
-        """Return the checkpoint of what is copied so far, with a gap for each partition that is incomplete."""
+        """Return a checkpoint of what has been copied so far.
+
+        For each partition whose copy is incomplete, the checkpoint has a `Gap` that says why.
+        """
 
         def gap_of(topic_id: UUID, index: int) -> Gap | None:
             if (topic_id, index) in self.failures:

@@ -167,9 +167,10 @@ def _is_left_by_take_over(mirror_source: str) -> bool:
 
 
 def _check_abandoned(checkpoint: Checkpoint, sources: dict[str, str], completed: Collection[str]) -> None:
-    """Raise Failure if an interrupted take-over has left partial copies of topics that are not in `completed`.
+    """Raise Failure if an interrupted take-over has left partly copied topics that this run will not restore.
 
-    This run would not finish copying these topics, but `_finish` would make them writable.
+    `completed` names the topics that this run will restore. Any other partly copied topic would stay incomplete, and
+    `_finish` would still make it writable.
     """
     mark = f"{TAKE_OVER_MARK}{checkpoint.cluster_id}:"
     if names := sorted(name for name, source in sources.items() if source.startswith(mark) and name not in completed):

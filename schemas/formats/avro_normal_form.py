@@ -15,9 +15,9 @@ from schemas.formats.parsed import canonical_json, with_whole_numbers
 _KEYWORDS_OF_TYPES: Final = frozenset(
     {"type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"}
 )
-"""The attributes of a type that do not count as custom properties.
+"""The attribute names that Avro reserves in a type. They never count as custom properties.
 
-Java drops each of these attributes from the types for which the specification does not define it.
+If a type has one that means nothing for it, such as `size` in a record, the normal form leaves it out, as Java does.
 """
 _KEYWORDS_OF_FIELDS: Final = frozenset({"type", "name", "doc", "aliases", "order", "default"})
 

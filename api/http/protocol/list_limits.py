@@ -99,7 +99,11 @@ async def check_json_records(body: bytes) -> None:
 
 
 async def check_packed_records(body: bytes) -> None:
-    """Refuse MessagePack with too many records and headers (422), or with a map or array as key or value (400)."""
+    """Refuse (422) a MessagePack body that has more than `RECORDS_AND_HEADERS_MAX` records and headers.
+
+    A body that is too short to have that many is not checked. In a longer body, a record whose key or value is a map
+    or an array is refused too (400).
+    """
     if len(body) > RECORDS_AND_HEADERS_MAX:
         await asyncio.to_thread(_count_items, _decode_packed, body)
 

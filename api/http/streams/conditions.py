@@ -53,7 +53,10 @@ class Condition:
         self._text = self._fold(value)
         self._number = _number_of(value)
         self._other = _LITERALS.get(value.lower(), NO_DOCUMENT)
-        """The searched value as a boolean, null, a list or an object, or `NO_DOCUMENT` if it is none of these."""
+        """The searched value, parsed as JSON, if it is true, false, null or (see below) any list or object.
+
+        For other values, such as a text or a number, this is `NO_DOCUMENT`.
+        """
         if value.startswith(("[", "{")):
             self._other = parse_document(value)
         self.texts = [step for step, index in zip(self._steps, self._indexes, strict=True) if step and index is None][

@@ -186,9 +186,10 @@ class Login:
 
 
 def _principal_of_certificate(listener: ListenerContext, transport: asyncio.Transport, address: str) -> str:
-    """Return the principal that the client's certificate maps to. If no rule maps it, abort the connection.
+    """Return the principal that the listener's mapping rules derive from the client's certificate.
 
-    Return ANONYMOUS if there is no certificate or no mapping, or if the listener uses SASL, where the login decides.
+    If no rule matches the certificate, abort the connection. Return ANONYMOUS if the listener asks for no certificate,
+    if the client has shown none, or if the listener uses SASL, where the later login decides the principal.
     """
     principal_of, tls = listener.security.principal_of_certificate, transport.get_extra_info("ssl_object")
     if (
