@@ -61,7 +61,7 @@ class Terminal:
         # curl exits with 0 after any answer, also after an error.
         (folder / ".curlrc").write_text("fail-with-body\nsilent\nshow-error\n")
         self._environment = {
-            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "PATH": search_path(),
             "HOME": str(folder),
             "PWD": str(work),
             "LANG": "C.UTF-8",
@@ -104,8 +104,13 @@ class Terminal:
             self._environment = dict(entry.split("=", 1) for entry in self._saved.read_text().split("\0") if entry)
 
 
+def search_path() -> str:
+    """Return the PATH of a page's commands, which begins with the programs of this virtual environment."""
+    return f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+
+
 def is_installed(name: str) -> bool:
-    return bool(shutil.which(name) or (name.isidentifier() and importlib.util.find_spec(name)))
+    return bool(shutil.which(name, path=search_path()) or (name.isidentifier() and importlib.util.find_spec(name)))
 
 
 def check_output(run: Run, shown: Block) -> None:

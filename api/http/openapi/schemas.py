@@ -100,7 +100,8 @@ def _fields_always_sent(kind: type[msgspec.Struct]) -> Iterator[str]:
 def _refined(schema: Any) -> Any:
     """Return a copy of a schema that suits client generators.
 
-    Objects forbid additional properties, integers get their width, and enums of strings get the type `string`.
+    Objects forbid additional properties, integers get their width, enums of strings get the type `string`, and tuples
+    become plain arrays of a fixed length.
     """
     if isinstance(schema, list):
         return [_refined(one) for one in schema]
@@ -114,6 +115,11 @@ def _refined(schema: Any) -> Any:
         refined.setdefault("additionalProperties", False)
     if refined.get("type") == "integer":
         refined["format"] = "int32" if refined.get("maximum", MAX_INT32 + 1) <= MAX_INT32 else "int64"
+    if "prefixItems" in refined:
+        # msgspec ends a tuple with `"items": false`, for which openapi-python-client refuses the whole document.
+        kinds = [item for at, item in enumerate(refined["prefixItems"]) if item not in refined["prefixItems"][:at]]
+        del refined["prefixItems"]
+        refined["items"] = kinds[0] if len(kinds) == 1 else {"anyOf": kinds}
     if "anyOf" in refined:
         refined["anyOf"] = _without_spare_maps(refined["anyOf"])
     match refined.get("enum"):

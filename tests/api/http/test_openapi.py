@@ -77,8 +77,15 @@ def parts_of(schema, place):
     for key in ("items", "additionalProperties"):
         if isinstance(schema.get(key), dict):
             yield from parts_of(schema[key], f"{place}[]")
-    for one in (*schema.get("anyOf", ()), *schema.get("prefixItems", ())):
+    for one in schema.get("anyOf", ()):
         yield from parts_of(one, place)
+
+
+def test_every_array_has_one_schema_for_its_items(document):
+    """Generators of clients do not understand tuples."""
+    arrays = {place: schema for place, schema in schemas_in(document) if schema.get("type") == "array"}
+    assert arrays
+    assert [] == [place for place, array in arrays.items() if "prefixItems" in array or array.get("items") is False]
 
 
 def test_only_the_data_of_a_record_may_be_anything(document):
