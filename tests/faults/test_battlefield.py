@@ -5,7 +5,9 @@ The same kinds strike for minutes in `scripts/faults`; here each is short, to sh
 
 import contextlib
 import random
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -46,6 +48,24 @@ def is_written(field: Battlefield, history: list[Operation], label: str) -> bool
     return history[-1].outcome is Outcome.ACKNOWLEDGED
 
 
+@contextlib.contextmanager
+def writing(field: Battlefield, history: list[Operation]) -> Iterator[None]:
+    """Keep writing in the background, about five times a second."""
+    stop = threading.Event()
+
+    def write() -> None:
+        while not stop.wait(0.2):
+            is_written(field, history, "meanwhile")
+
+    with ThreadPoolExecutor(1) as pool:
+        writer = pool.submit(write)
+        try:
+            yield
+        finally:
+            stop.set()
+        writer.result()
+
+
 @pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", KINDS)
@@ -57,7 +77,9 @@ def test_a_fault_of_each_kind_loses_nothing_and_heals(field: Battlefield, chance
     wait_until(lambda: is_written(field, history, "first"), "the topic takes writes")
     send(field, history, "before", 40)
     victim = field.cluster.leader_of(TOPIC, 0)
-    with KINDS[name](Strike(field, TOPIC, victim, chance, history)):
+    # This fault waits until the node has noticed its slow syncs, and a disk without writes has no syncs.
+    load = writing(field, history) if name == "dying-disk" else contextlib.nullcontext()
+    with load, KINDS[name](Strike(field, TOPIC, victim, chance, history)):
         send(field, history, "during", 6)
     within = Deadline(HEALED_S)
     field.heal()
