@@ -302,15 +302,7 @@ def test_only_the_page_about_upgrades_says_which_metadata_version_a_feature_need
     """A new cluster has the latest version, so the other pages would burden most readers with the past."""
     pages = [page for page in (ROOT / "README.md", *PAGES) if page.parent.name != "internals"]
     naming = {page.name for page in pages if re.search(r"(?i)metadata\s+version\s+(?:below\s+)?\d", page.read_text())}
-    not_yet_rewritten = {
-        "group-settings.md",
-        "moving-in.md",
-        "performance.md",
-        "schemas.md",
-        "topic-settings.md",
-        "transactions.md",
-    }
-    assert {"upgrade.md"} == naming - not_yet_rewritten
+    assert {"upgrade.md"} == naming
 
 
 def test_every_alert_leads_to_a_recipe():
