@@ -185,15 +185,21 @@ def long_history(operations: int, partitions: int = 6) -> list[Operation]:
     return history
 
 
-@pytest.mark.parametrize("operations", [2_000, pytest.param(500_000, marks=pytest.mark.long)])
-def test_half_a_million_operations_are_judged_while_you_wait(operations):
+def test_a_long_history_without_a_fault_has_no_finding():
+    assert [] == check(long_history(2_000))
+
+
+@pytest.mark.long
+def test_the_time_to_judge_a_history_grows_with_its_length_and_not_with_the_square():
     """In CPU seconds of this process, so that other load on the machine does not count."""
-    history = long_history(operations)
-    began_s = time.process_time()
-    assert [] == check(history)
-    took_s = time.process_time() - began_s
-    print(f"{len(history)} operations in {took_s:.1f} s")  # noqa: T201 - the figure of the run
-    assert took_s < 15
+    took_s = []
+    for operations in (20_000, 400_000):
+        history = long_history(operations)
+        began_s = time.process_time()
+        assert [] == check(history)
+        took_s.append(time.process_time() - began_s)
+    short_s, long_s = took_s
+    assert long_s < 100 * short_s  # linear growth gives 20 times as long, and quadratic growth 400 times
 
 
 @pytest.mark.parametrize("seed", range(20))

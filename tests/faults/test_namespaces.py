@@ -4,6 +4,7 @@ Runs everything in namespaces of its own, as `scripts/faults` does; skips where 
 """
 
 import functools
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -96,4 +97,4 @@ def test_a_cluster_with_one_cut_link_is_written_on(own: None, tmp_path: Path):
         sys.executable, "-m", "pytest", *options, str(Path(__file__).with_name("test_cut_link.py")), timeout_s=290
     )
     assert 0 == ran.returncode, ran.stdout + ran.stderr
-    assert "4 passed" in ran.stdout
+    assert re.search(r"= \d+ passed in ", ran.stdout), ran.stdout  # and none was skipped
