@@ -124,7 +124,7 @@ class Node:
         self.leader_changes = Alarm()
         self.failover = Failover(self)
         self.audit = Audit(now_s=self.loop.time, call_later=self.loop.call_later)
-        self.authorizer = self._new_authorizer()
+        self.authorizer: Authorizer = self._new_authorizer()  # mypyc can't infer this type across a cycle of imports
         self.quota_usage = QuotaUsage(config.quotas, self.clock)
         self.counts = BrokerCounts()
         self.unserved = UnservedClients()

@@ -135,10 +135,14 @@ def compile_modules(folder: Path) -> str:
     return reason
 
 
-def _compile_in(workshop: Path, made: Path) -> str:
-    """Compile copies of the sources, since mypyc and setuptools read settings, and write files, where they run."""
+def copy_sources(workshop: Path) -> None:
     for package in PACKAGES:
         shutil.copytree(PROJECT / package, workshop / package, ignore=lambda _, names: _not_sources(names))
+
+
+def _compile_in(workshop: Path, made: Path) -> str:
+    """Compile copies of the sources, since mypyc and setuptools read settings, and write files, where they run."""
+    copy_sources(workshop)
     log = workshop / "log"
     arguments = [sys.executable, str(Path(__file__).resolve()), "--here", str(made)]
     with log.open("w", encoding="utf-8") as output:
@@ -155,10 +159,20 @@ def _not_sources(names: Sequence[str]) -> set[str]:
     return {name for name in names if name == "__pycache__" or ("." in name and not name.endswith(".py"))}
 
 
+def translate_here() -> list[Any]:
+    """Translate the modules of the working directory to C. Return the extensions to build, the shared library first."""
+    from mypyc.build import mypycify  # noqa: PLC0415 - without a compiler it may be missing
+
+    # mypy looks for its settings in the parent folders too. It would find them in a checkout and not in the build of a
+    # wheel, so that sources could compile for a developer and fail at an installation.
+    options = ["--config-file=", "--ignore-missing-imports", "--explicit-package-bases", "--cache-dir", os.devnull]
+    files = [f"{module.replace('.', '/')}.py" for module in MODULES]
+    return mypycify([*options, *files], opt_level="1", debug_level="0", multi_file=True, group_name=LIBRARY)
+
+
 def compile_here(folder: Path) -> None:
     """Compile the modules of the working directory into `folder`, in one library; its process ends afterwards."""
-    from mypyc.build import mypycify  # noqa: PLC0415 - without a compiler it may be missing
-    from setuptools import setup  # noqa: PLC0415 - as above
+    from setuptools import setup  # noqa: PLC0415 - without a compiler it may be missing
     from setuptools.command.build_ext import build_ext  # noqa: PLC0415 - as above
 
     class BuildOnAllCores(build_ext):  # type: ignore[misc]  # setuptools has no types here
@@ -174,11 +188,7 @@ def compile_here(folder: Path) -> None:
             self.compiler.compile = compile_each
             super().build_extensions()
 
-    options = ["--ignore-missing-imports", "--explicit-package-bases", "--cache-dir", os.devnull]
-    files = [f"{module.replace('.', '/')}.py" for module in MODULES]
-    library, *entries = mypycify(
-        [*options, *files], opt_level="1", debug_level="0", multi_file=True, group_name=LIBRARY
-    )
+    library, *entries = translate_here()
     setup(
         name=LIBRARY,
         ext_modules=[library, *_joined_entries(entries)],

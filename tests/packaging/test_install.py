@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from scripts.compilation import PROJECT, copy_sources
 from tests.packaging.wheels import (
     PACKAGES,
     build_wheel,
@@ -124,6 +125,17 @@ def test_without_a_compiler_the_sources_run_and_the_version_says_why(checkout, t
     install(environment, wheel)
     version = run(environment / "bin/kraft", "--version", cwd=tmp_path, KRAFT_COMPILED="")
     assert "(not compiled: there was no C compiler (/no/such/cc) to build them)" in version
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.timeout(900)
+def test_the_modules_translate_to_c_outside_the_checkout(tmp_path):
+    """If they do not, an installation falls back to the sources. This is the quick part of the next test."""
+    copy_sources(tmp_path)
+    translate = f"import runpy; runpy.run_path({str(PROJECT / 'scripts/compilation.py')!r})['translate_here']()"
+    run(sys.executable, "-c", translate, cwd=tmp_path)
+    assert list(tmp_path.glob("build/**/*.c"))
 
 
 @pytest.mark.long
