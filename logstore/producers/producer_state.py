@@ -144,6 +144,15 @@ class ProducerEntry(NamedTuple):
         return remembered < last_back <= first_back <= self.run
 
 
+class RefusedBatch(NamedTuple):
+    """The first of a producer's batches that the log has refused for now, and that the producer will send again."""
+
+    epoch: int
+    base_sequence: int
+    followers_left: int
+    """How many more batches may still be in flight behind this batch."""
+
+
 class ProducerState:
     """The producers that one log remembers."""
 
@@ -161,8 +170,8 @@ class ProducerState:
         self.forgotten_up_to = forgotten_up_to
         self.transactions: Transactions | None = None
         """The log's transactions, or None until the log has a transactional batch."""
-        self._refused: dict[int, tuple[int, int]] = {}
-        """The epoch and the lowest sequence of each producer's refused batches (see `note_refused`), by producer id.
+        self._refused: dict[int, RefusedBatch] = {}
+        """The first refused batch of each producer (see `note_refused`), by producer id.
 
         An entry is removed as soon as the log has a new batch of that producer.
         """
@@ -190,39 +199,79 @@ class ProducerState:
 
         Otherwise raise a RefusedError, and nothing may be written:
         - OUT_OF_ORDER_SEQUENCE_NUMBER if sequences are missing, or if duplicates come together with new batches.
+        - NOT_ENOUGH_REPLICAS instead, if the missing batch was just refused and will come again (see `note_refused`).
         - DUPLICATE_SEQUENCE_NUMBER if a batch was written so long ago that its offset is forgotten.
         - INVALID_PRODUCER_EPOCH if a newer epoch has fenced the producer.
         - INVALID_TXN_STATE if the producer has an open transaction, and a batch is not a part of it.
         """
-        if len(batches) == 1:
-            duplicate = self._duplicate(batches[0], self.entries.get(batches[0].producer_id))
-            duplicates = None if duplicate is None else [duplicate]
-        else:
-            duplicates = self._duplicates(batches)
+        try:
+            if len(batches) == 1:
+                duplicate = self._duplicate(batches[0], self.entries.get(batches[0].producer_id))
+                duplicates = None if duplicate is None else [duplicate]
+            else:
+                duplicates = self._duplicates(batches)
+        except RefusedError as error:
+            if error.code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
+                self._check_follows_no_refused(batches[0])
+            raise
         if duplicates is None and self.transactions is not None:
             for batch in batches:
                 self._check_joins_transaction(batch)
         return duplicates
 
     def note_refused(self, batch: RecordBatch) -> None:
-        """Remember a refused batch that its producer will send again, so that later batches can't overtake it (S1).
+        """Remember a refused batch that its producer will send again, because more batches may be in flight behind it.
 
-        This is needed only while the log accepts any sequence from the producer. Otherwise `check` refuses the later
-        batches anyway.
+        Those batches must not overtake it, even if the log accepts any sequence from the producer (S1).
+
+        Nor should they get OUT_OF_ORDER_SEQUENCE_NUMBER. After that error, librdkafka raises its epoch and gives new
+        sequences to its unanswered batches in all partitions, so the batches that were written already are written a
+        second time (S13). They get an error that every client simply retries instead.
         """
-        producer_id, epoch = batch.producer_id, batch.producer_epoch
-        if batch.base_sequence < 0 or not self.accepts_any_sequence(producer_id, epoch):
+        producer_id, epoch, sequence = batch.producer_id, batch.producer_epoch, batch.base_sequence
+        if sequence < 0:
             return
         known = self._refused.get(producer_id)
+        if self.accepts_any_sequence(producer_id, epoch):
+            is_first = (
+                known is None or epoch > known.epoch or (epoch == known.epoch and sequence <= known.base_sequence)
+            )
+        else:
+            is_first = self.expects(producer_id, epoch, sequence)
+        if not is_first:
+            return
         if known is None and len(self._refused) >= PRODUCERS_MAX:
             del self._refused[next(iter(self._refused))]
-        if known is None or epoch > known[0] or (epoch == known[0] and batch.base_sequence < known[1]):
-            self._refused[producer_id] = epoch, batch.base_sequence
+        self._refused[producer_id] = RefusedBatch(epoch, sequence, followers_left=BATCHES_REMEMBERED - 1)
 
     def _check_overtakes_none(self, batch: RecordBatch) -> None:
         refused = self._refused.get(batch.producer_id)
-        if refused is not None and batch.producer_epoch == refused[0] and batch.base_sequence > refused[1]:
-            raise _out_of_order(f"{_producer_name(batch)} is out of order: the next sequence is {refused[1]}")
+        if (
+            refused is not None
+            and batch.producer_epoch == refused.epoch
+            and batch.base_sequence > refused.base_sequence
+        ):
+            raise _out_of_order(
+                f"{_producer_name(batch)} is out of order: the next sequence is {refused.base_sequence}"
+            )
+
+    def _check_follows_no_refused(self, batch: RecordBatch) -> None:
+        """Raise NOT_ENOUGH_REPLICAS if a batch that is out of order may have been in flight behind a refused batch.
+
+        A producer has at most five batches in flight, so only four get this answer for each refusal. After that the
+        producer must have given up the refused batch, and needs to learn that its sequences have a gap.
+        """
+        refused = self._refused.get(batch.producer_id)
+        if refused is None or batch.producer_epoch != refused.epoch or refused.followers_left == 0:
+            return
+        self._refused[batch.producer_id] = RefusedBatch(
+            refused.epoch, refused.base_sequence, refused.followers_left - 1
+        )
+        raise RefusedError(
+            ErrorCode.NOT_ENOUGH_REPLICAS,
+            f"{_producer_name(batch)} was not written, because the batch with base_sequence {refused.base_sequence} was"
+            " refused before it: send both again, in order",
+        ) from None
 
     def check_marker(self, marker: Marker, *, bumps_epoch: bool) -> None:
         """Raise INVALID_PRODUCER_EPOCH or TRANSACTION_COORDINATOR_FENCED if the marker is out of date.

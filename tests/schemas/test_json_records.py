@@ -285,5 +285,5 @@ async def test_without_the_registry_nothing_passes_and_nothing_overtakes_the_ret
         patch.setattr("broker.schemas.validation.WAIT_S", 0.05)
         assert ErrorCode.NOT_ENOUGH_REPLICAS == (await produce(api, name, good, **producer, base_sequence=0)).error_code
     overtaking = await produce(api, name, good, **producer, base_sequence=1)
-    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == overtaking.error_code
+    assert ErrorCode.NOT_ENOUGH_REPLICAS == overtaking.error_code
     assert 0 == (await produce(api, name, good, **producer, base_sequence=0)).error_code

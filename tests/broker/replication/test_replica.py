@@ -234,11 +234,40 @@ async def test_s1_no_batch_overtakes_a_refused_one_of_a_producer_that_the_log_ma
         append(7)
     log.disk.reserved_bytes = 0
     partition.lead(2)
-    with pytest.raises(RefusedError, match="the next sequence is 7"):
+    with pytest.raises(RefusedError, match="base_sequence 7 was refused before it"):
         append(8)
     assert [0, 1] == [append(7), append(8)]
     log.known_producers().forget_oldest(1)
     assert 2 == append(9)
+
+
+@pytest.mark.parametrize(("epoch", "first"), [(0, 1), (1, 0)], ids=["same epoch", "new epoch"])
+async def test_s13_the_batches_in_flight_behind_a_refused_one_get_an_error_that_clients_simply_retry(
+    partition: Partition, monkeypatch: pytest.MonkeyPatch, epoch: int, first: int
+) -> None:
+    """After OUT_OF_ORDER_SEQUENCE_NUMBER librdkafka renumbers its unanswered batches, and so writes some twice."""
+    replica = partition.lead()
+
+    def send(sequence: int, epoch: int = epoch) -> ErrorCode:
+        sent = build_batch([(None, b"a", (), 1_000)], producer_id=5, producer_epoch=epoch, base_sequence=sequence)
+        try:
+            replica.append_now(sent, acks=ACKS_ALL)
+        except RefusedError as refused:
+            return refused.code
+        return ErrorCode.NONE
+
+    monkeypatch.setattr("logstore.files.disk.SPACE_CHECK_MS", 0)  # every write looks at the free space
+    assert ErrorCode.NONE == send(0, epoch=0)
+    in_flight = range(first, first + 5)
+    partition.log.disk.reserved_bytes = 2**62
+    for _ in range(3):
+        codes = [send(sequence) for sequence in in_flight]
+        assert [ErrorCode.KAFKA_STORAGE_ERROR, *[ErrorCode.NOT_ENOUGH_REPLICAS] * 4] == codes
+    partition.log.disk.reserved_bytes = 0
+    # A producer that has given the first batch up must learn of the gap.
+    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == send(first + 1)
+    assert [ErrorCode.NONE] * 5 == [send(sequence) for sequence in in_flight]
+    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == send(first + 6)
 
 
 async def test_s15_a_batch_that_was_written_is_not_refused_when_it_is_sent_again(partition: Partition) -> None:
