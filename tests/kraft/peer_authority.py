@@ -10,8 +10,6 @@ from cryptography.x509.oid import NameOID
 
 from kraft.quorum_config import PeerTls
 
-NOW = dt.datetime.now(dt.UTC)
-
 
 class Authority:
     """Signs certificates and writes them where a node finds them."""
@@ -37,6 +35,7 @@ class Authority:
         )
 
     def _sign(self, common_name, key, *, alternative_names, is_authority) -> x509.Certificate:
+        now = dt.datetime.now(dt.UTC)  # not at the import, which is more than an hour earlier in a long run
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
         issuer = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, self._name)])
         builder = (
@@ -45,8 +44,8 @@ class Authority:
             .issuer_name(issuer)
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
-            .not_valid_before(NOW - dt.timedelta(hours=1))
-            .not_valid_after(NOW + dt.timedelta(hours=1))
+            .not_valid_before(now - dt.timedelta(hours=1))
+            .not_valid_after(now + dt.timedelta(hours=1))
             .add_extension(x509.BasicConstraints(ca=is_authority, path_length=None), critical=True)
         )
         if alternative_names:
