@@ -155,7 +155,7 @@ def test_wall_clocks_decide_nothing_about_brokers_and_leaders(seed: int) -> None
     ran = run(seed, kind=CLOCKS)
     assert ran.found is None, f"{ran.found} (again: {command(ran, frozenset())})"
     assert ran.faults["clock"] >= 10
-    assert ran.acknowledged >= 1_000
+    assert ran.acknowledged >= 500  # fewer than in other runs, because a wrong clock refuses many timestamps
 
 
 @pytest.mark.long
