@@ -193,7 +193,7 @@ class Heartbeats:
             refused = {(one.topic_id, one.partition) for one in refusals}
             reported = {entry for entry in some if entry[1] not in refused}
             self._unreported = [entry for entry in self._unreported if entry not in reported]
-            self._on_reported([replica for _, replica in reported])
+            self._on_reported([replica for _, replica in some if replica not in refused])  # in a fixed order
             if refused:
                 await asyncio.sleep(RETRY_S)
 
