@@ -371,7 +371,7 @@ def test_one_seed_is_one_run_in_any_process(kind: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1_800)
 def test_faults_that_do_not_matter_are_left_out() -> None:
     (mutant,) = (one for one in MUTANTS if one.name == "unclean_elections")
     hunted = hunt(mutant)

@@ -238,7 +238,20 @@ const calls = {
   },
 
   async commit () {
-    await member.commitOffsets(positions())
+    // While the consumer restarts after a lost connection, commitOffsets returns without having sent anything.
+    let isCommitted = false
+    const stopListening = member.on(member.events.COMMIT_OFFSETS, () => { isCommitted = true })
+    try {
+      const deadline = Date.now() + PATIENCE_MS
+      await member.commitOffsets(positions())
+      while (!isCommitted && positions().length > 0) {
+        if (Date.now() > deadline) throw new Error('the consumer did not run again')
+        await sleep(100)
+        await member.commitOffsets(positions())
+      }
+    } finally {
+      stopListening()
+    }
     return null
   },
 
