@@ -80,7 +80,7 @@ FOUND_IN_SECONDS = (
     "a_second_quorum_serves_on", "the_session_is_a_lease", "lies_are_forgotten",
 )  # fmt: skip
 FIRST_SEEDS = {
-    "revocations_forgotten_after_failover": 76,
+    "revocations_forgotten_after_failover": 25,
     "failed_copies_count": 4,
     "former_receipts_count": 6,
     "no_broker_epoch_check_at_a_join": 25,
