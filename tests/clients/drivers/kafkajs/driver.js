@@ -238,16 +238,18 @@ const calls = {
   },
 
   async commit () {
-    // While the consumer restarts after a lost connection, commitOffsets returns without having sent anything.
+    // kafkajs commits to its former coordinator until its consumer has crashed and restarted. During that restart,
+    // commitOffsets fails, or returns without having sent anything. So an application has to try again.
     let isCommitted = false
     const stopListening = member.on(member.events.COMMIT_OFFSETS, () => { isCommitted = true })
     try {
       const deadline = Date.now() + PATIENCE_MS
-      await member.commitOffsets(positions())
       while (!isCommitted && positions().length > 0) {
         if (Date.now() > deadline) throw new Error('the consumer did not run again')
-        await sleep(100)
-        await member.commitOffsets(positions())
+        await member.commitOffsets(positions()).catch((error) => {
+          if (!/^(Connection error|Consumer group was not initialized)/.test(error.message)) throw error
+        })
+        if (!isCommitted) await sleep(100)
       }
     } finally {
       stopListening()
