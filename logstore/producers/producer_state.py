@@ -149,7 +149,7 @@ class RefusedBatch(NamedTuple):
 
     epoch: int
     base_sequence: int
-    followers_left: int
+    behind_count: int
     """How many more batches may still be in flight behind this batch."""
 
 
@@ -242,7 +242,7 @@ class ProducerState:
             return
         if known is None and len(self._refused) >= PRODUCERS_MAX:
             del self._refused[next(iter(self._refused))]
-        self._refused[producer_id] = RefusedBatch(epoch, sequence, followers_left=BATCHES_REMEMBERED - 1)
+        self._refused[producer_id] = RefusedBatch(epoch, sequence, behind_count=BATCHES_REMEMBERED - 1)
 
     def _check_overtakes_none(self, batch: RecordBatch) -> None:
         refused = self._refused.get(batch.producer_id)
@@ -262,11 +262,9 @@ class ProducerState:
         producer must have given up the refused batch, and needs to learn that its sequences have a gap.
         """
         refused = self._refused.get(batch.producer_id)
-        if refused is None or batch.producer_epoch != refused.epoch or refused.followers_left == 0:
+        if refused is None or batch.producer_epoch != refused.epoch or refused.behind_count == 0:
             return
-        self._refused[batch.producer_id] = RefusedBatch(
-            refused.epoch, refused.base_sequence, refused.followers_left - 1
-        )
+        self._refused[batch.producer_id] = RefusedBatch(refused.epoch, refused.base_sequence, refused.behind_count - 1)
         raise RefusedError(
             ErrorCode.NOT_ENOUGH_REPLICAS,
             f"{_producer_name(batch)} was not written, because the batch with base_sequence {refused.base_sequence} was"
