@@ -105,6 +105,7 @@ class ChunkCache:
         A download takes its chunk's cost before it begins. After `add`, it is the cache that gives the cost back.
         """
         self._by_source: dict[Source, list[Chunk]] = {}
+        """The chunks in the order of their offsets. They never overlap, because `find` looks at only one of them."""
         self._unread: dict[Chunk, asyncio.TimerHandle] = {}
         self._begun: dict[Chunk, None] = {}
         self._finished: dict[Chunk, None] = {}
@@ -121,9 +122,20 @@ class ChunkCache:
         return chunks[at - 1] if at and offset < chunks[at - 1].end_offset else None
 
     def add(self, chunk: Chunk) -> None:
-        if self.find(chunk.source, chunk.base_offset) is not None:
+        """Add a downloaded chunk, so that `find` has an answer for each of its offsets.
+
+        A repair can store the same records again in blocks with other borders. The new chunk then replaces the cached
+        chunks that it overlaps. If it were dropped instead, its reader would download it again for ever (R4).
+        """
+        cached = self.find(chunk.source, chunk.base_offset)
+        if cached is not None and cached.end_offset >= chunk.end_offset:
             self.budget.give_back(chunk.size_bytes)
             return
+        chunks = self._by_source.get(chunk.source, [])
+        first = bisect_left(chunks, (cached or chunk).base_offset, key=_base_offset)
+        for overlapped in chunks[first : bisect_left(chunks, chunk.end_offset, key=_base_offset)]:
+            self.on_read(overlapped)  # returns the cost of an unread chunk to the budget
+            self._remove(overlapped)
         insort(self._by_source.setdefault(chunk.source, []), chunk, key=_base_offset)
         self._unread[chunk] = asyncio.get_running_loop().call_later(KEPT_UNREAD_S, self.on_read, chunk)
         self._evict()
@@ -140,14 +152,16 @@ class ChunkCache:
 
     def _evict(self) -> None:
         while self._read_bytes and self._read_bytes + self.budget.taken_bytes > CACHE_BYTES:
-            oldest = self._finished or self._begun
-            chunk = next(iter(oldest))
-            del oldest[chunk]
-            self._read_bytes -= chunk.size_bytes
-            chunks = self._by_source[chunk.source]
-            del chunks[bisect_left(chunks, chunk.base_offset, key=_base_offset)]
-            if not chunks:
-                del self._by_source[chunk.source]
+            self._remove(next(iter(self._finished or self._begun)))
+
+    def _remove(self, chunk: Chunk) -> None:
+        """Remove a chunk that has been read."""
+        del (self._finished if chunk in self._finished else self._begun)[chunk]
+        self._read_bytes -= chunk.size_bytes
+        chunks = self._by_source[chunk.source]
+        del chunks[bisect_left(chunks, chunk.base_offset, key=_base_offset)]
+        if not chunks:
+            del self._by_source[chunk.source]
 
 
 def _base_offset(chunk: Chunk) -> int:
