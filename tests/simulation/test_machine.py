@@ -97,3 +97,15 @@ def test_a_part_of_the_write_in_which_a_process_dies_may_be_there():
         part = bytes(machine.disk.file("file").live)
         assert NEW.startswith(part)
         assert 0 < len(part) < len(NEW)
+
+
+def test_a_resumed_process_does_not_run_a_timer_that_an_earlier_callback_has_cancelled():
+    with virtual_loop() as loop:
+        os_process, done = OsProcess(1), []
+        timer = loop.call_later(2, done.append, "cancelled", context=os_process.context)
+        loop.call_later(1, timer.cancel, context=os_process.context)
+        loop.call_later(3, done.append, "kept", context=os_process.context)
+        os_process.stop()
+        loop.call_later(4, os_process.resume, context=Context())
+        loop.run_until_complete(asyncio.sleep(5))  # sleeps: virtual time
+    assert ["kept"] == done

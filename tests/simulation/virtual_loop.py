@@ -14,13 +14,15 @@ import contextlib
 import weakref
 from collections.abc import Callable, Iterator
 from contextvars import Context, ContextVar, copy_context
-from typing import Any
+from typing import Any, TypeVar
 
 CURRENT_PROCESS: ContextVar["OsProcess | None"] = ContextVar("CURRENT_PROCESS", default=None)
 MACHINE_EPOCH_MS = 1_700_000_000_000
 LATE_S = 1e-8
 TURNS_MAX = 100_000
 """Turns of the loop without progress of time."""
+
+AnyHandle = TypeVar("AnyHandle", bound=asyncio.Handle)
 
 
 class ProcessDeath(BaseException):
@@ -37,7 +39,7 @@ class OsProcess:
         self.context = copy_context()
         self.context.run(CURRENT_PROCESS.set, self)
         self.on_killed: list[Callable[[], None]] = []
-        self._due: list[tuple[Context, Callable[..., object], tuple[object, ...]]] = []
+        self._due: list[asyncio.Handle] = []
         self._tasks: weakref.WeakSet[asyncio.Task[Any]] = weakref.WeakSet()
 
     def kill(self) -> None:
@@ -52,19 +54,26 @@ class OsProcess:
         self.is_stopped = True
 
     def resume(self) -> None:
-        """SIGCONT: run what became due since `stop`, in order."""
+        """SIGCONT: run what became due since `stop`, in order.
+
+        The original handles go back into the loop's queue, so that a callback can still cancel a later one.
+        """
         self.is_stopped = False
         due, self._due = self._due, []
-        loop = asyncio.get_running_loop()
-        for context, callback, args in due:
-            loop.call_soon(callback, *args, context=context)
+        asyncio.get_running_loop()._ready.extend(due)
 
-    def run(self, callback: Callable[..., object], args: tuple[object, ...]) -> None:
+    def own(self, handle: AnyHandle) -> AnyHandle:
+        """Let the handle's callback run only while this process is alive and not stopped."""
+        # The reference is weak because runs disable the garbage collector, so a cycle would never be freed.
+        handle._callback, handle._args = self._run, (weakref.ref(handle), handle._callback, handle._args)
+        return handle
+
+    def _run(self, handle: Callable[[], Any], callback: Callable[..., object], args: tuple[object, ...]) -> None:
         """Run a callback in its own context, which is already active."""
         if not self.is_alive:
             return
         if self.is_stopped:
-            self._due.append((copy_context(), callback, args))
+            self._due.append(handle())
         else:
             with contextlib.suppress(ProcessDeath):
                 callback(*args)
@@ -129,9 +138,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> asyncio.Handle:
         context = copy_context() if context is None else context
         self.callbacks_run += 1
-        if (os_process := context.get(CURRENT_PROCESS)) is not None:
-            return super().call_soon(os_process.run, callback, args, context=context)
-        return super().call_soon(callback, *args, context=context)
+        handle = super().call_soon(callback, *args, context=context)
+        return handle if (os_process := context.get(CURRENT_PROCESS)) is None else os_process.own(handle)
 
     def call_soon_threadsafe(
         self, callback: Callable[..., object], *args: Any, context: Context | None = None
@@ -143,9 +151,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
     ) -> asyncio.TimerHandle:
         context = copy_context() if context is None else context
         self.callbacks_run += 1
-        if (os_process := context.get(CURRENT_PROCESS)) is not None:
-            return super().call_at(when, os_process.run, callback, args, context=context)
-        return super().call_at(when, callback, *args, context=context)
+        handle = super().call_at(when, callback, *args, context=context)
+        return handle if (os_process := context.get(CURRENT_PROCESS)) is None else os_process.own(handle)
 
     def create_task(self, coro: Any, *, name: str | None = None, context: Context | None = None) -> asyncio.Task[Any]:
         task: asyncio.Task[Any] = super().create_task(coro, name=name, context=context)
