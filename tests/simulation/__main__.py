@@ -4,8 +4,9 @@
 --seeds A:B         many runs: a line for each finding, and a summary
 --jobs N            with --seeds: the number of processes, by default one per processor
 --shrink            after a finding: leave out the faults that it does not need, and list the others
---kind NAME         what fails: replication (the default), clocks, flapping, operator, transactions, one-failure,
-                    groups, queues, backups, mirrors, tiering, tiered-transactions, everything, a scenario
+--kind NAME         what fails: replication (the default), clocks, slow-disks, late-joins, flapping, operator,
+                    transactions, one-failure, groups, queues, backups, mirrors, tiering, tiered-transactions,
+                    everything, a scenario
 --without 3,joins-2 leave these faults out
 --mutants           inject one bug after another, all or those named, and print how soon each is found
 """

@@ -11,6 +11,7 @@ from tests.simulation.everything.course import EverythingCourse
 from tests.simulation.everything.faults import MachineFaults
 from tests.simulation.flapping_links import FlappingLinks
 from tests.simulation.groups.course import GroupCourse, GroupNemesis
+from tests.simulation.late_joins import LateJoinCourse
 from tests.simulation.mirrors.course import MirrorCourse
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.operator.cluster import OperatedCluster
@@ -29,6 +30,7 @@ from tests.simulation.transactions.scenarios import SCENARIOS
 REPLICATION: Final = "replication"
 CLOCKS: Final = "clocks"
 SLOW_DISKS: Final = "slow-disks"
+LATE_JOINS: Final = "late-joins"
 FLAPPING: Final = "flapping"
 TRANSACTIONS: Final = "transactions"
 ONE_FAILURE: Final = "one-failure"
@@ -54,6 +56,7 @@ KINDS: Final = {
     REPLICATION: Kind(ReplicationCourse, Nemesis),
     CLOCKS: Kind(ReplicationCourse, OnlyClocks),
     SLOW_DISKS: Kind(SlowDiskCourse, Nemesis),
+    LATE_JOINS: Kind(LateJoinCourse, Nemesis),
     FLAPPING: Kind(ReplicationCourse, FlappingLinks),
     TRANSACTIONS: Kind(MixedFaultsCourse, TransactionNemesis, ((3, 3), (3, 3), (4, 3))),
     GROUPS: Kind(GroupCourse, GroupNemesis, ((3, 3), (3, 3), (4, 3))),

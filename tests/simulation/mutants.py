@@ -36,7 +36,7 @@ from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.directory_proofs import Verdict, judge
 from metadata.image import Image, Partition, Topic
 from tests.broker.replication import model_mutants
-from tests.simulation.kinds import CLOCKS, FLAPPING, OPERATOR, SLOW_DISKS
+from tests.simulation.kinds import CLOCKS, FLAPPING, LATE_JOINS, OPERATOR, REPLICATION, SLOW_DISKS
 from tests.simulation.machine import Clock
 from tests.simulation.mutant import Mutant, Mutants
 from tests.simulation.watch import TOPIC
@@ -46,7 +46,7 @@ MUTANTS = Mutants()
 mutant = MUTANTS.add
 
 
-def core_mutant(name: str, what: str, *killed_by: str, is_masked: bool = False) -> None:
+def core_mutant(name: str, what: str, *killed_by: str, kind: str = REPLICATION, is_masked: bool = False) -> None:
     """Add one of the model cluster's mutants, in real nodes."""
     (of_cores,) = (one for one in model_mutants.MUTANTS if one.name == name)
 
@@ -59,7 +59,7 @@ def core_mutant(name: str, what: str, *killed_by: str, is_masked: bool = False) 
         ):
             yield
 
-    MUTANTS.append(Mutant(name, what, breaks, frozenset(killed_by), is_masked=is_masked))
+    MUTANTS.append(Mutant(name, what, breaks, frozenset(killed_by), kind=kind, is_masked=is_masked))
 
 
 # ---- bugs that replicated logs have had
@@ -125,7 +125,7 @@ core_mutant("no_eligible_leader_replicas", "no ELR", "L1")
 # cluster, which has the cores alone, finds it, and so does tests/broker/replication/test_follower.py.
 core_mutant("stale_answer_applied", "stale fetch response applied", "S11", is_masked=True)
 core_mutant("no_partition_epoch_compare_and_set", "no partition-epoch compare-and-set", "S9")
-core_mutant("no_broker_epoch_check_at_a_join", "no broker-epoch check", "S9")
+core_mutant("no_broker_epoch_check_at_a_join", "no broker-epoch check", "S9", kind=LATE_JOINS)
 core_mutant("broker_epoch_of_the_image_for_joiners", "no broker-epoch check (at the leader: KIP-903)", "S8", "S9")
 core_mutant("no_epoch_start_check", "no epoch-start check", "S8")
 core_mutant("no_watermark_check_at_a_join", "no high-watermark check at a join", "S8")

@@ -23,6 +23,7 @@ from tests.simulation.kinds import (
     EVERYTHING,
     FLAPPING,
     GROUPS,
+    LATE_JOINS,
     MIRRORS,
     ONE_FAILURE,
     OPERATOR,
@@ -77,13 +78,12 @@ FOUND_IN_SECONDS = (
     "assignment_before_the_commit", "conversion_frees_partitions", "new_partitions_are_not_assigned",
     "old_epochs_commit_anything", "sessions_forgotten_after_failover",
     "commits_stay_beyond_a_cut", "the_store_is_compared_by_epochs", "older_metadata_forgets_the_store",
-    "a_second_quorum_serves_on", "the_session_is_a_lease", "lies_are_forgotten",
+    "a_second_quorum_serves_on", "the_session_is_a_lease", "lies_are_forgotten", "no_broker_epoch_check_at_a_join",
 )  # fmt: skip
 FIRST_SEEDS = {
     "revocations_forgotten_after_failover": 25,
     "failed_copies_count": 4,
     "former_receipts_count": 6,
-    "no_broker_epoch_check_at_a_join": 25,
     "no_leader_epoch_check_on_a_fetch": 4,
     "recovery_cuts_though_intact_batches_follow": 9,
     "rotten_bytes_are_served_and_copied": 5,
@@ -162,6 +162,12 @@ def test_wall_clocks_decide_nothing_about_brokers_and_leaders(seed: int) -> None
 @pytest.mark.parametrize("seed", range(12))
 def test_slow_disks_are_left_out_and_lose_nothing_when_other_faults_come(seed: int) -> None:
     assert checked(seed, SLOW_DISKS).faults["lasting slow disk"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_s9_a_request_for_a_follower_s_former_process_does_not_put_it_in_sync(seed: int) -> None:
+    assert checked(seed, LATE_JOINS).faults["late join"]
 
 
 @pytest.mark.long
