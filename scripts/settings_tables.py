@@ -27,7 +27,7 @@ def node_row(name: str) -> str:
 def topic_row(name: str) -> str:
     config = TOPIC_CONFIGS.get(name) or GROUP_CONFIGS[name]
     kind = "choice" if config.type == "STRING" and config.choices else config.type.lower()
-    default = f"`{config.default}`" if config.default or name in TOPIC_CONFIGS else "none"
+    default = f"`{config.default}`" if config.default else "none"
     return f"| `{name}` | {kind} | {default} | {config.documentation} |"
 
 

@@ -53,7 +53,7 @@ class Member:
         self.faults_known = 0
 
     def kill(self) -> None:
-        """End the process at once, as a power cut does, and wait for its end."""
+        """End the process at once, as `kill -9` does, and wait for its end."""
         if self.pid is not None:
             os.kill(self.pid, signal.SIGKILL)
             self._reap()
