@@ -19,9 +19,10 @@ if TYPE_CHECKING:
 class _Signal:
     """A cheaper `asyncio.Event`. Every send waits for a signal, and an `asyncio.Event` would be a third of its cost."""
 
-    __slots__ = ("_is_set", "_waiters")
+    __slots__ = ("_is_set", "_loop", "_waiters")
 
-    def __init__(self) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
         self._is_set = False
         self._waiters: list[asyncio.Future[None]] = []
 
@@ -39,7 +40,7 @@ class _Signal:
         return self._is_set
 
     def wait(self, timeout_s: float | None = None) -> Awaitable[None]:
-        waiter: asyncio.Future[None] = asyncio.Future()
+        waiter: asyncio.Future[None] = asyncio.Future(loop=self._loop)
         if self._is_set:
             waiter.set_result(None)
             return waiter
@@ -60,6 +61,8 @@ class AsyncRuntime:
     can_await = True
 
     def __init__(self) -> None:
+        # Python 3.11 makes a system call whenever it looks up the running loop, which every send would have to pay.
+        self._loop = asyncio.get_running_loop()
         self._session: aiohttp.ClientSession | None = None
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -116,7 +119,7 @@ class AsyncRuntime:
 
     def signal(self) -> _Signal:
         """Return a new signal, which is not set."""
-        return _Signal()
+        return _Signal(self._loop)
 
     def lock(self) -> asyncio.Lock:
         """Return a new lock. Tasks get it in the order in which they began to wait."""
@@ -125,7 +128,7 @@ class AsyncRuntime:
     def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
         """Run the coroutine as a background task, and return a function that cancels the task."""
         # Not `create_task`: an eager task factory would begin the work at once, while the caller holds its mutex.
-        task = asyncio.Task(work, loop=asyncio.get_running_loop())
+        task = asyncio.Task(work, loop=self._loop)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         # The cancellation is deferred, because a task that is cancelled before its first step runs no `finally`.

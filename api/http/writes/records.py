@@ -173,7 +173,13 @@ async def _post_packed(produce: Produce, partition: int | None) -> web.Response:
     packed = (await json_guard.decode_msgpack(packed_decoder, body)).records
     check_count(produce, len(packed), "records")
     records = await fields_in_steps(packed, packed_content, now_ms())
-    named = [named_partition(partition, record.named_partition) for record in packed]
+    # Few records name a partition, so the two calls that check it are made only for those records.
+    named = [
+        partition
+        if record.partition_id is None and record.partition is UNSET
+        else named_partition(partition, record.named_partition)
+        for record in packed
+    ]
     written = await write(produce, records, named, body_bytes=len(body))
     return await offsets_reply(produce, written)
 

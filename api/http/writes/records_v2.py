@@ -148,10 +148,11 @@ async def fields_in_steps(
 def _fields_of(
     records: Sequence[JsonRecord | BinaryRecord | PackedRecord], content: Callable[[Any], bytes | None], now_ms: int
 ) -> list[RecordFields]:
+    # A missing key and a value of bytes need no conversion. They are the usual case, and a call costs more than a test.
     return [
         (
-            None if record.key is UNSET else content(record.key),
-            content(record.value),
+            None if (key := record.key) is UNSET or key is None else content(key),
+            value if type(value := record.value) is bytes else content(value),
             header_fields(record.headers) if record.headers else (),
             now_ms if record.timestamp is UNSET else timestamp_ms(record.timestamp, now_ms),
         )
