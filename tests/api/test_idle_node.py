@@ -17,8 +17,8 @@ from api.kafka.rights.guard import import_handler
 from broker.schemas.answers import ANSWERS
 from broker.schemas.calls import COORDINATOR_CALLS
 from broker.schemas.coordinator import METHODS
-from cli.local.ports import free_ports
 from tests.api.http.real_groups import C, group_cluster
+from tests.ports import free_ports
 from tests.waiting import until
 
 PROJECT = Path(__file__).resolve().parents[2]

@@ -7,11 +7,11 @@ import click
 import pytest
 
 from api.http.settings import HttpSettings
-from cli.local.ports import free_ports
 from cli.shims import run_shim
 from cli.terminal.failure import Failure
 from metadata.access.scram import is_password
 from tests.clusters import RealCluster
+from tests.ports import free_ports
 from tests.waiting import until
 
 

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from cli.local.ports import free_ports
 from tests.faults.conftest import Form
 from tests.faults.harness import KRAFT, Cluster, Node
 from tests.faults.history import Outcome, Send
@@ -17,6 +16,7 @@ from tests.faults.network import put_settings, setting
 from tests.faults.replicated_topic import PARTITIONS, TOPIC, end, made_topic
 from tests.faults.replicated_workload import ReplicatedWorkload
 from tests.faults.wiped_voters import WITH_LEAVE
+from tests.ports import free_ports
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long

@@ -17,12 +17,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from cli.local.ports import free_ports
 from tests.faults.harness import LOOPBACK
 from tests.faults.links import Links
 from tests.faults.namespaces import Namespaces, has_own_network
 from tests.faults.network import setting
 from tests.faults.own_namespace import connected
+from tests.ports import free_ports
 from tests.waiting import wait_until
 
 HERE, THERE, ELSEWHERE = 1, 2, 3

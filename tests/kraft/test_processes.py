@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.local.ports import free_ports
+from tests.ports import free_ports
 from tests.waiting import until
 
 

@@ -21,12 +21,12 @@ from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, 
 from confluent_kafka.admin import AdminClient, ConfigResource
 from kio.schema.produce.v9.request import PartitionProduceData, ProduceRequest, TopicProduceData
 
-from cli.local.ports import free_ports
 from tests.api.http.logins import basic
 from tests.faults import record_batches
 from tests.faults.client import Client
 from tests.faults.harness import Node
 from tests.faults.transactions.kafka_requests import KafkaRequests, Leader, StepError
+from tests.ports import free_ports
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
 FORMATS = (1, 2, 3)
