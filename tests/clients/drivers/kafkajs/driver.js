@@ -247,7 +247,9 @@ const calls = {
       while (!isCommitted && positions().length > 0) {
         if (Date.now() > deadline) throw new Error('the consumer did not run again')
         await member.commitOffsets(positions()).catch((error) => {
-          if (!/^(Connection error|Consumer group was not initialized)/.test(error.message)) throw error
+          // The dead coordinator first refuses connections, and a few seconds later it is gone from the metadata.
+          const passing = /^(Connection error|Broker \d+ not found|Consumer group was not initialized)/
+          if (!passing.test(error.message)) throw error
         })
         if (!isCommitted) await sleep(100)
       }
