@@ -62,6 +62,7 @@ class ProducersAgainstModel(RuleBasedStateMachine):
         self.written: list[Written] = []
         self.lost_from = 0
         self.has_damage = False
+        self.lacks_first_snapshot = False
 
     def teardown(self):
         log_producers.SNAPSHOT_BATCHES = self.threshold
@@ -123,7 +124,7 @@ class ProducersAgainstModel(RuleBasedStateMachine):
         if appended is not None and not appended.is_duplicate:
             # only a producer whose batches are gone for good may begin anywhere
             assert producer_id not in self.expected()
-            assert self.lost_from
+            assert self.lost_from or self.lacks_first_snapshot
             self.written.append(
                 Written(producer_id, max(0, epoch - older), ProducedBatch(sequence, sequence, end, end, 1000))
             )
@@ -171,6 +172,11 @@ class ProducersAgainstModel(RuleBasedStateMachine):
         self.log.advance_high_watermark(self.log.durable_end_offset)
         if not self.has_damage:
             self.log.delete_records_before(int(self.log.high_watermark * part))
+        # A log writes no snapshots before its first producer. If it deletes segments from that time and later rebuilds
+        # its state, nothing proves that those segments had no producers.
+        start = self.log.segments[0].base_offset if self.log.segments else self.log.log_start_offset
+        if start and all(one.batch.base_offset >= start for one in self.written):
+            self.lacks_first_snapshot = True
 
     def cut_model(self):
         self.written = [one for one in self.written if one.batch.last_offset < self.log.log_end_offset]
