@@ -150,11 +150,12 @@ class ProgramSocket(asyncio.Protocol):
         self._has_news = asyncio.Event()
         self._users_count = 1
         """The socket and its open files; the last one to close ends the connection."""
-        self._transport, _ = program.wait(self._in_time(program.loop.create_connection(lambda: self, "", port)))
+        self._transport, _ = program.wait(self._in_time(program.loop.create_connection, lambda: self, "", port))
 
-    async def _in_time(self, work: Coroutine[Any, Any, Any]) -> Any:
+    async def _in_time(self, work: Callable[..., Coroutine[Any, Any, Any]], *arguments: object) -> Any:
+        """Call `work` only here, because a killed program would leave a coroutine that was made earlier unawaited."""
         async with asyncio.timeout(self._timeout_s):
-            return await work
+            return await work(*arguments)
 
     def data_received(self, data: bytes) -> None:
         self._received += data
@@ -184,7 +185,7 @@ class ProgramSocket(asyncio.Protocol):
         return count
 
     async def _wait_for_news(self) -> None:
-        await self._in_time(self._has_news.wait())
+        await self._in_time(self._has_news.wait)
 
     def makefile(self, mode: str) -> io.BufferedReader:
         self._users_count += 1
