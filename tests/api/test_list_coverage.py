@@ -5,7 +5,8 @@ from api.http.routes import routes
 from api.kafka.list_rules import LIST_RULES
 from api.kafka.registry import VERSIONS
 from scripts.bench.bounds.http_cases import http_cases, lists_of
-from scripts.bench.bounds.kafka_cases import kafka_cases, list_paths
+from scripts.bench.bounds.kafka_cases import build, kafka_cases, list_paths
+from wire.codec import encode
 from wire.messages import API
 
 ANSWERED_IN_STEPS = """
@@ -99,3 +100,11 @@ def test_the_benchmark_has_each_list():
     assert set(LIST_RULES) <= {case.key for case in kafka_cases()}
     with_body = [case for case in http_cases() if ": 16 MB of " in case.name]
     assert sum(len(lists_of(route.body)) for route in routes()) == len(with_body)
+
+
+def test_the_benchmark_can_send_each_list():
+    for key, versions in VERSIONS.items():
+        request, version = API[key].request, versions[-1]
+        for path in list_paths(request, version):
+            short, long = (b"".join(encode(build(request, version, path, count), version)) for count in (1, 300))
+            assert len(short) < len(long), (key, path)

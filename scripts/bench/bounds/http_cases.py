@@ -74,6 +74,8 @@ def http_cases() -> Iterator[HttpCase]:
         name = f"{route.method} {route.path.replace('/v3/clusters/{cluster_id}', 'C')}"
         path = re.sub(r"\{(\w+)\}", lambda part: PARTS.get(part[1], "0"), route.path)
         path = path.replace("/0/records:consume", "/-/records:consume")
+        # The name WIDE belongs to a consumer group, so a request for a share group of that name would just be refused.
+        path = path.replace(f"/share-groups/{WIDE}", "/share-groups/queue")
         for names, found in (lists := lists_of(route.body)).items():
             where = ".".join(names)
             count = found.max_length or COUNTS.get((route.path.rpartition("/")[2], where), COUNT)

@@ -28,7 +28,7 @@ BY_NAME_UNTIL: Final = {
 }
 PARTITION_FIELDS: Final = frozenset({"index", "partition", "partition_index", "partitions", "partition_indexes"})
 VALUES: Final[dict[str, Any]] = {
-    **dict.fromkeys(("acks", "num_partitions", "replication_factor", "broker_ids", "replicas"), 1),
+    **dict.fromkeys(("acks", "num_partitions", "replication_factor", "broker_ids", "replicas", "acknowledge_types"), 1),
     **dict.fromkeys(("timeout_ms", "session_timeout_ms"), 30_000),
     **dict.fromkeys(("resource_type", "resource_type_filter", "resource_types"), 2),
     **dict.fromkeys(("operation", "permission_type"), 3),
@@ -123,7 +123,8 @@ def _value(field: Field, kind: Kind, number: int | None) -> Any:
     if field.name in VALUES:
         return VALUES[field.name]
     if isinstance(kind, Text):
-        if field.default is None or (field.name == "transactional_id" and field.is_nullable(0)):
+        is_optional = field.default is None or (field.name == "transactional_id" and field.is_nullable(0))
+        if is_optional and not isinstance(field.kind, Array):  # a list may be null, but its names may not
             return None
         return WIDE if number is None else f"n{number}"
     if isinstance(kind, Fixed) and (field.name in PARTITION_FIELDS or isinstance(field.kind, Array)):
