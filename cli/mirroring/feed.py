@@ -116,8 +116,10 @@ class PartitionFeed:
         return not self._is_writing and not self._has_news.is_set()
 
     def wake(self) -> None:
-        """Start writing if there is something to write. Call it after `mirror` has taken an answer of the source."""
-        if self.mirror is not None and self.mirror.stable_offset is not None and not self._is_writing:
+        """Start the requests that `mirror` needs. Call it after `mirror` has taken an answer of the source."""
+        if self.mirror is not None and self.mirror.needs_tail:
+            self._has_news.set()
+        elif self.mirror is not None and self.mirror.stable_offset is not None and not self._is_writing:
             if self._next_write(self.mirror) is None:
                 self._troubles.clear(self.name, side=HERE)
             else:
@@ -169,11 +171,24 @@ class PartitionFeed:
         fingerprint = Fingerprint.of(last) if last is not None and last.record_count else None
         return PartitionMirror(start_offset=found.log_start_offset, end_offset=end_offset, last=fingerprint)
 
+    async def _read_tail(self, mirror: PartitionMirror) -> list[Fingerprint]:
+        offset, tail = mirror.tail_offset, []
+        async with self.destination.turn() as routes:
+            while offset < mirror.end_offset:
+                found = await routes.read_object(offset, None)
+                if found is None or found.stored.head.end_offset <= offset:
+                    raise Failure("its leader here is changing", ExitCode.UNAVAILABLE)
+                tail += [Fingerprint.of(batch) for batch in iterate_batches(found.stored.batches) if batch.record_count]
+                offset = found.stored.head.end_offset
+        return tail
+
     async def _write_all(self, mirror: PartitionMirror, backoff: Backoff) -> None:
         while True:
             await self._has_news.wait()
             self._is_writing = True
             self._has_news.clear()
+            if mirror.needs_tail:
+                mirror.on_tail(await self._read_tail(mirror))
             while await self._write_next(mirror):
                 self._troubles.clear(self.name, side=HERE)
                 backoff.reset()

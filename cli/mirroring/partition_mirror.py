@@ -10,6 +10,7 @@ Invariants:
 - M4: a group's offset is capped at `end_offset`, up to which all in-sync replicas have the log.
 """
 
+from bisect import bisect_right
 from collections import deque
 from typing import Final, NamedTuple
 
@@ -25,6 +26,8 @@ from wire.record_check import malformed_reason
 from wire.record_filter import delete_horizon_ms
 
 JOINED_BYTES_MAX: Final = 2 << 20
+TAIL_OFFSETS: Final = 1_000
+"""How many offsets at the end of the copy are compared with the source if compaction has changed the last batch."""
 START_AGAIN: Final = "Nothing was deleted here; to copy the topic again, delete it here"
 
 
@@ -93,7 +96,12 @@ class PartitionMirror:
         """The source's last stable offset, or None until the source has shown that its log continues the copy."""
         self.needs_bounds = False
         """Whether the caller must read the source's earliest and latest offset, and pass them to `on_bounds`."""
+        self.needs_tail = False
+        """Whether the caller must read the local log from `tail_offset` on, and pass its batches to `on_tail`."""
         self._unconfirmed = last
+        self._tail: list[Fingerprint] | None = None
+        self._compared_offset = end_offset - 1
+        """The next offset to compare with the source, as long as the source has not confirmed the copy."""
         self._source_start = 0
         self._source_end = 0
         self._queue: deque[Append] = deque()
@@ -102,8 +110,10 @@ class PartitionMirror:
 
     @property
     def fetch_offset(self) -> int:
-        """The offset to fetch next. It is one below `position` until the last copied batch has been compared."""
-        return self.position if self._unconfirmed is None else self.position - 1
+        """The offset to fetch next. It is below `position` until the end of the copy has been compared."""
+        if self._unconfirmed is None:
+            return self.position
+        return min(max(self._compared_offset, self._source_start), self.position - 1)
 
     def on_fetch(self, data: PartitionData, *, goal: int | None = None) -> None:
         """Queue the new committed batches from the answer to a fetch at `fetch_offset`.
@@ -177,12 +187,15 @@ class PartitionMirror:
     def _confirm(self, last: Fingerprint, batches: list[RecordBatch], committed: list[RecordBatch]) -> bool:
         """Compare the last copied batch with the source's batch at that offset. Raises StoppedError if they differ.
 
-        Returns False if the answer does not reach that offset, so that the next answer must be checked again.
+        If compaction has removed or changed that batch, it proves too little, and the whole tail of the copy is
+        compared too. Returns False if the comparison needs more answers.
         """
+        self._compare_tail(batches, committed)
         theirs = next((one for one in batches if one.next_offset >= last.next_offset), None)
         if theirs is None:
             return False
-        if theirs.base_offset < last.next_offset and theirs.record_count:  # else compaction has removed it
+        is_there = theirs.base_offset < last.next_offset and theirs.record_count > 0
+        if is_there:
             is_committed = any(one.position == theirs.position for one in committed)
             # The mirror copies no marker, aborted batch or malformed batch. If the copy ends at such a batch of the
             # source, it must end with a marker of its own.
@@ -191,8 +204,28 @@ class PartitionMirror:
                 raise self._diverged(
                     f"has other records than were copied, from offset {last.base_offset} or earlier on"
                 )
-        self._unconfirmed = None
+        if self._tail is None and (not is_there or None in (last.crc, Fingerprint.of(theirs).crc)):
+            self.needs_tail = True
+            return False
+        self._unconfirmed, self._tail, self.needs_tail = None, None, False
         return True
+
+    def _compare_tail(self, batches: list[RecordBatch], committed: list[RecordBatch]) -> None:
+        """Raise StoppedError if a batch of the source shares an offset with a different batch of the copy's tail.
+
+        A batch that only one side has proves nothing, because each side compacts its own log.
+        """
+        if not self._tail or not batches:
+            return
+        committed_offsets = {batch.base_offset for batch in committed}
+        for theirs in batches:
+            at = bisect_right(self._tail, theirs.base_offset, key=lambda ours: ours.next_offset)
+            if at == len(self._tail) or not theirs.record_count or self._tail[at].base_offset >= theirs.next_offset:
+                continue
+            if theirs.base_offset not in committed_offsets or not _is_same(self._tail[at], Fingerprint.of(theirs)):
+                offset = theirs.base_offset
+                raise self._diverged(f"has other records than were copied, from offset {offset} or earlier on")
+        self._compared_offset = batches[-1].next_offset
 
     def _queue_batches(self, batches: list[RecordBatch]) -> None:
         copied_to = self._queue[-1].end_offset if self._queue else self.end_offset
@@ -215,6 +248,18 @@ class PartitionMirror:
         return StoppedError(f"the source {finding}: it was truncated, as after an unclean election. {START_AGAIN}")
 
     # ---- this cluster
+
+    @property
+    def tail_offset(self) -> int:
+        return max(self.start_offset, self.end_offset - TAIL_OFFSETS)
+
+    def on_tail(self, tail: list[Fingerprint]) -> None:
+        """Take the local log's batches from `tail_offset` on that have records. The next fetches compare them."""
+        self.needs_tail = False
+        # The markers are the mirror's own, so the source has something else at their offsets.
+        self._tail = [ours for ours in tail if not ours.is_marker]
+        if self._tail:
+            self._compared_offset = self._tail[0].base_offset
 
     def next_write(self, *, evens_end_at: int | None = None) -> Write | None:
         """Return the next write to the local log, or None if there is nothing to write.

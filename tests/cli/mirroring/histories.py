@@ -162,6 +162,7 @@ class History:
         self.start = self.end = 0
         self.records = {}
         self.last = None
+        self.copied = []
         self.mirrors = [None] * rng.choice([1, 2])
         self.excused = [range(self.source.start)]
         """Offsets that were deleted before anything was copied, or that a mirror has reported as lost."""
@@ -222,6 +223,8 @@ class History:
                 damaged[RecordBatch(damaged, 0).size_bytes - 2] ^= 1
                 data = replace(data, records=memoryview(damaged))
             mirror.on_fetch(data, goal=goal)
+        if mirror.needs_tail:
+            mirror.on_tail([Fingerprint.of(batch) for batch in self.copied if batch.next_offset > mirror.tail_offset])
         if data is None or mirror.needs_bounds:
             is_new = not mirror.position
             lost = mirror.on_bounds(source.start, source.end)
@@ -260,6 +263,7 @@ class History:
             except RefusedError:
                 raise ViolationError("M1", f"{batch} is damaged") from None
             self.counts["records"] += batch.record_count
+        self.copied += batches
         self.last, self.end = batches[-1], batches[-1].next_offset
 
     def _is_copy_of(self, committed):

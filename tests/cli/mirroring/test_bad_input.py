@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.serialization import pkcs12
 from api.kafka.listener import KafkaListener
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
 from broker.configuration.config_values import Listener
+from cli.mirroring import fetcher
 from cli.mirroring import source as source_module
 from cli.mirroring.source_connection import Address, SourceConnection
 from cli.mirroring.source_login import read_source_login
@@ -24,6 +25,7 @@ from metadata.requests import AlterUserRequest
 from tests.api.kafka.rights import CLOSED, allow, set_acls
 from tests.cli.copying.raw_batches import write_malformed_between
 from tests.cli.copying.sites import records, running_site
+from tests.waiting import until
 from wire.connection import ReceiveBuffers
 from wire.messages import ApiKey
 from wire.messages.list_groups import ListGroupsRequest
@@ -64,6 +66,16 @@ async def test_a_topic_that_exists_here_or_was_created_again_there_is_left_as_it
     assert await source.read("again") == await target.read("again")
 
 
+async def truncate(source, kept):
+    """Keep so many of the five batches of t-0, which have one size."""
+    await source.cluster.members[1].stop()
+    (segment,) = source.cluster.directories[1].glob("**/t-0*/*.log")
+    os.truncate(segment, segment.stat().st_size // 5 * kept)
+    for file in [*source.cluster.directories[1].glob("**/*checkpoint*"), *segment.parent.glob("*index")]:
+        file.unlink()
+    await source.start_again()
+
+
 @pytest.mark.parametrize(
     ("kept", "written", "finding"),
     [
@@ -79,12 +91,7 @@ async def test_m1_a_source_that_was_truncated_stops_its_partition(
     await source.fill(5)
     await mirror()
     copied = await target.read()
-    await source.cluster.members[1].stop()
-    (segment,) = source.cluster.directories[1].glob("**/t-0*/*.log")
-    os.truncate(segment, segment.stat().st_size // 5 * kept)
-    for file in [*source.cluster.directories[1].glob("**/*checkpoint*"), *segment.parent.glob("*index")]:
-        file.unlink()
-    await source.start_again()
+    await truncate(source, kept)
     for _ in range(written):
         await source.write(records(b"other"))
     await source.fill(2, partition=1)
@@ -93,6 +100,33 @@ async def test_m1_a_source_that_was_truncated_stops_its_partition(
     assert (copied, await source.read(partition=1)) == (await target.read(), await target.read(partition=1))
     assert {} == await target.offsets()
     assert "nothing was promoted" in (await promote("t", code=1)).err
+
+
+@pytest.mark.parametrize("kept", [2, 5])
+async def test_m1_a_truncation_is_noticed_although_compaction_has_removed_the_last_copied_batch(
+    mirror, source, target, monkeypatch, kept
+):
+    monkeypatch.setattr(fetcher, "FETCH_BYTES", 100)
+    keys = [b"a", b"b", b"c", b"d", b"e", b"e"]
+    await source.create("t", cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
+    for key in keys[:5]:
+        await source.write(records(b"first", key=key))
+    await mirror()
+    copied = await target.read()
+    await source.http("PUT", "/broker-configs/log.cleaner.backoff.ms", json={"value": "15"})
+    await truncate(source, kept)
+    for key in keys[kept:]:
+        await source.write(records(b"other", key=key))
+    source.replica().log.roll()
+    await source.write(records(b"last", key=b"f"))
+    await until(lambda: source.replica().log.compaction.clean_end_offset >= len(keys))
+    assert [0, 1, 2, 3, 5, 6] == [record["offset"] for record in (await source.read())[2]]
+    if kept == 5:
+        await mirror()
+        assert (await source.read())[2][-2:] == (await target.read())[2][-2:]
+    else:
+        assert "t-0: the source has other records than were copied, from offset 2" in (await mirror(code=1)).err
+        assert copied == await target.read()
 
 
 async def test_a_broker_that_cannot_be_reached_is_named_with_its_address(
