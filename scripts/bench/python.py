@@ -20,6 +20,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 
 from kraft_log import AsyncClient, Client, Job
 from scripts.bench.nodes import cluster
+from scripts.bench.peers.processes import running, wait_for_port
 from scripts.bench.replication import kafka_port
 from scripts.bench.report import bound, parser, show
 
@@ -113,18 +114,15 @@ def celery_jobs_a_second(python: str | None) -> float | None:
         port = listener.getsockname()[1]
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "jobs.py").write_text(CELERY_APP, encoding="utf-8")
-        redis = subprocess.Popen(
-            ["redis-server", "--bind", "127.0.0.1", "--port", str(port)], cwd=folder, stdout=subprocess.DEVNULL
-        )
-        try:
+        with running(["redis-server", "--bind", "127.0.0.1", "--port", str(port)], Path(folder)) as redis:
+            wait_for_port(port, redis, Path(folder))
             environment = os.environ | {"BROKER": f"redis://127.0.0.1:{port}", "JOBS": str(CELERY_JOBS)}
             command = [python, "jobs.py", str(SLOTS)]
             ended = subprocess.run(
-                command, cwd=folder, env=environment, capture_output=True, text=True, timeout=90, check=True
+                command, cwd=folder, env=environment, capture_output=True, text=True, timeout=90, check=False
             )
-        finally:
-            redis.kill()
-            redis.wait()
+    if ended.returncode:
+        sys.exit(f"bench: Celery has failed: {ended.stderr[-2000:]}")
     return float(ended.stdout.split()[-1])
 
 
