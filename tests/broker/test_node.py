@@ -184,6 +184,8 @@ async def test_l2_a_partition_that_lost_its_last_directory_waits_for_an_unclean_
         choice = ConfigChange(name="unclean.leader.election.enable", value="true")
         await node.admin(AlterConfigsRequest(name="pay", changes=(choice,)), timeout_s=10)
         assert [b"a"] == await values(await leader_on(node, topic_id))
+        # The controller counts an election when its proposal is answered, and the replica may lead before that.
+        await until(lambda: node.counts.unclean_elections, "the election is counted")
         assert 1 == node.counts.unclean_elections
 
 
