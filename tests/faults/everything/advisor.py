@@ -12,6 +12,7 @@ import subprocess
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.everything import commands
@@ -115,6 +116,15 @@ class Advisor(Operator):
             self.wait(lambda: all(node.is_ready() for node in self.running), "the nodes are ready", postpones="restore")
             results.append(self.run(*words))
         return results[-1]
+
+    def take_over(self, store: Path) -> None:
+        """Take the store over without any advice from health, and follow the way out that a refusal names."""
+        self._evidence.counts["take-overs that only the manual advises"] += 1
+        words = ["restore", str(store), "--take-over"]
+        result = self.run(*words)
+        if result.code == REFUSED:
+            result = self._follow_refusal(words, result, at="")
+        assert result.is_done, f"kraft {' '.join(words)}: {result}"
 
     def _interrupt(self, process: subprocess.Popen[str]) -> None:
         """The operator's terminal dies, or one of the machines restarts."""

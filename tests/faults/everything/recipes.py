@@ -222,6 +222,12 @@ def restore_everything(world: World) -> None:
             world.put_back(world.nodes, "data", "metadata")
     world.start(*world.nodes)
     world.resume(*AWAKE)
+    if world.is_copy_before_store:
+        # Such a cluster knows of no store, so its health can't advise the take-over. The manual does.
+        world.wait_ready()
+        world.wait_well()
+        world.go_on()
+        world.advisor.take_over(world.store)
 
 
 def restore_data(world: World) -> None:

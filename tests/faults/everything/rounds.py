@@ -65,7 +65,8 @@ class EverythingCampaign:
             shutil.rmtree(world.cluster.directory)
 
     def _play(self, world: World, recipes: Sequence[str]) -> None:
-        world.begin(copies_before_store=world.chance.random() < 0.5 and "restore-metadata" in recipes)
+        restores_all_metadata = "restore-metadata" in recipes or "restore-everything" in recipes
+        world.begin(copies_before_store=world.chance.random() < 0.5 and restores_all_metadata)
         world.settle("the start")
         for name in recipes:
             world.go_on()

@@ -22,3 +22,12 @@ def test_a_round_with_a_lost_majority_finds_nothing(tmp_path):
     assert campaign.counts["advice: kraft quorum recover --dry-run"] >= 1
     assert campaign.counts["records read by python"]
     assert campaign.counts["records read by python-async"]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_a_copy_from_before_the_first_stored_topic_gets_the_store_back(tmp_path):
+    campaign = EverythingCampaign(1, tmp_path, print, ("restore-everything",))
+    campaign.run(0)
+    assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
+    assert 1 == campaign.counts["take-overs that only the manual advises"]

@@ -68,6 +68,8 @@ class World:
         self.advisor.delete_topics = self.delete_topics
         self.copy: dict[Node, Path] = {}
         """The copies of the nodes' directories, once there are some."""
+        self.is_copy_before_store = False
+        """Whether these copies are older than the first stored topic."""
         self._running: dict[str, Writers | Queue | Group | PythonGroup] = {}
         self._protocols = {name: chance.choice(PROTOCOLS) if name in SLEEPERS else name for name in GROUPS}
         try:
@@ -89,6 +91,7 @@ class World:
         if copies_before_store:
             self.go_on()
             self.copy_directories()
+            self.is_copy_before_store = True
         self.store_topics()
 
     def store_topics(self) -> None:
@@ -187,6 +190,7 @@ class World:
         self.stop(*self.nodes, may_kill=False)
         shutil.rmtree(folder := self.cluster.directory / "copy", ignore_errors=True)
         self.copy = {node: backups.copy(node, folder / str(node.node_id)) for node in self.nodes}
+        self.is_copy_before_store = False
         self.start(*self.nodes)
         self.resume(AHEAD)
         self.wait_well()
