@@ -28,7 +28,7 @@ from api.http.routing.coordinating import WAIT_FIRST_S, WAIT_MAX_S, group_of
 from api.http.routing.declared_input import json_body_of, query_of
 from api.http.routing.paths import check_cluster, topic_by_name_soon
 from api.http.shares.acquired_records import AcquiredRecords, acquired_records
-from api.http.shares.enlistment import enlist
+from api.http.shares.enlistment import add_topics, enlist
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import SharedPartition
 from broker.shares.calls import OPEN_WAIT_S, SAVE_WAIT_S, AcquiredJobs, AcquireJobs, AwaitJobs, GiveBackJobs, WorkerName
@@ -223,6 +223,11 @@ class _Acquisition:
             with self._context.interruptions.interruptible(client_rights()):
                 found = await self._context.poll(self._ask(usable, max(0, int(wait_s * 1000) + 1), None))
             await self._take({broker_id: leaders[broker_id] for broker_id in (found[0] if found else ())})
+        if (self.jobs or self.last_delivery_waits) and (must_enlist or silent) and len(self.topics) > 1:
+            # Q2: the request ends now, although the group may not read all of its topics yet. A leader has said so, or
+            # may still be asking the coordinator. Without this, a busy topic would keep the group from a new topic.
+            shares = self._node.shares.context
+            shares.tasks.start(add_topics(shares, self.group_id, self.topics), "enlistment of topics")
         if must_enlist or len(self._failures) == len(leaders):
             return next(iter(self._failures.values()))
         return None

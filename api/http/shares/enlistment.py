@@ -1,14 +1,17 @@
 """Sets up a share group at its first acquire over HTTP, with its presets and its topic of dead letters."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from api.http.access.quotas import changing_partitions
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.group_errors import NO_DEAD_LETTERS, OTHER_PROTOCOL
 from api.http.routing.context import Context
+from broker.errors import OutcomeUnknownError
 from broker.groups.share.settings import Presets, safe_presets
 from broker.shares.calls import EnlistWorkers
+from broker.shares.context import ShareContext
 from broker.shares.presets import dead_letter_creation
 from metadata.image import Topic
 from metadata.requests import CreateTopicRequest
@@ -41,6 +44,15 @@ async def enlist(context: Context, group_id: str, topics: Sequence[Topic]) -> Pr
         raise
     assert presets is not None
     return presets
+
+
+async def add_topics(shares: ShareContext, group_id: str, topics: Sequence[Topic]) -> None:
+    """Let a share group that is already set up read these topics too.
+
+    A failure is ignored, because the worker's next request tries again.
+    """
+    with suppress(RefusedError, OutcomeUnknownError):
+        await shares.ask_coordinator(group_id, EnlistWorkers(group_id, [topic.topic_id for topic in topics], None))
 
 
 async def _make_dead_letter_topic(context: Context, group_id: str, creation: CreateTopicRequest) -> None:

@@ -1,17 +1,21 @@
 """Queues at their edges: turns, delays across leaders, and the count of lost jobs (Q2, Q5)."""
 
+import asyncio
 import itertools
 from collections import Counter
 
 import pytest
 import pytest_asyncio
 
+from api.http.shares import acquire
 from broker.replication.replica import ACKS_ALL
 from broker.shares import budget
+from broker.shares.calls import OpenShare
 from broker.shares.context import ShareContext
 from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import C, group_cluster
 from tests.waiting import until
+from wire.errors import RefusedError
 from wire.markers import Marker
 from wire.record_batch import build_batch
 
@@ -62,6 +66,39 @@ async def test_partitions_with_jobs_take_equal_turns_whatever_lies_between_them(
     await queue.acquire(1, timeout=30_000)
     turns = Counter([(await queue.acquire(1))[0]["partition_id"] for _ in range(40)])
     assert all(7 <= turns[index] <= 13 for index in busy), turns
+
+
+@pytest.mark.parametrize("is_refusal_late", [False, True])
+async def test_q2_a_busy_topic_does_not_keep_a_group_from_a_new_topic_at_another_leader(
+    nodes, monkeypatch, is_refusal_late
+):
+    busy = await HttpQueue(nodes).create(*"x" * 10)
+    await busy.acquire(1, timeout=30_000)
+    candidates = [await HttpQueue(nodes).create("new") for _ in range(20)]
+    new = next(queue for queue in candidates if leader_of(queue) is not leader_of(busy))
+    ask_coordinator, is_answered = ShareContext.ask_coordinator, asyncio.Event()
+
+    async def refuse_late(context, group_id, call):
+        try:
+            return await ask_coordinator(context, group_id, call)
+        except RefusedError:
+            if isinstance(call, OpenShare):
+                await is_answered.wait()
+            raise
+
+    if is_refusal_late:
+        monkeypatch.setattr(ShareContext, "ask_coordinator", refuse_late)
+    else:
+        monkeypatch.setattr(acquire, "PROBE_S", 30)
+    both = {"topics": [busy.name, new.name], "timeout": 30_000}
+    assert [("x", 1)] == deliveries(await busy.acquire(1, **both))
+    is_answered.set()
+
+    for _ in range(100):
+        await busy.produce("x")
+        if ("new", 1) in deliveries(await busy.acquire(1, **both)):
+            return
+    pytest.fail("the job of the new topic never came")
 
 
 @pytest.mark.parametrize(
