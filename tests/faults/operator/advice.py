@@ -46,6 +46,9 @@ class Operator:
         """Follow the advice until every node calls the cluster well; all nodes have been started before."""
         deadline_s = time.monotonic() + WELL_S
         nodes = list(self._cluster.nodes.values())
+        # Nodes name a recovery at every start, until they have elected a leader. That advice has not stood since the
+        # start before.
+        self._first_seen_s.clear()
         while True:
             for node in nodes:
                 if not node.is_running():
