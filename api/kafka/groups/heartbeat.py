@@ -6,7 +6,7 @@ Version 1 adds the throttle time, version 3 adds static members (KIP-345), and v
 from api.kafka.context import Caller
 from broker.groups.shard import FINAL_CODES
 from broker.now_or_later import NowOrLater, then
-from wire.errors import RefusedError
+from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 
@@ -20,5 +20,7 @@ def handle(caller: Caller, _: RequestHeader, request: HeartbeatRequest) -> NowOr
             confirmed = groups.shard(request.group_id).when_confirmed(code)
             return then(confirmed, lambda given: HeartbeatResponse(error_code=given))
     except RefusedError as refused:
-        code = refused.code
+        # A coordinator that is still reading its log answers without an error, as Kafka's does. Clients don't expect
+        # COORDINATOR_LOAD_IN_PROGRESS here, and aiokafka raises it in the application. A later heartbeat is checked.
+        code = ErrorCode.NONE if refused.code is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS else refused.code
     return HeartbeatResponse(error_code=code)

@@ -305,16 +305,26 @@ async def test_a_restarted_coordinator_knows_its_groups_from_the_log(tmp_path, s
         shard.resign()
         client = await RawClient.connect(made.nodes[0].listener.port)
         async with asyncio.timeout(30):
-            request = HeartbeatRequest("g", joined.generation_id, joined.member_id)
             answers = []
             while not answers or answers[-1]:
-                answers.append((await client.ask(ApiKey.HEARTBEAT, request)).error_code)
+                answers.append((await client.ask(ApiKey.SYNC_GROUP, syncing(joined))).error_code)
                 await asyncio.sleep(0.001)  # sleeps: the pause of a client that retries
         assert answers[:-1], "while it reads, it does not answer from memory"
         assert set(answers[:-1]) <= {ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR}
         found = await client.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest("g", None), 7)
         assert 5 == found.topics[0].partitions[0].committed_offset
         client.close()
+
+
+async def test_a_coordinator_that_loads_accepts_heartbeats_but_no_commit(cluster, client, monkeypatch):
+    await cluster.create("t")
+    joined = await stable(client)
+    stale = HeartbeatRequest("g", joined.generation_id + 1, joined.member_id)
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster.nodes[0].node.groups.shard("g"), "is_loaded", False)
+        assert ErrorCode.NONE == (await client.ask(ApiKey.HEARTBEAT, stale)).error_code
+        assert ErrorCode.COORDINATOR_LOAD_IN_PROGRESS == await commit(client, 5, member=joined.member_id, generation=1)
+    assert ErrorCode.ILLEGAL_GENERATION == (await client.ask(ApiKey.HEARTBEAT, stale)).error_code
 
 
 async def test_a_node_that_stops_answers_waiting_members(cluster, client):
