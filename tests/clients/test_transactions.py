@@ -260,8 +260,9 @@ def test_a_series_is_exact_although_a_node_is_killed(name, setup, clients, clust
     try:
         series.run(until=killer.finished.is_set)
         series.commit_five()
-    except ClientError:
-        if name != "kafka-python":
+    except ClientError as error:
+        # kafkajs sends the end of a transaction only once, and raises the error if that connection breaks.
+        if name != "kafka-python" and "KafkaJSConnection" not in str(error):
             raise
         in_doubt = [*series.numbers] if series.is_commit else []
         setup.client, setup.call_s = clients.another(name), CALL_S
