@@ -32,6 +32,7 @@ from tests.faults.store import STORE, make_switchable
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
 
 NODES = 3
+READING_WAITS_MAX = 5
 SETTINGS = (
     *SMALL_INTERNAL_TOPICS,
     "auto.create.topics.enable=false",
@@ -287,7 +288,14 @@ class World:
 
         before = len(self.evidence.deliveries)
         self.advisor.wait_for_service(lambda: have_read_all() or have_new_records(), "every reader gets some record")
-        self.advisor.give_time(have_read_all)
+        # A reader that a cut has moved far back reads all those records again. It gets more time while it does so.
+        surveyed = texts_of(self.evidence.surveys[-1].logs)
+        for _ in range(READING_WAITS_MAX):
+            self.advisor.give_time(have_read_all)
+            late = {due.reader for due in dues() if unread(self.evidence, due)}
+            if not any(got.reader in late and got.text in surveyed for got in self.evidence.deliveries[before:]):
+                break
+            before = len(self.evidence.deliveries)
         self.evidence.dues += dues()
 
     def finish(self) -> None:
