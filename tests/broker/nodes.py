@@ -44,6 +44,11 @@ async def send(replica: Replica, value: bytes) -> int:
 
 
 async def values(replica: Replica) -> list[bytes | None]:
+    """Return the leader's committed values.
+
+    A new leader shows them all only after its followers have fetched and it has synced what it recovered.
+    """
+    await until(lambda: replica.knows_high_watermark)
     data = (await replica.fetch(replica.earliest_offset, max_bytes=1 << 20)).slice.data
     return [record.value for batch in iterate_batches(data) for record in batch.records()]
 
