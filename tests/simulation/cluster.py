@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextvars import Context
 from random import Random
 from typing import Final
+from unittest.mock import patch
 
 from broker.errors import OutcomeUnknownError
 from broker.replication.replica import Replica
@@ -289,7 +290,8 @@ def simulated_cluster(
     seed: int, make: type[SimulatedCluster] = SimulatedCluster, **settings: int
 ) -> Iterator[SimulatedCluster]:
     """Yield a cluster and its loop, for one `loop.run_until_complete`."""
-    with virtual_loop() as loop:
+    # Long work pauses when a clock says so. With the real clock, a busy machine would add pauses to the run.
+    with virtual_loop() as loop, patch("broker.steps.perf_counter", loop.time):
         cluster = make(loop, seed, **settings)
         with cluster.watch.installed(), cluster.network.with_descriptors():
             yield cluster

@@ -4,6 +4,8 @@ A failure prints its seed and the command that repeats it: `python -m tests.simu
 the few faults that it needs.
 """
 
+import ast
+import itertools
 import os
 import subprocess
 import sys
@@ -362,18 +364,19 @@ def _number(promise: str) -> tuple[int, int]:
     [pytest.param(TRANSACTIONS, marks=pytest.mark.ci), REPLICATION, OPERATOR, GROUPS, EVERYTHING],
 )
 @pytest.mark.long
-def test_one_seed_is_one_run_in_any_process(kind: str) -> None:
-    """The order of sets depends on hashes, which differ between processes; no run may depend on it."""
+def test_one_seed_is_one_run_in_any_process(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No run may depend on the order of sets, which differs between processes, or on the speed of the machine."""
     seed = 3
     listed = "(ran.trace, ran.events, sorted(ran.outcomes.items()), sorted(ran.faults.items()))"
     program = f"from tests.simulation.run import run; ran = run({seed}, kind={kind!r}); print({listed})"
     environment = os.environ | {"PYTHONHASHSEED": "1"}
     command = [sys.executable, "-c", program]
     again = subprocess.run(command, cwd=PROJECT, env=environment, capture_output=True, text=True, check=True)
+    # This process plays a machine so slow that a second passes between two looks at the real clock.
+    monkeypatch.setattr("broker.steps.perf_counter", itertools.count().__next__)
     ran = run(seed, kind=kind)
-    assert (
-        str((ran.trace, ran.events, sorted(ran.outcomes.items()), sorted(ran.faults.items()))) == again.stdout.strip()
-    )
+    here = (ran.trace, ran.events, sorted(ran.outcomes.items()), sorted(ran.faults.items()))
+    assert ast.literal_eval(again.stdout) == here
 
 
 @pytest.mark.long
