@@ -71,6 +71,7 @@ class Producer:
         return Producer(self._setup, self._transactional_id, self.topic, NO_TIMEOUT_MS)
 
     def call(self, name, **arguments):
+        self.last_call = name
         self._setup.client.call(name, producer=self._name, timeout_s=self._setup.call_s, **arguments)
 
     def begin(self, numbers):
@@ -262,7 +263,8 @@ def test_a_series_is_exact_although_a_node_is_killed(name, setup, clients, clust
         series.commit_five()
     except ClientError as error:
         # kafkajs sends the end of a transaction only once, and raises the error if that connection breaks.
-        if name != "kafka-python" and "KafkaJSConnection" not in str(error):
+        has_lost_end = series.producer.last_call == "end" and "KafkaJSConnection" in str(error)
+        if name != "kafka-python" and not has_lost_end:
             raise
         in_doubt = [*series.numbers] if series.is_commit else []
         setup.client, setup.call_s = clients.another(name), CALL_S

@@ -46,8 +46,8 @@ class Operator:
         """Follow the advice until every node calls the cluster well; all nodes have been started before."""
         deadline_s = time.monotonic() + WELL_S
         nodes = list(self._cluster.nodes.values())
-        # Nodes name a recovery at every start, until they have elected a leader. That advice has not stood since the
-        # start before.
+        # At every start, nodes advise a recovery until they have elected a leader. Forget what an earlier start
+        # advised, so that two such moments don't count as advice that has lasted.
         self._first_seen_s.clear()
         while True:
             for node in nodes:
