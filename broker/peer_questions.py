@@ -56,6 +56,8 @@ class IdentifyBatch(Struct, frozen=True, kw_only=True, tag=True):
     topic_id: UUID
     partition: bounds.CountField
     offset: bounds.LogIndexField
+    with_transactions: bool = False
+    """Whether the answer must have `uncommitted_offsets`."""
 
 
 class BatchIdentity(Struct, frozen=True, kw_only=True, array_like=True):
@@ -72,6 +74,8 @@ class LeaderBatch(Struct, frozen=True, kw_only=True, tag=True):
 
     log_start_offset: int
     batch: BatchIdentity | None
+    uncommitted_offsets: tuple[int, ...] = ()
+    """The first offset of each transaction that was open at the given offset, and is aborted or still open now."""
 
 
 class AskPlacement(Struct, frozen=True, kw_only=True, tag=True):

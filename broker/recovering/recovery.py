@@ -163,7 +163,16 @@ class Recovery:
         replica = self._node.replica(question.topic_id, question.partition)
         if not replica.is_leader:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"broker {self._broker_id} does not lead this log")
-        return LeaderBatch(log_start_offset=replica.log.log_start_offset, batch=batch_at(replica.log, question.offset))
+        log, offset = replica.log, question.offset
+        first_offsets: list[int] = []
+        if question.with_transactions:
+            first_offsets += [first_offset for _, first_offset in log.aborted_transactions(offset, offset + 1)]
+            first_offsets += [transaction.first_offset for transaction in log.open_transactions()]
+        return LeaderBatch(
+            log_start_offset=log.log_start_offset,
+            batch=batch_at(log, offset),
+            uncommitted_offsets=tuple(first_offset for first_offset in first_offsets if first_offset < offset),
+        )
 
     def _earlier_recovery(self, lost: Sequence[int] | None) -> RecoveryReport | None:
         """Return a report that says "already done" if exactly the nodes `lost` are marked as lost, and else None.

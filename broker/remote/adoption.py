@@ -40,7 +40,7 @@ class _Adopted(NamedTuple):
     replaces: bool = False
     """Whether the adopted copy replaces the copy that the metadata names, even if that copy reaches further."""
     fork_offset: int | None = None
-    """The first offset at which the partition's log does not have the store's record. None if it has them all."""
+    """The first offset at which the store may have a record that the log's readers did not get, or else None."""
 
 
 async def adoption_of(
@@ -93,7 +93,10 @@ async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCo
         # There is no leader to compare with, and this partition must not block the others. So its readers go back to
         # the offset up to which both histories are known to agree.
         return _Adopted(stored, last_crc, replaces, own.local_start_offset if replaces else own.next_offset)
-    return _Adopted(stored, last_crc, replaces, await _find_fork(context, files, leader.broker_id, manifest))
+    fork_offset = await _find_fork(context, files, leader.broker_id, manifest)
+    if fork_offset is not None:
+        fork_offset = await _before_transactions(context, files, leader.broker_id, manifest, fork_offset)
+    return _Adopted(stored, last_crc, replaces, fork_offset)
 
 
 def _as_stored(topic: TopicCopy, partition: int, copy: PartitionCopy, *, has_log: bool) -> StoredPartition:
@@ -162,8 +165,31 @@ async def _find_fork(context: RemoteContext, files: PartitionFiles, leader_id: i
     return low
 
 
-async def _ask_leader(context: RemoteContext, files: PartitionFiles, leader_id: int, offset: int) -> LeaderBatch:
-    question = IdentifyBatch(topic_id=files.topic_id, partition=files.partition, offset=offset)
+async def _before_transactions(
+    context: RemoteContext, files: PartitionFiles, leader_id: int, manifest: Manifest, fork_offset: int
+) -> int:
+    """Return `fork_offset`, moved back to the start of any transaction that only the store has committed.
+
+    A transaction that was open at the fork has its first records in both histories, but can end differently in each.
+    If the log has aborted it, readers have passed over records that the store serves as committed (G4). A transaction
+    that is still open counts too, because it may be aborted before the leader gives its log up.
+    """
+    answer = await _ask_leader(context, files, leader_id, fork_offset, with_transactions=True)
+    first_offsets = set(answer.uncommitted_offsets)
+    with suppress(MissingFileError, DamagedFileError):
+        if first_offsets and (entry := await _object_before(files, manifest, fork_offset + 1)) is not None:
+            first_offsets -= {abort.first_offset for abort in (await files.read_head(entry)).aborts}
+    # A commit below the partition's start would be out of range, and a consumer might then jump to the end.
+    start_offset = max(manifest.start_offset, context.stored((files.topic_id, files.partition)).start_offset)
+    return min([fork_offset, *(max(first_offset, start_offset) for first_offset in first_offsets)])
+
+
+async def _ask_leader(
+    context: RemoteContext, files: PartitionFiles, leader_id: int, offset: int, *, with_transactions: bool = False
+) -> LeaderBatch:
+    question = IdentifyBatch(
+        topic_id=files.topic_id, partition=files.partition, offset=offset, with_transactions=with_transactions
+    )
     try:
         return await ask(context.node.quorum, leader_id, question, LeaderBatch, timeout_s=COMMIT_TIMEOUT_S)
     except QuorumError:

@@ -4,7 +4,7 @@ A cut is a recovery, an unclean election, the take-over of a store, or a broker'
 shorter. The image names a cut by the first leader epoch after it. The image does not have the cut's offset, which is
 where that epoch begins in the leader's log, so the coordinators of groups ask the leader (`broker/groups/cuts.py`).
 Only a take-over can also replace records before that offset. It therefore notes a *fork*, which is the offset of the
-first replaced record.
+first replaced record. A record that was aborted in the log but is committed in the store counts as replaced.
 
 Each cut is also a `Loss` in the image for a day, so that health reports it even if no node has the lost records (H1).
 """

@@ -131,7 +131,7 @@ class AdoptPartitions(_Change, frozen=True, kw_only=True):
     replaces: tuple[bounds.PartitionIndexField, ...] | UnsetType = UNSET
     """The partitions that take the checkpoint's manifest even if it is not newer. From metadata version 5 on."""
     fork_offsets: Mapping[bounds.PartitionIndexField, bounds.LogIndexField] | UnsetType = UNSET
-    """By partition, the first offset at which the log does not have the store's record. From metadata version 5 on."""
+    """By partition, the first offset whose record the store replaces or newly commits. From metadata version 5 on."""
 
 
 RemoteChange: TypeAlias = (

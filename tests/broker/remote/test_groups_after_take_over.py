@@ -5,6 +5,7 @@ import pytest
 from broker.groups.offsets import TopicPartition
 from tests.broker.remote.recipes import copy_directories, put_back, recover_from, run_advice, write_each
 from tests.cli.copying.queues import acknowledge, acquire
+from tests.cli.copying.sites import records
 from tests.waiting import until
 
 
@@ -35,6 +36,36 @@ async def test_g4_readers_go_on_where_the_two_histories_part(site, tmp_path, kra
     while shared_count + 11 not in again:
         again += [offset for offset, _ in await acquire(site, timeout=60_000, max_records=100)]
     assert [*range(shared_count, shared_count + 12)] == again
+
+
+@pytest.mark.parametrize(
+    ("in_store", "on_disks", "expected"),
+    [("commit", "abort", 2), ("commit", "open", 2), ("commit", "commit", 4), ("abort", "abort", 4)],
+)
+async def test_g4_readers_go_back_to_a_transaction_that_only_the_store_has_committed(
+    site, tmp_path, kraft, in_store, on_disks, expected
+):
+    """The transaction begins at offset 2, and the histories part at offset 4, before its marker."""
+    await site.create()
+    await site.checkpoint()
+    await site.write(records(b"aborted long ago"), producer_id=6)
+    await site.end(6, commits=False)
+    await site.write(records(b"undecided"), producer_id=7)
+    await write_each(site, b"shared", 1)
+    copy = await copy_directories(site, tmp_path / "copy")
+    await write_each(site, b"stored", 1)
+    await site.end(7, commits=in_store == "commit")
+    await site.checkpoint()
+    await put_back(site, copy)
+    await write_each(site, b"set aside", 3)
+    if on_disks != "open":
+        await site.end(7, commits=on_disks == "commit")
+        await acknowledge(site, accept=list((await acquire(site, timeout=60_000, max_records=100)).values()))
+    await site.commit("g", 7)
+    await run_advice(kraft, site, "--take-over")
+    assert expected == await starting_offset(site, "g")
+    assert (expected, 1) == min(await acquire(site, timeout=60_000))
+    assert ([2, 3, 4] if in_store == "commit" else [3, 4]) == [record["offset"] for record in (await site.read())[2]]
 
 
 async def test_g4_no_group_goes_back_if_the_disks_have_the_history_of_the_store(site, kraft):
