@@ -39,10 +39,9 @@ class Operator(Cluster):
         wait_until(lambda: re.search(pattern, self.say(*command("status"))), pattern, timeout_s=60)
         return re.search(pattern, self.say(*command("status")))
 
-    def leaders(self) -> set[int]:
-        return {
-            int(line.split()[2]) for line in self.say("partition", "list").splitlines() if line.startswith("orders")
-        }
+    def leaders(self) -> dict[str, int]:
+        rows = [line.split() for line in self.say("partition", "list").splitlines() if line.startswith("orders")]
+        return {row[1]: int(row[2]) for row in rows}
 
 
 @contextlib.contextmanager
@@ -69,10 +68,12 @@ def test_one_disk_of_three_fills_up_and_lower_retention_frees_it(tmp_path: Path)
         shutil.copytree(tmp_path / "moved", data, dirs_exist_ok=True)
         operator.run("up")
         operator.run("topic", "create", "orders", "-p", "3")
-        for partition in "012012":
+        # Node 2 must fill up as a follower, because a leader refuses writes until it has handed its partition over.
+        leaders = operator.leaders()
+        for partition in sorted("012012", key=lambda partition: leaders[partition] != 2):
             operator.run("produce", "orders", "-p", partition, stdin=LINE * 1_250)
         operator.await_status(f"the disk of node 2 is full: log directory {re.escape(str(data))} ")
-        wait_until(lambda: operator.leaders() == {1, 3}, "node 2 has handed over")
+        wait_until(lambda: set(operator.leaders().values()) == {1, 3}, "node 2 has handed over")
         assert "orders" in operator.say(*command("log dirs"))
 
         ballast = data / "ballast"
@@ -87,7 +88,7 @@ def test_one_disk_of_three_fills_up_and_lower_retention_frees_it(tmp_path: Path)
 
         operator.await_status("All well")
         operator.run(*command("partition transfer-leader"))
-        assert {1, 2, 3} == operator.leaders()
+        assert {1, 2, 3} == set(operator.leaders().values())
         for partition in "012":
             assert LINE * 1_000 == operator.run("consume", "orders", "-p", partition, "-o", "-1000", "-n", "1000")
         operator.run("down")
