@@ -1,8 +1,8 @@
 """One Kafka connection, which handles requests and sends the answers in the order of the requests.
 
 Each read from the socket handles all requests that the new bytes complete, and writes their answers together. An answer
-that is not ready delays later answers, but not the handling of later requests. The connection creates no task for a
-request, because a handler returns either its answer or a future of the answer.
+that is not ready delays later answers, but usually not the handling of later requests. The connection creates no task
+for a request, because a handler returns either its answer or a future of the answer.
 
 The connection sends its pending answers and then closes after an invalid request, after a failed Produce with acks=0,
 and after a request for an unsupported API or version. The exception is ApiVersions, which can report an unsupported
@@ -67,6 +67,12 @@ if TYPE_CHECKING:
     AnyAnswer = Answer | bytes | PendingProduce
 
 PRODUCE: Final = SERVED[ApiKey.PRODUCE]
+NAMING_LEADERS: Final = frozenset({ApiKey.METADATA.value, ApiKey.FIND_COORDINATOR.value})
+"""The APIs that name leaders and coordinators. Such a request is handled only when no earlier answer is pending.
+
+Its answer could otherwise wait in the queue, and name a dead leader after another node has named the successor.
+librdkafka 2.0 then goes back to the dead leader, and can stay there although later answers correct it.
+"""
 WRITE_AT_BYTES: Final = 64 * 1024
 """An answer of this size is written before the next request is handled, to see whether the socket accepts it."""
 PRESSED_DEADLINE_S: Final = 5.0
@@ -256,10 +262,14 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._close()
 
     def _may_handle(self, frame: RequestFrame) -> bool:
+        """Return whether the request can be handled now. A request for leaders also ends a long poll that delays it."""
         settings = self._settings
         # The memory of an answer is counted only once the answer is encoded. So an API whose answers may be large gets
         # one request at a time.
         if self._order.is_held or (self._waiting_apis and frame.header.api_key in self._waiting_apis):
+            return False
+        if self._pending and frame.header.api_key in NAMING_LEADERS:
+            self._end_long_poll()
             return False
         return (
             len(self._pending) < settings.pipelined_requests_max
@@ -269,6 +279,15 @@ class KafkaConnection(asyncio.BufferedProtocol):
             and self._context.is_serving
             and not (self._client_pause.is_on and self._joins_pause())
         )
+
+    def _end_long_poll(self) -> None:
+        """Make a waiting fetch answer soon, because a request for leaders or coordinators can't overtake it.
+
+        librdkafka repeats a failed commit after 0.1 s. If it has not learned the coordinator by then, the commit fails
+        again and it asks once more. Behind the long polls of a quiet partition, that would go on for many seconds.
+        """
+        if self.last_long_poll is not None and (waiting := self.last_long_poll.waiting) is not None:
+            waiting.end_soon()
 
     @property
     def is_client(self) -> bool:

@@ -37,7 +37,6 @@ Host = GroupHost | TransactionHost
 def handle(
     caller: Caller, header: RequestHeader, request: FindCoordinatorRequest
 ) -> NowOrLater[FindCoordinatorResponse]:
-    _end_long_poll(caller)
     try:
         host = _host(caller, request.key_type)
     except RefusedError as refused:
@@ -45,16 +44,6 @@ def handle(
     if not host.has_topic:
         return asyncio.ensure_future(_create_topic(caller, header.api_version, request, host))
     return after_failover(caller.listener.context.node, lambda: _answer(caller, header.api_version, request, host))
-
-
-def _end_long_poll(caller: Caller) -> None:
-    """Make a fetch that is waiting on this connection answer soon, because this answer can't overtake it.
-
-    librdkafka repeats a failed commit after 0.1 s. If it has not learned the coordinator by then, the commit fails
-    again and it asks once more. Behind the long polls of a quiet partition, that would go on for many seconds.
-    """
-    if caller.last_long_poll is not None and (waiting := caller.last_long_poll.waiting) is not None:
-        waiting.end_soon()
 
 
 async def _create_topic(

@@ -9,7 +9,7 @@ So a request waits for those earlier requests that write the state which it read
 writes, and before any later request.
 
 Invariants:
-- No request waits for a request that only reads, such as a long poll.
+- No request waits here for a request that only reads, such as a long poll. `connection.py` has the exceptions.
 - Appends keep their order (S14). An append waits for an earlier append only if that append is itself waiting.
 - A request waits only for requests that are answered by their own deadline (L1).
 """

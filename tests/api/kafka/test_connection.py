@@ -14,6 +14,7 @@ from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest
+from wire.messages.describe_cluster import DescribeClusterRequest
 from wire.messages.fetch import FetchResponse
 from wire.messages.metadata import MetadataRequest
 from wire.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
@@ -22,13 +23,13 @@ from wire.messages.produce import PartitionProduceData, ProduceRequest, ProduceR
 async def test_answers_come_in_the_order_of_the_requests_also_behind_a_long_poll(cluster, client):
     topic = await cluster.create("t")
     client.send(ApiKey.FETCH, fetch(topic.topic_id, max_wait_ms=60_000))
-    client.send(ApiKey.METADATA, MetadataRequest())
-    client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))
     client.send(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))
+    client.send(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))
+    client.send(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())
     assert [b"v"] == values(fetched(await client.answer())), "what came behind it was carried out, and ended the poll"
-    assert [cluster.cluster_id, 0, 0] == [
-        (await client.answer()).cluster_id, produced(await client.answer()).base_offset,
-        (await client.answer()).error_code,
+    assert [0, 0, cluster.cluster_id] == [
+        (await client.answer()).error_code, produced(await client.answer()).base_offset,
+        (await client.answer()).cluster_id,
     ]  # fmt: skip
 
 

@@ -150,6 +150,26 @@ async def test_metadata_and_settings_are_as_the_changes_before_left_them(cluster
     ]  # fmt: skip
 
 
+async def test_metadata_ends_a_long_poll(cluster, client):
+    topic = await cluster.create("t")
+    polling = fetch(topic.topic_id, 0, max_wait_ms=600_000)
+    polled, described = await answers(client, (ApiKey.FETCH, polling), (ApiKey.METADATA, MetadataRequest(None)))
+    assert ([], "t") == (values(fetched(polled)), described.topics[0].name)
+
+
+async def test_metadata_behind_a_slow_answer_is_current_when_it_is_sent(cluster, client, monkeypatch):
+    monkeypatch.setattr("api.kafka.connection.KafkaConnection._end_long_poll", lambda _: None)
+    topic = await cluster.create("t")
+    client.send(ApiKey.FETCH, fetch(topic.topic_id, 0, max_wait_ms=60_000))
+    client.send(ApiKey.METADATA, MetadataRequest(None))
+    other = await RawClient.connect(cluster.nodes[0].listener.port)
+    await other.ask(ApiKey.CREATE_TOPICS, CreateTopicsRequest([CreatableTopic("meanwhile", 1, 1)]))
+    await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))
+    other.close()
+    assert [b"v"] == values(fetched(await client.answer()))
+    assert {"t", "meanwhile"} == {described.name for described in (await client.answer()).topics}
+
+
 async def test_only_what_was_written_is_waited_for(cluster, client, monkeypatch):
     """All in one turn of the loop, in which nothing can be answered that takes a disk."""
     monkeypatch.setattr("broker.steps.STEP_S", 60)  # on a busy machine Metadata would pause after its first step
