@@ -178,9 +178,15 @@ def main() -> None:
     with suppress(ValueError, OSError):  # the limit is lower already, or the system has none
         resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     signal.signal(signal.SIGPROF, signal.SIG_DFL)
+    # If the node is killed during a job, writing the answer ends this process without a traceback in the node's log.
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     decoder = msgspec.msgpack.Decoder(AnyJob)
-    while length := source.read(LENGTH_BYTES):
-        job = decoder.decode(source.read(int.from_bytes(length)))
+    while len(length := source.read(LENGTH_BYTES)) == LENGTH_BYTES:
+        size_bytes = int.from_bytes(length)
+        if len(encoded := source.read(size_bytes)) < size_bytes:
+            return  # the node was killed while it sent this job
+        job = decoder.decode(encoded)
+        del encoded  # it would count against the limit of memory
         # This timer counts CPU time, and its signal SIGPROF ends the process.
         signal.setitimer(signal.ITIMER_PROF, CPU_S_MAX)
         outcome = msgspec.msgpack.encode(work_on(job))
