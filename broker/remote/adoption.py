@@ -96,6 +96,10 @@ async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCo
     fork_offset = await _find_fork(context, files, leader.broker_id, manifest)
     if fork_offset is not None:
         fork_offset = await _before_transactions(context, files, leader.broker_id, manifest, fork_offset)
+    elif last_crc != UNKNOWN_CRC and await _has_other_outcome(context, files, leader.broker_id, manifest):
+        # The leader compares only the last batch, which is equal. A CRC that differs makes it give its log up.
+        last_crc ^= 1
+        fork_offset = await _before_transactions(context, files, leader.broker_id, manifest, manifest.end_offset)
     return _Adopted(stored, last_crc, replaces, fork_offset)
 
 
@@ -165,6 +169,34 @@ async def _find_fork(context: RemoteContext, files: PartitionFiles, leader_id: i
     return low
 
 
+async def _has_other_outcome(context: RemoteContext, files: PartitionFiles, leader_id: int, manifest: Manifest) -> bool:
+    """Return whether a transaction that spans the store's end is committed in the store or the log, but not in both.
+
+    The store knows the outcome of such a transaction, although it does not have the marker. If a log with another
+    outcome continued the copy, records would appear or vanish for readers as soon as they left the disks (R2).
+    """
+    end_offset = manifest.end_offset
+    answer = await _ask_leader(context, files, leader_id, end_offset, with_transactions=True)
+    start_offset = max(manifest.start_offset, answer.log_start_offset)
+    if start_offset >= end_offset or (aborted := await _stored_aborts(files, manifest, end_offset)) is None:
+        return False
+    disputed = aborted.symmetric_difference(answer.uncommitted_offsets)
+    # A side that lacks a transaction's first record may not know that transaction, so such a difference proves nothing.
+    return bool(disputed) and min(disputed) >= start_offset
+
+
+async def _stored_aborts(files: PartitionFiles, manifest: Manifest, offset: int) -> set[int] | None:
+    """Return the first offset of each transaction that is open at `offset` and that the store has as aborted.
+
+    The result is None if the object at that offset is missing or damaged.
+    """
+    with suppress(MissingFileError, DamagedFileError):
+        if (entry := await _object_before(files, manifest, min(offset + 1, manifest.end_offset))) is not None:
+            aborts = (await files.read_head(entry)).aborts
+            return {abort.first_offset for abort in aborts if abort.first_offset < offset <= abort.marker_offset}
+    return None
+
+
 async def _before_transactions(
     context: RemoteContext, files: PartitionFiles, leader_id: int, manifest: Manifest, fork_offset: int
 ) -> int:
@@ -175,10 +207,8 @@ async def _before_transactions(
     that is still open counts too, because it may be aborted before the leader gives its log up.
     """
     answer = await _ask_leader(context, files, leader_id, fork_offset, with_transactions=True)
-    first_offsets = set(answer.uncommitted_offsets)
-    with suppress(MissingFileError, DamagedFileError):
-        if first_offsets and (entry := await _object_before(files, manifest, fork_offset + 1)) is not None:
-            first_offsets -= {abort.first_offset for abort in (await files.read_head(entry)).aborts}
+    if first_offsets := set(answer.uncommitted_offsets):
+        first_offsets -= await _stored_aborts(files, manifest, fork_offset) or set()
     # A commit below the partition's start would be out of range, and a consumer might then jump to the end.
     start_offset = max(manifest.start_offset, context.stored((files.topic_id, files.partition)).start_offset)
     return min([fork_offset, *(max(first_offset, start_offset) for first_offset in first_offsets)])

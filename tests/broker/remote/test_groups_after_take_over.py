@@ -3,6 +3,7 @@
 import pytest
 
 from broker.groups.offsets import TopicPartition
+from broker.remote import completeness
 from tests.broker.remote.recipes import copy_directories, put_back, recover_from, run_advice, write_each
 from tests.cli.copying.queues import acknowledge, acquire
 from tests.cli.copying.sites import records
@@ -66,6 +67,42 @@ async def test_g4_readers_go_back_to_a_transaction_that_only_the_store_has_commi
     assert expected == await starting_offset(site, "g")
     assert (expected, 1) == min(await acquire(site, timeout=60_000))
     assert ([2, 3, 4] if in_store == "commit" else [3, 4]) == [record["offset"] for record in (await site.read())[2]]
+
+
+@pytest.mark.parametrize(
+    ("in_store", "on_disks"),
+    [("commit", "abort"), ("commit", "open"), ("abort", "commit"), ("commit", "commit"), ("abort", "abort")],
+)
+async def test_r2_a_transaction_at_the_end_of_the_store_has_one_outcome(
+    site, tmp_path, kraft, monkeypatch, in_store, on_disks
+):
+    """The disks have every stored batch. The marker is not stored, because a second transaction is open before it."""
+    monkeypatch.setattr(completeness, "WAIT_MAX_S", 0.0)
+    await site.create()
+    await site.checkpoint()
+    await site.write(records(b"undecided"), producer_id=7)
+    await site.write(records(b"aborted in both histories"), producer_id=6)
+    await site.end(6, commits=False)
+    await write_each(site, b"shared", 1)
+    await site.write(records(b"never stored"), producer_id=8)
+    copy = await copy_directories(site, tmp_path / "copy")
+    await site.end(7, commits=in_store == "commit")
+    await site.checkpoint()
+    await put_back(site, copy)
+    await site.end(8, commits=True)
+    if on_disks != "open":
+        await site.end(7, commits=on_disks == "commit")
+    await site.commit("g", 5)
+    await run_advice(kraft, site, "--take-over")
+    stored = [0, 3] if in_store == "commit" else [3]
+    is_log_kept = in_store == on_disks
+    assert ([*stored, 4] if is_log_kept else stored) == [record["offset"] for record in (await site.read())[2]]
+    assert (5 if is_log_kept else 0 if in_store == "commit" else 4) == await starting_offset(site, "g")
+    await write_each(site, b"next", 1)
+    before = await site.read()
+    await site.configure(local_retention_bytes="0")
+    await site.free()
+    assert before == await site.read()
 
 
 async def test_g4_no_group_goes_back_if_the_disks_have_the_history_of_the_store(site, kraft):

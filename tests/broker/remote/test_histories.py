@@ -7,11 +7,12 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from broker.remote import adoption, checkpoints, forgotten, uploads
+from broker.remote import adoption, checkpoints, completeness, forgotten, uploads
 from metadata import codec
 from metadata.remote.remote_state import UNKNOWN_CRC
 from tests.broker.remote.recipes import copy_directories, put_back, recover_from, run_advice, write_each
 from tests.broker.remote.sites import TIERED, stored_site
+from tests.cli.copying.sites import records
 from tests.waiting import until
 from wire.errors import ErrorCode
 
@@ -55,7 +56,8 @@ async def test_r2_the_store_wins_over_another_history_with_the_same_epochs(site,
 
 
 @pytest.mark.long
-async def test_r2_no_replica_keeps_the_other_history(tmp_path, folder, kraft):
+@pytest.mark.parametrize("difference", ["records", "outcome of a transaction"])
+async def test_r2_no_replica_keeps_the_other_history(tmp_path, folder, kraft, monkeypatch, difference):
     async def restart(change):
         for member in site.cluster.members.values():
             await member.stop()
@@ -79,8 +81,15 @@ async def test_r2_no_replica_keeps_the_other_history(tmp_path, folder, kraft):
         await site.create(replicas=3)
         await write_each(site, b"first", 2)
         await site.checkpoint()
-        await restart(shutil.copytree)
-        await write_each(site, b"stored", 5)
+        if difference == "records":
+            await restart(shutil.copytree)
+            await write_each(site, b"stored", 5)
+        else:
+            monkeypatch.setattr(completeness, "WAIT_MAX_S", 0.0)
+            await site.write(records(*[b"stored"] * 5), producer_id=7)
+            await site.write(records(b"keeps the marker out of the store"), producer_id=8)
+            await restart(shutil.copytree)
+            await site.end(7, commits=True)
         await site.checkpoint()
         stored = await site.read()
         await restart(replace_by_copy)
@@ -89,6 +98,7 @@ async def test_r2_no_replica_keeps_the_other_history(tmp_path, folder, kraft):
         await until(
             lambda: [(7, 7)] * 3 == [(each.log.log_start_offset, each.log.log_end_offset) for each in replicas()]
         )
+        assert [[]] * 3 == [each.log.open_transactions() for each in replicas()]
         assert stored == await site.read()
 
 
