@@ -138,8 +138,9 @@ def number_text(value: float) -> str:
 
 def spread_text(ratio: float, values: Sequence[float]) -> str:
     """The ratio, with the lowest and highest of the rounds if there are several: `1.5 (1.2 to 1.7)`."""
-    text = f"**{ratio:.2g}**"
-    return text if len(values) == 1 else f"{text} ({min(values):.2g} to {max(values):.2g})"
+    # The second format keeps a ratio of 290 from being written as 2.9e+02.
+    middle, low, high = (format(float(f"{value:.2g}"), "g") for value in (ratio, min(values), max(values)))
+    return f"**{middle}**" if len(values) == 1 else f"**{middle}** ({low} to {high})"
 
 
 def markdown(lines: Sequence[Line]) -> str:
