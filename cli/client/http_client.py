@@ -210,13 +210,13 @@ class HttpClient:
         cause, server = silence.__cause__, self.servers[-1]
         if not silence.is_sent:
             if isinstance(cause, ssl.SSLCertVerificationError):
-                hint = self._port_hint() or _trust_hint(cause, is_local=default_cluster_of(self.servers) is not None)
-                return Failure(f"{error}{hint}")
+                hint = _trust_hint(cause, is_local=default_cluster_of(self.servers) is not None)
+                return Failure(f"{error}{hint}{self._port_hint()}")
             failure = self._unreachable(str(error))
             is_in_doubt = isinstance(error, errors.OutcomeUnknown)
             return NoAnswer(failure.problem, advice=failure.advice) if is_in_doubt else failure
         if isinstance(cause, http.client.HTTPException) and usual_http_port(server.port) is not None:
-            return self._unreachable(f"{server} does not speak HTTP")
+            return self._unreachable(f"{server} does not speak HTTP{_scheme_hint(cause, server)}")
         if isinstance(cause, http.client.BadStatusLine) and not isinstance(cause, http.client.RemoteDisconnected):
             return Failure(f"{server} does not speak HTTP: name an HTTP listener with -b", ExitCode.UNAVAILABLE)
         if is_repeatable:
@@ -233,11 +233,14 @@ class HttpClient:
         return Failure(problem, ExitCode.UNAVAILABLE, advice=advice)
 
     def _port_hint(self) -> str:
-        """Suggest the HTTP port if a server's port is a default Kafka or peer port. Otherwise return ""."""
+        """Suggest the HTTP port if a server's port is a default Kafka or peer port. Otherwise return "".
+
+        This is a guess from the number alone, which also fits port 9443. So it must not replace advice on TLS.
+        """
         for server in self.servers:
             if (port := usual_http_port(server.port)) is not None:
                 meant = server._replace(port=port)
-                return f"; {server.port} is a port for Kafka's protocol or other nodes, kraft speaks HTTP: -b {meant}"
+                return f"; {server.port} is by default a port for Kafka clients or other nodes, not HTTP: -b {meant}"
         return ""
 
 

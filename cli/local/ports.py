@@ -48,7 +48,8 @@ def free_ports(number: int) -> list[int]:
     """Return `number` free ports, chosen at random.
 
     They lie below the range that the kernel uses for outgoing connections, because such a connection could take a
-    node's port while the node is down.
+    node's port while the node is down. Default Kafka and peer ports are left out, because commands would take such a
+    port for a sign that the cluster has the default ports.
     """
     try:
         lowest_outgoing = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text(encoding="ascii").split()[0])
@@ -58,7 +59,7 @@ def free_ports(number: int) -> list[int]:
     found: list[int] = []
     for _ in range(_TRIES_A_PORT * number):
         port = secrets.choice(candidates)
-        if port not in found and is_free(port):
+        if port not in found and usual_http_port(port) is None and is_free(port):
             found.append(port)
         if len(found) == number:
             return found

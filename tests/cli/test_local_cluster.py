@@ -506,6 +506,13 @@ def test_default_ports_are_those_of_kafka_and_ten_apart():
     assert usual_http_port(8082) is None
 
 
+def test_a_random_port_is_never_a_default_kafka_or_peer_port(monkeypatch):
+    drawn = iter([10_032, 10_033, 10_034])
+    monkeypatch.setattr("cli.local.ports.secrets.choice", lambda _: next(drawn))
+    monkeypatch.setattr("cli.local.ports.is_free", lambda _: True)
+    assert [10_034] == free_ports(1)
+
+
 def test_free_ports_are_free_and_different():
     ports = free_ports(30)
     assert 30 == len(set(ports))
