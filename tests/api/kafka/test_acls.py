@@ -7,6 +7,7 @@ from metadata.access.access_state import AccessControl
 from metadata.access.acls import Operation, PatternType, Permission, ResourceType
 from metadata.requests import SetAccessControlRequest
 from tests.api.kafka.raw_client import RawClient
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
 from wire.messages.create_acls import AclCreation, CreateAclsRequest
@@ -22,6 +23,7 @@ VERSIONS = API[ApiKey.CREATE_ACLS].versions
 async def begin(cluster):
     """ACLs are managed, and not yet applied."""
     await cluster.nodes[0].node.admin(SetAccessControlRequest(control=AccessControl.REPORT), timeout_s=5)
+    await until(lambda: not any(node.authorizer.is_off for node in cluster.running_nodes))
 
 
 def creation(name="orders", principal="User:alice", **fields):
@@ -64,6 +66,7 @@ async def describe(client, name=None, pattern_type=ANY, principal=None, version=
 async def delete(client, *filters, version=3):
     asked = DeleteAclsRequest([DeleteAclsFilter(**one) for one in filters])
     results = (await client.ask(ApiKey.DELETE_ACLS, asked, version)).filter_results
+    assert [ErrorCode.NONE] * len(filters) == [ErrorCode(one.error_code) for one in results]
     return [sorted((acl.resource_name, acl.principal) for acl in one.matching_acls) for one in results]
 
 
