@@ -4,6 +4,7 @@ from typing import Protocol
 
 from broker.access.authorizer import Authorizer
 from broker.calls.broker_calls import BrokerCalls
+from broker.health.condition import Condition
 from broker.node_context import NodeContext
 from broker.schemas.client import SchemaClient
 from broker.transactions.participant import Participant
@@ -14,6 +15,7 @@ class AppendHost(NodeContext, Protocol):
 
     authorizer: Authorizer
     calls: BrokerCalls
+    condition: Condition
     participant: Participant
     schemas: SchemaClient
 

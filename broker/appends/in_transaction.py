@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Collection, Coroutine, Iterable, Mapping
 from typing import Any, Final, TypeVar
 
+from broker.appends.awaited_handover import HANDOVER_WAIT_S, has_successor
 from broker.appends.host import AppendHost
 from broker.appends.retries import Retries
 from broker.appends.transaction_calls import AppendFailure, AppendInTransaction, AwaitStable, Placement
@@ -57,14 +58,21 @@ async def append_all(
     have no placement yet.
     """
     placed: dict[TransactionPartition, Placement] = {}
+    handover_deadline_ms = host.clock.monotonic_ms() + HANDOVER_WAIT_S * 1000
 
     async def append_at(leader_id: int, share: list[TransactionPartition]) -> None:
         stamped = [(one, in_transaction(batches[one], producer)) for one in share]
         outcomes = await host.calls.call(leader_id, AppendInTransaction(name, producer, host.clock.wall_ms(), stamped))
         placed.update({one: at for one, at in zip(share, outcomes, strict=True) if isinstance(at, Placement)})
-        for outcome in outcomes:
+        for one, outcome in zip(share, outcomes, strict=True):
             if isinstance(outcome, AppendFailure):
-                raise RefusedError(ErrorCode(outcome.code), outcome.message)
+                awaits_handover = (
+                    outcome.code == ErrorCode.KAFKA_STORAGE_ERROR
+                    and host.clock.monotonic_ms() < handover_deadline_ms
+                    and has_successor(host, one.topic_id, one.partition, refuser_id=leader_id)
+                )
+                code = ErrorCode.LEADER_NOT_AVAILABLE if awaits_handover else ErrorCode(outcome.code)
+                raise RefusedError(code, outcome.message)
 
     async def append_rest() -> None:
         shares = _by_leader(host, [one for one in batches if one not in placed])

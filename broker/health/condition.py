@@ -28,6 +28,7 @@ from metadata.broker_reports import (
     StoreReport,
     Unserved,
     WrongClock,
+    full_disks_of,
 )
 from metadata.deciding.hold import hold_reason
 from metadata.image import OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
@@ -103,6 +104,11 @@ class Condition:
         self._troubles = answer.troubles
         if answer.relieved_ms_ago is not None:
             self._relieved_ms = self._clock.monotonic_ms() - answer.relieved_ms_ago
+
+    @property
+    def full_broker_ids(self) -> set[int]:
+        """The brokers that have a full disk, according to the controller's last summary."""
+        return {disk.broker_id for disk in full_disks_of(self._troubles)}
 
     def view(self) -> NodeView:
         status = self._quorum.status()

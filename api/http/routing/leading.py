@@ -3,11 +3,11 @@
 The leader is looked up in the committed image. The request waits while a leader is being elected, or while the metadata
 about it spreads. A forwarded request is never forwarded again. If another replica can take over, a write waits for the
 failover until its own timeout. Otherwise it waits only for `leader_wait_s`, because the only replica may stay away for
-a long time.
+a long time. A write that the leader's disk has refused waits for the handover, if a replica can take over (S19).
 
-Invariants: a request is retried only after a `StaleRouteError`, because nothing was done then. An idempotent write is
-also retried after an unknown outcome (S13). If one attempt had an unknown outcome and the request fails, the request's
-outcome is unknown, even if a later attempt was clearly refused (S15).
+Invariants: a request is retried only after a `StaleRouteError` or a disk's refusal, because nothing was done then. An
+idempotent write is also retried after an unknown outcome (S13). If one attempt had an unknown outcome and the request
+fails, the request's outcome is unknown, even if a later attempt was clearly refused (S15).
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from api.http.protocol.errors import (
     topic_not_found,
 )
 from api.http.routing.paths import leader_headers
+from broker.appends.awaited_handover import HANDOVER_WAIT_S, has_successor
 from broker.errors import OutcomeUnknownError
 from kraft.background.backoff import Backoff
 from wire.errors import ErrorCode, RefusedError
@@ -42,6 +43,7 @@ T = TypeVar("T")
 Leader = tuple[int, int] | None
 """A partition's leader as (broker id, broker epoch), or None. The epoch differs after the broker has restarted."""
 
+DISK_REFUSED: Final = 507
 WAIT_FIRST_S: Final = 0.01
 WAIT_MAX_S: Final = 0.2
 LOOK_S: Final = 0.25
@@ -95,16 +97,28 @@ async def at_leader(
             # An earlier attempt may have written the records, so a later refusal does not prove "not written" (S15).
             if in_doubt and error.outcome is not Outcome.WRITTEN:
                 error.outcome = Outcome.UNKNOWN
-            may_retry = target.may_forward and (isinstance(error, StaleRouteError) or _is_repeatable(error, write))
             backoff = backoff or Backoff(WAIT_FIRST_S, WAIT_MAX_S, alarm=target.context.node.leader_changes)
-            waited_s = loop.time() + backoff.next_s - start_s
-            if not may_retry or waited_s > _retry_limit_s(target, wait_s, write, last_leader):
+            if isinstance(error, StaleRouteError) or _is_repeatable(error, write):
+                limit_s = _retry_limit_s(target, wait_s, write, last_leader)
+            elif write is not None and _awaits_handover(target, error, last_leader):
+                limit_s = min(wait_s, HANDOVER_WAIT_S)
+            else:
+                raise
+            if not target.may_forward or loop.time() + backoff.next_s - start_s > limit_s:
                 raise
         await backoff.pause()
 
 
 def _is_repeatable(error: ApiError, write: WriteKind | None) -> bool:
-    return write is WriteKind.IDEMPOTENT and error.outcome is Outcome.UNKNOWN and error.status in (503, 507)
+    return write is WriteKind.IDEMPOTENT and error.outcome is Outcome.UNKNOWN and error.status in (503, DISK_REFUSED)
+
+
+def _awaits_handover(target: Target, error: ApiError, refuser: Leader) -> bool:
+    """Return whether the leader's disk has refused the write, and another replica can take the partition over."""
+    context, topic, partition, _ = target
+    if error.status != DISK_REFUSED or error.outcome is not Outcome.NOT_WRITTEN or refuser is None:
+        return False
+    return not context.is_draining and has_successor(context.node, topic.topic_id, partition, refuser_id=refuser[0])
 
 
 def _retry_limit_s(target: Target, wait_s: float, write: WriteKind | None, last_leader: Leader) -> float:
