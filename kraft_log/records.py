@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, overload
+from collections.abc import Mapping  # noqa: TC003 - inspect.signature(Message) evaluates the annotations
+from typing import Any, Final, NamedTuple, TypeVar, overload
 
 import msgspec
 from msgspec import Struct, field
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 T = TypeVar("T")
 

@@ -26,7 +26,9 @@ OPERATIONS_METADATA_VERSION = 4
 """From this version on nodes report more about their disks, and prove to which history their files belong."""
 SAFEGUARDS_METADATA_VERSION = 5
 """From this version on every node runs release 0.3.0 or a later one, and reads what that release stores and sends."""
-LATEST_METADATA_VERSION = 5
+PROGRESS_METADATA_VERSION = 6
+"""From this version on every node runs release 0.4.0 or a later one, and reads what that release stores and sends."""
+LATEST_METADATA_VERSION = 6
 LATEST_TRANSACTION_VERSION = 2
 SESSION_TIMEOUT_MS = 3_000
 """The default session timeout of a cluster that this release forms. It spans six heartbeats and a quorum election."""

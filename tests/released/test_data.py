@@ -1,7 +1,7 @@
 """A cluster that a release wrote opens whole: every record, setting, committed offset and idempotent producer.
 
 The second format also has transactions, a user, ACLs and a quota. The third adds a queue, a group of KIP-848, schemas,
-a topic whose older records are only in the store, and a backup.
+a topic whose older records are only in the store, and a backup. The fourth has the same as the third.
 """
 
 import contextlib
@@ -29,7 +29,7 @@ from tests.faults.transactions.kafka_requests import KafkaRequests, Leader, Step
 from tests.ports import free_ports
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2, 3)
+FORMATS = (1, 2, 3, 4)
 NEXT_IN_ORDERS = record_batches.Producer(2001, 0, 117)
 """Where the last producer of orders-0 stopped, in all formats."""
 
@@ -229,8 +229,9 @@ def assert_the_queue_goes_on(released: Released) -> None:
     assert queue["dead"] == letters.splitlines()
 
 
-def test_schemas_queues_and_groups_of_kip_848_are_there(started):
-    released = started(3)
+@pytest.mark.parametrize("number", FORMATS[2:])
+def test_schemas_queues_and_groups_of_kip_848_are_there(started, number):
+    released = started(number)
     assert_schemas_are_whole(released)
     assert_the_queue_goes_on(released)
     group = released.manifest["consumer_group"]
@@ -243,8 +244,9 @@ def test_schemas_queues_and_groups_of_kip_848_are_there(started):
 @pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize(("folder", "options"), [("backup", ()), ("kraft-data/remote", ("--take-over",))])
-def test_the_backup_and_the_store_of_a_release_restore_whole(tmp_path: Path, folder: str, options: tuple[str, ...]):
-    released = Released(tmp_path, 3, new_cluster=True, store=folder if options else None)
+@pytest.mark.parametrize("number", FORMATS[2:])
+def test_the_backup_and_the_store_of_a_release_restore_whole(tmp_path, number, folder, options):
+    released = Released(tmp_path, number, new_cluster=True, store=folder if options else None)
     try:
         released.kraft("--yes", "restore", str(tmp_path / folder), "-r", "1", *options)
         names = ["clicks-0"] if options else list(released.manifest["partitions"])

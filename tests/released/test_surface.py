@@ -1,15 +1,20 @@
-"""Whatever a release offered is still there: commands, options, routes, Kafka APIs, settings, metrics and fixtures."""
+"""Whatever a release offered is still there: commands, options, routes, Kafka APIs, settings, metrics, fixtures and the
+Python client.
+"""
 
 import inspect
 import json
 import operator
 import re
+import typing
 from pathlib import Path
 
 import click
 import pytest
 from kraft_bundle import pytest_plugin, testing
 
+import kraft_log.api
+import kraft_log.api_types
 from api.http.settings import HttpSettings
 from broker.configuration.config_keys import KEYS
 from metadata.group_configs import GROUP_CONFIGS
@@ -21,8 +26,9 @@ from wire.messages.metadata import MetadataRequest
 
 SURFACES = {
     number: json.loads(Path(__file__).with_name(f"surface-{number}.json").read_text(encoding="utf-8"))
-    for number in (1, 2, 3)
+    for number in (1, 2, 3, 4)
 }
+LAST_SURFACE = SURFACES[max(SURFACES)]
 EACH_RELEASE = pytest.mark.parametrize("surface", SURFACES.values(), ids=list(SURFACES))
 
 
@@ -81,13 +87,25 @@ async def test_every_metric_is_served(tmp_path):
         client.close()
         async with cluster.client.get(cluster.url("/metrics")) as answer:
             served = set(re.findall(r"^# TYPE (\w+)", await answer.text(), flags=re.MULTILINE))
-    assert set() == set(SURFACES[3]["metrics"]) - served
+    assert set() == set(LAST_SURFACE["metrics"]) - served
 
 
-@pytest.mark.parametrize(("name", "parameters"), SURFACES[3]["testing"].items(), ids=list(SURFACES[3]["testing"]))
+@pytest.mark.parametrize(("name", "parameters"), LAST_SURFACE["testing"].items(), ids=list(LAST_SURFACE["testing"]))
 def test_every_fixture_and_function_for_tests_takes_its_arguments(name, parameters):
     if name.startswith("fixture "):
         assert "pytest_fixture" in repr(getattr(pytest_plugin, name.removeprefix("fixture ")))
     else:
         today = list(inspect.signature(operator.attrgetter(name)(testing)).parameters)
         assert parameters == [one for one in today if one in parameters]
+
+
+def test_every_name_of_the_python_client_takes_its_arguments_in_their_order():
+    changed = {}
+    for name, parameters in LAST_SURFACE["client"].items():
+        found = operator.attrgetter(name.replace("Client.api.", "api.Api."))(kraft_log)
+        # Users call neither the constructor of `Client.api` nor that of a TypedDict, which has no signature.
+        if parameters and name != "Client.api" and not typing.is_typeddict(found):
+            today = list(inspect.signature(found).parameters)
+            if parameters != [one for one in today if one in parameters]:
+                changed[name] = today
+    assert {} == changed
