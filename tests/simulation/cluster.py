@@ -83,6 +83,10 @@ class SimulatedCluster:
         return self.watch.image.topic(TOPIC)
 
     @property
+    def controller_id(self) -> int | None:
+        return self.metadata.leader_id
+
+    @property
     def topic_configs(self) -> tuple[ConfigChange, ...]:
         return (
             ConfigChange(name="min.insync.replicas", value="2"),
@@ -245,6 +249,8 @@ class SimulatedCluster:
         self.metadata.rejected.clear()
         for source, target in sorted(self.network.blocked):
             self.network.unblock(source, target)
+        for source, port in sorted({*self.network.dropped_ports, *self.network.refused_ports}):
+            self.network.unblock_port(source, port)
         for node_id in self.node_ids:
             machine = self.machines[node_id]
             machine.sync_s = (0.0001, 0.001)

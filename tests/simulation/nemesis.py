@@ -16,7 +16,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from metadata.requests import DeleteTopicRequest, PartitionReassignment, ReassignPartitionsRequest
-from tests.simulation import refusals
+from tests.simulation import partial_cuts, refusals
 from tests.simulation.machine import Countdown
 from tests.simulation.watch import TOPIC, Key
 from wire.identifiers import uuid_to_text
@@ -55,10 +55,15 @@ STRIKE_S = (0.0, 0.0, 0.0005, 0.005, 0.05)
 REJECTING_SHARE = 0.6
 """The share of runs that have links which reject, on top of their other faults."""
 REJECTS_S = (0.05, 0.4, 0.9, 0.9, 2.5)
+PARTIAL_CUTS_SHARE = 0.3
+"""The share of runs that have blocked ports and cut links beside the controller, on top of their other faults."""
+PARTIAL_CUT_S = (0.4, 2.0, 3.5, 6.0)
 
 
 class Nemesis:
     rejecting_share = REJECTING_SHARE
+    partial_cuts_share = PARTIAL_CUTS_SHARE
+    blockable_ports: tuple[str, ...] = ("kafka",)
 
     def __init__(self, cluster: "SimulatedCluster", *, without: frozenset[str] = frozenset()) -> None:
         self.cluster = cluster
@@ -77,6 +82,8 @@ class Nemesis:
         self._number = 0
         self._rejections = Random(f"{cluster.seed} rejections")
         self._rejections_count = 0
+        self._cuts = Random(f"{cluster.seed} partial cuts")
+        self._cuts_count = 0
         self.stubborn_client = refusals.StubbornClient(cluster)
         self._faults: dict[str, Callable[[], str | None]] = {
             "kill": self._kill,
@@ -113,6 +120,8 @@ class Nemesis:
         self._later(self._times.uniform(0.2, 1.0), self._strike)
         if self._rejections.random() < self.rejecting_share:
             self._later(self._rejections.uniform(0.2, 2.5), self._strike_with_rejection)
+        if self._cuts.random() < self.partial_cuts_share:
+            self._later(self._cuts.uniform(0.2, 2.5), self._strike_with_partial_cut)
 
     def stop(self) -> None:
         self.is_over = True
@@ -313,6 +322,23 @@ class Nemesis:
         self.stubborn_client.begin()
         self._later(for_s, lambda: refusals.accept(self.cluster, links))
         return f"{links} for {for_s} s"
+
+    def _strike_with_partial_cut(self) -> None:
+        """Block one port of one node, or cut the link between two nodes that are not the controller."""
+        self._cuts_count += 1
+        cluster, rng, name = self.cluster, self._cuts, f"cuts-{self._cuts_count}"
+        for_s = rng.choice(PARTIAL_CUT_S)
+        if rng.random() < 0.6:
+            port = partial_cuts.draw_blocked_port(cluster, rng, self.blockable_ports)
+            self._commit(name, "blocked port", lambda: self._cut_partly(port, for_s))
+        elif (link := partial_cuts.draw_link_beside(cluster.controller_id, cluster, rng)) is not None:
+            self._commit(name, "link beside the controller", lambda: self._cut_partly(link, for_s))
+        self._later(for_s + rng.uniform(0.5, 4.0), self._strike_with_partial_cut)
+
+    def _cut_partly(self, cut: partial_cuts.PartialCut, for_s: float) -> str:
+        cut.begin(self.cluster)
+        self._later(for_s, lambda: cut.end(self.cluster))
+        return f"{cut} for {for_s} s"
 
     def _slow_network(self) -> str:
         self.cluster.network.slowness = self.rng.choice([0.0, 0.01, 0.05])

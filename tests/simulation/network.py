@@ -2,7 +2,8 @@
 
 A connection delivers bytes in order. A blocked link (source, target) holds data until it is unblocked, as TCP does by
 retransmitting. Peers of a killed process learn of it at once; after a power cut they do only when they write to the
-restarted machine. Listeners are identified by port, machines by small numbers.
+restarted machine. A firewall can also block one port for one machine, which stops only the connections to that port.
+Listeners are identified by port, machines by small numbers.
 """
 
 import asyncio
@@ -35,6 +36,10 @@ class Network:
         """The blocked links, and the time when each was blocked."""
         self.refused: set[tuple[int, int]] = set()
         """The links on which new connections are refused."""
+        self.dropped_ports: dict[tuple[int, int], float] = {}
+        """The pairs (machine, port) whose packets a firewall drops, and the time when it began to drop them."""
+        self.refused_ports: set[tuple[int, int]] = set()
+        """The pairs (machine, port) whose connections a firewall rejects."""
         self.slowness = 0.0
         """The share of deliveries that take a hundred times as long."""
         self._listeners: dict[int, Listener] = {}
@@ -67,6 +72,26 @@ class Network:
         for connection in sorted(self._connections, key=lambda one: one.number):
             connection.flush()
 
+    def block_port(self, source: int, port: int, *, rejects: bool) -> None:
+        """Stop the open and the new connections from a machine to a port: with a reset, or by dropping packets."""
+        if rejects:
+            self.refused_ports.add((source, port))
+        else:
+            self.dropped_ports.setdefault((source, port), self.loop.time())
+        for connection in sorted(self._connections, key=lambda one: one.number):
+            if (source, port) != (connection.client.os_process.address, connection.port):
+                continue
+            if rejects:
+                connection.break_off()
+            else:
+                connection.link_was_cut(source, connection.server.os_process.address)
+
+    def unblock_port(self, source: int, port: int) -> None:
+        self.refused_ports.discard((source, port))
+        self.dropped_ports.pop((source, port), None)
+        for connection in sorted(self._connections, key=lambda one: one.number):
+            connection.flush()
+
     def listen(self, factory: Callable[[], Any], host: str, port: int, tls: PlainTls | None) -> "Server":
         del host
         if not port:
@@ -90,14 +115,17 @@ class Network:
         for retransmit_s in HANDSHAKES_S:
             await asyncio.sleep(self.delay_s())
             listener = self._listeners.get(port)
-            if listener is None or (os_process.address, listener.os_process.address) in self.refused:
-                raise ConnectionRefusedError(errno.ECONNREFUSED, f"no listener on port {port}")
-            if self._is_open_both_ways(os_process.address, listener.os_process.address):
-                break
+            source = os_process.address
+            if (source, port) not in self.dropped_ports:
+                link = None if listener is None else (source, listener.os_process.address)
+                if link is None or link in self.refused or (source, port) in self.refused_ports:
+                    raise ConnectionRefusedError(errno.ECONNREFUSED, f"no listener on port {port}")
+                if self._is_open_both_ways(*link):
+                    break
             await asyncio.sleep(retransmit_s)
         else:
             raise TimeoutError("the handshake is not answered")
-        connection = Connection(self, os_process, listener.os_process)
+        connection = Connection(self, os_process, listener.os_process, port)
         protocol = factory()
         connection.client.set_protocol(protocol)
         protocol.connection_made(connection.client)
@@ -207,9 +235,10 @@ class Server:
 
 
 class Connection:
-    def __init__(self, network: Network, client: OsProcess, server: OsProcess) -> None:
+    def __init__(self, network: Network, client: OsProcess, server: OsProcess, port: int) -> None:
         self.number = network.next_number()
         self.network = network
+        self.port = port
         self.client = Transport(self, client, FIRST_DESCRIPTOR + 2 * self.number)
         self.server = Transport(self, server, FIRST_DESCRIPTOR + 2 * self.number + 1)
         self.client.peer, self.server.peer = self.server, self.client
@@ -218,6 +247,19 @@ class Connection:
     @property
     def ends(self) -> tuple[Transport, Transport]:
         return self.client, self.server
+
+    def is_open(self, source: int, target: int) -> bool:
+        """Whether this connection's packets get from one of its machines to the other."""
+        network = self.network
+        return network.is_open(source, target) and (
+            not network.dropped_ports or (self.client.os_process.address, self.port) not in network.dropped_ports
+        )
+
+    def cut_s(self, link: tuple[int, int]) -> float:
+        """The time since which this link or this connection's port is blocked; the present time if neither is."""
+        network, now_s = self.network, self.network.loop.time()
+        port_cut_s = network.dropped_ports.get((self.client.os_process.address, self.port), now_s)
+        return min(network.blocked.get(link, now_s), port_cut_s)
 
     def accept(self, factory: Callable[[], Any]) -> None:
         """Accept the connection, in the server's process."""

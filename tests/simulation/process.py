@@ -51,6 +51,10 @@ def http_port_of(node_id: int) -> int:
     return 8_000 + node_id
 
 
+def peer_port_of(node_id: int) -> int:
+    return 19_000 + node_id
+
+
 def tls_port_of(node_id: int) -> int:
     """For clients only."""
     return 9_500 + node_id
@@ -61,8 +65,8 @@ def config_of(node_id: int, voters: tuple[int, ...], of_the_run: tuple[str, ...]
     settings = [
         f"node.id={node_id}",
         f"node.directory={DISK}",
-        "controller.quorum.voters=" + ",".join(f"{voter}@127.0.0.1:{19_000 + voter}" for voter in voters),
-        f"peer.listeners=127.0.0.1:{19_000 + node_id}",
+        "controller.quorum.voters=" + ",".join(f"{voter}@127.0.0.1:{peer_port_of(voter)}" for voter in voters),
+        f"peer.listeners=127.0.0.1:{peer_port_of(node_id)}",
         "log.segment.bytes=16384",
         "min.insync.replicas=2",
         "default.replication.factor=3",

@@ -182,7 +182,7 @@ class Transport(_FlowControlMixin):
 
     def _free_window(self) -> None:
         network = self.connection.network
-        if not self._acknowledged_bytes or not network.is_open(self.peer.os_process.address, self.os_process.address):
+        if not self._acknowledged_bytes or not self.peer._reaches_peer():
             return
         self._unread_bytes -= self._acknowledged_bytes
         self._acknowledged_bytes = 0
@@ -202,15 +202,14 @@ class Transport(_FlowControlMixin):
 
     # ---- transit
 
+    def _reaches_peer(self) -> bool:
+        return self.connection.is_open(self.os_process.address, self.peer.os_process.address)
+
     def schedule(self, after_s: float = 0.0) -> None:
         """Deliver sent data after a delay, in order, while the link is open; or the kernel's probe of the other end."""
         network = self.connection.network
         has_more = bool(self._sent) or (self.is_half_open and (bool(self._buffer) or self.socket.user_timeout_s > 0))
-        if (
-            self._is_scheduled
-            or not has_more
-            or not network.is_open(self.os_process.address, self.peer.os_process.address)
-        ):
+        if self._is_scheduled or not has_more or not self._reaches_peer():
             return
         self._is_scheduled = True
         self._arrives_s = max(self._loop.time() + network.delay_s() + after_s, self._arrives_s)
@@ -219,7 +218,7 @@ class Transport(_FlowControlMixin):
     def _arrive(self) -> None:
         network, peer = self.connection.network, self.peer
         self._is_scheduled = False
-        if not network.is_open(self.os_process.address, peer.os_process.address):
+        if not self._reaches_peer():
             return
         if self.is_half_open:
             if peer.is_dead and not network.listens(peer.os_process.address):
@@ -269,14 +268,14 @@ class Transport(_FlowControlMixin):
 
     def _give_up(self, link: tuple[int, int] | None) -> None:
         now_s = self._loop.time()
-        cut_s = 0.0 if link is None else self.connection.network.blocked.get(link, now_s)
+        cut_s = 0.0 if link is None else self.connection.cut_s(link)
         if now_s - cut_s >= self.socket.user_timeout_s:
             self._force_close(TimeoutError(errno.ETIMEDOUT, "no answer from the other end"))
 
     def reset_peer(self) -> None:
         """Reset the other end, unless the link is blocked."""
         network, peer = self.connection.network, self.peer
-        if network.is_open(self.os_process.address, peer.os_process.address):
+        if self._reaches_peer():
             error = ConnectionResetError("reset by peer")
             self._loop.call_later(network.delay_s(), peer._lose, error, context=peer.os_process.context)
         else:

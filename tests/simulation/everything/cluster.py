@@ -101,6 +101,11 @@ class WholeCluster(OperatedCluster):
                 for process in self.processes.values():
                     process.kill()
 
+    @property
+    def controller_id(self) -> int | None:
+        leaders = [node for node in self.nodes().values() if node.quorum.is_leader]
+        return max(leaders, key=lambda node: node.quorum.term).broker_id if leaders else None
+
     def say(self, event: str) -> None:
         """Add a line to the events that a run prints."""
         self.log.append(f"{self.loop.time():9.4f} {event}")

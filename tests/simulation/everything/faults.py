@@ -3,6 +3,7 @@
 from typing import Any, Final
 
 from tests.simulation.everything.cluster import WholeCluster
+from tests.simulation.partial_cuts import PORTS
 from tests.simulation.tiering.faults import TieredNemesis
 
 FAULTS: Final = (
@@ -17,6 +18,7 @@ class MachineFaults(TieredNemesis):
     """Destroys no disk: only the operator's steps lose records here, so the ledger knows when that may happen."""
 
     cluster: WholeCluster
+    blockable_ports = tuple(PORTS)
 
     def __init__(self, cluster: WholeCluster, **how: Any) -> None:
         super().__init__(cluster, **how)

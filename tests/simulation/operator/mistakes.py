@@ -32,7 +32,7 @@ Step = Callable[[], Awaitable[str | None]]
 
 class Mistakes(Nemesis):
     cluster: OperatedCluster
-    rejecting_share = 0.0
+    rejecting_share = partial_cuts_share = 0.0
 
     def __init__(self, cluster: OperatedCluster, *, without: frozenset[str] = frozenset()) -> None:
         super().__init__(cluster, without=without)
