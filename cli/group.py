@@ -149,6 +149,7 @@ _QUEUE_COLUMNS: Final[Columns[_Queue]] = (
     Column("DELAYED", lambda row: row["delayed_count"]),
     Column("DEAD", lambda row: row["dead_count"]),
     Column("OLDEST", lambda row: age(row["oldest_age_ms"])),
+    Column("LONGEST-RUN", lambda row: age(row.get("longest_run_ms"))),  # nodes of release 0.3.0 do not send it
     Column("DROPPED", lambda row: row["dropped_count"], spare=1),
     Column("EXPIRED", _expired_text, spare=1),
     Column("DYING", lambda row: row["dying_count"], wide=True),
@@ -190,9 +191,9 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: flo
     has no committed offset.
 
     For a share group (a queue), the table counts jobs. LAG counts the unfinished jobs, and OLDEST is the age of the
-    first of them. DEAD counts the dead letters that wait for kraft group retry. DROPPED counts the jobs that the group
-    gave up without a dead letter. EXPIRED counts the jobs that retention, a trim or compaction removed before they were
-    finished.
+    first of them. LONGEST-RUN is how long the oldest running job has run, which shows a job that hangs. DEAD counts the
+    dead letters that wait for kraft group retry. DROPPED counts the jobs that the group gave up without a dead letter.
+    EXPIRED counts the jobs that retention, a trim or compaction removed before they were finished.
     """
     if members and state:
         raise click.UsageError("--members and --state exclude each other.")

@@ -119,6 +119,11 @@ class AcknowledgeRequest(TypedDict):
 
     After a renewal, a lock also survives a change of the partition's leader.
     """
+    give_back: NotRequired[Sequence[str]]
+    """The receipts of the jobs that the worker leaves undone because it stops. It needs metadata version 6.
+
+    These jobs are available again at once, and this delivery does not count towards their limit.
+    """
     delay_ms: NotRequired[int | None]
     """How long the released jobs wait before their next delivery. The default is the group's delay."""
     reason: NotRequired[str | None]
@@ -1103,7 +1108,7 @@ class ConsumerGroupData(TypedDict):
 class QueueCounts(TypedDict):
     """The numbers of a share group's jobs by state.
 
-    `lag`, its four parts and the two `oldest` fields are null while a partition's leader does not answer.
+    `lag`, its four parts and the three times are null while a partition's leader does not answer.
     """
 
     lag: int | None
@@ -1117,6 +1122,11 @@ class QueueCounts(TypedDict):
     oldest_timestamp: int | None
     """The timestamp of the oldest record that is not finished, in ms since 1970. Null if there is no such record."""
     oldest_age_ms: int | None
+    longest_run_ms: int | None
+    """For how long the oldest running job has been with its worker. Null if no job is running.
+
+    The time starts again when the job's partition gets a new leader.
+    """
     dead_count: int
     """How many dead letters wait for an operator, because they were neither tried again nor discarded."""
     dropped_count: int
@@ -1633,6 +1643,11 @@ class SharePartitionData(TypedDict):
     oldest_timestamp: int | None
     """The timestamp of the oldest record that is not finished, in ms since 1970. Null if there is no such record."""
     oldest_age_ms: int | None
+    longest_run_ms: int | None
+    """For how long the oldest running job has been with its worker. Null if no job is running.
+
+    The time starts again when the job's partition gets a new leader.
+    """
     dead_count: int
     """How many dead letters wait for an operator, because they were neither tried again nor discarded."""
     dropped_count: int
@@ -1677,6 +1692,7 @@ class ShareGroupData(TypedDict):
     dying_count: int | None
     oldest_timestamp: int | None
     oldest_age_ms: int | None
+    longest_run_ms: int | None
     dead_count: int
     dropped_count: int
     expired_count: int

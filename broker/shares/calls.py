@@ -99,6 +99,11 @@ class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
     """
     cleared_count: int = 0
     http_workers: list[HttpWorker] = []
+    longest_run_ms: int | None = None
+    """For how long the job with the oldest lock has been with its worker.
+
+    A leader of release 0.3.0 does not send this field, and a coordinator of that release skips it.
+    """
 
 
 class InspectedShare(NamedTuple):

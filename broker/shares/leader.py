@@ -204,7 +204,7 @@ class ShareLeader:
             queue = queues[partition]
             if isinstance(queue, Queue) and queue.is_open:
                 now_ms = queue.end_due_locks()
-                if verdict == Verdict.RENEW or (call.reason and verdict != Verdict.ACCEPT):
+                if verdict == Verdict.RENEW or (call.reason and verdict in (Verdict.RELEASE, Verdict.REJECT)):
                     _note_worker(queue, call, Settlement(partition, lock_id, verdict, first, end), now_ms)
                 ended.append(queue.core.settle_by_lock((first, end), lock_id, Verdict(verdict), now_ms, call.delay_ms))
                 # Write even if the verdict has failed. The lock may come from a later leader, and only a write shows

@@ -69,7 +69,7 @@ class JobCount(NamedTuple):
 class Run:
     """Unfinished records with consecutive offsets and the same state."""
 
-    __slots__ = ("delivery_count", "due_ms", "end", "first", "is_stored", "lock", "state")
+    __slots__ = ("delivery_count", "due_ms", "end", "first", "is_stored", "lock", "locked_ms", "state")
 
     def __init__(self, first: int, end: int, delivery_count: int) -> None:
         self.first = first
@@ -77,6 +77,8 @@ class Run:
         self.delivery_count = delivery_count
         self.state = AVAILABLE
         self.lock: Lock | None = None
+        self.locked_ms = NEVER_MS
+        """The time at which the worker got the records, or at which this leader loaded their stored lock."""
         self.due_ms = NEVER_MS
         """The time at which the run's lock or delay ends, or NEVER_MS if no such time is set."""
         self.is_stored = False
@@ -123,6 +125,7 @@ class SharePartition:
             self._set(run, state, now_ms + one.rest_ms(wall_ms) if state in (ACQUIRED, DELAYED) else NEVER_MS)
             if state is ACQUIRED:
                 run.lock, run.is_stored = Lock(one.lock_epoch, one.lock_number, None, one.wait_ms), True
+                run.locked_ms = now_ms
 
     @property
     def start_offset(self) -> int:
@@ -175,14 +178,17 @@ class SharePartition:
         """Start the time of the lock on the offsets [first, end), because their records are sent to the worker now."""
         for run in self._cut(first, end):
             if run.lock is lock:
+                run.locked_ms = now_ms
                 self._set_due(run, now_ms + lock.duration_ms)
 
     def give_back(self, first: int, end: int, lock: Lock) -> None:
         """Undo `acquire` for records that never reached the worker, so that this does not count as a delivery."""
-        for run in self._cut(first, end):
-            if run.lock is lock:
-                run.delivery_count -= 1
-                self._set(run, AVAILABLE, NEVER_MS)
+        self._give_back([run for run in self._cut(first, end) if run.lock is lock])
+
+    def _give_back(self, runs: list[Run]) -> None:
+        for run in runs:
+            run.delivery_count -= 1
+            self._set(run, AVAILABLE, NEVER_MS)
 
     def pass_over(self, first: int, end: int, new_jobs: JobCount, wall_ms: int) -> bool:
         """Finish the offsets [first, end), at which the log has no record for workers.
@@ -299,6 +305,8 @@ class SharePartition:
             self._release(runs, now_ms, delay_ms)
         elif verdict is Verdict.REJECT:
             self._give_up(runs, REJECTED)
+        elif verdict is Verdict.GIVE_BACK:
+            self._give_back(runs)
         else:
             for run in runs:
                 assert run.lock is not None
@@ -353,7 +361,13 @@ class SharePartition:
     def skip_time(self, skipped_ms: int) -> None:
         """Move the ends of all locks and delays `skipped_ms` earlier, as if that time had passed."""
         for run in self._runs:
+            run.locked_ms -= skipped_ms
             self._set_due(run, run.due_ms - skipped_ms)
+
+    def longest_run_ms(self, now_ms: float) -> int | None:
+        """Return for how long the job with the oldest lock has been with its worker, or None if no worker has a job."""
+        since_ms = min((run.locked_ms for run in self._runs), default=NEVER_MS) if self.counts[ACQUIRED] else NEVER_MS
+        return None if since_ms == NEVER_MS else int(now_ms - since_ms)
 
     def http_locks_end_ms(self, now_ms: float) -> float:
         """Return the time at which the last lock of an HTTP worker ends unless renewed, or `now_ms` without locks."""
@@ -457,7 +471,7 @@ class SharePartition:
         """Put the run into `state` until `due_ms`, remove its lock, and update the counts."""
         self.counts[run.state] -= run.end - run.first
         self.counts[state] += run.end - run.first
-        run.state, run.lock, run.is_stored = state, None, False
+        run.state, run.lock, run.is_stored, run.locked_ms = state, None, False, NEVER_MS
         if state is AVAILABLE and run.first < self._available_from:
             self._available_from = run.first
         self._set_due(run, due_ms)
@@ -484,6 +498,7 @@ class SharePartition:
         if offset < run.end:
             rest = Run(offset, run.end, run.delivery_count)
             rest.state, rest.lock, rest.due_ms, rest.is_stored = run.state, run.lock, run.due_ms, run.is_stored
+            rest.locked_ms = run.locked_ms
             run.end = offset
             self._runs.insert(index, rest)
             self._firsts.insert(index, offset)

@@ -516,6 +516,7 @@ class Queue:
             expired_count_min=core.expired_count_min,
             cleared_count=self.letters.cleared_count,
             http_workers=self.current_http_workers(),
+            longest_run_ms=core.longest_run_ms(self._clock.monotonic_ms()),
         )
 
     def current_http_workers(self) -> list[HttpWorker]:

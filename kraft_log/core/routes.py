@@ -42,7 +42,7 @@ class Routes:
     def acknowledge_share_group_records(
         self, group: str, body: api_types.AcknowledgeRequest
     ) -> Call[api_types.AcknowledgeResponse]:
-        """Accept, release or reject acquired records, or renew their locks.
+        """Accept, release, reject or give back acquired records, or renew their locks.
 
         Each receipt has its own outcome. The request can be repeated, at any node.
         """

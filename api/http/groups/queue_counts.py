@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 class QueueCounts(Answer):
     """The numbers of a share group's jobs by state.
 
-    `lag`, its four parts and the two `oldest` fields are null while a partition's leader does not answer.
+    `lag`, its four parts and the three times are null while a partition's leader does not answer.
     """
 
     lag: int | None
@@ -33,6 +33,11 @@ class QueueCounts(Answer):
     oldest_timestamp: int | None
     """The timestamp of the oldest record that is not finished, in ms since 1970. Null if there is no such record."""
     oldest_age_ms: int | None
+    longest_run_ms: int | None
+    """For how long the oldest running job has been with its worker. Null if no job is running.
+
+    The time starts again when the job's partition gets a new leader.
+    """
     dead_count: int
     """How many dead letters wait for an operator, because they were neither tried again nor discarded."""
     dropped_count: int
@@ -68,6 +73,7 @@ def counts_of(views: Sequence[PartitionView], now_ms: int) -> QueueCounts:
     lag, acquired = sum(one.lag for one in known), sum(one.acquired_count for one in known)
     delayed, dying = sum(one.delayed_count for one in known), sum(one.dying_count for one in known)
     oldest_ms = min((one.oldest_ms for one in known if one.oldest_ms is not None and one.oldest_ms >= 0), default=None)
+    longest_run_ms = max((one.longest_run_ms for one in known if one.longest_run_ms is not None), default=None)
     return QueueCounts(
         lag=lag if is_whole else None,
         waiting_count=lag - acquired - delayed - dying if is_whole else None,
@@ -76,6 +82,7 @@ def counts_of(views: Sequence[PartitionView], now_ms: int) -> QueueCounts:
         dying_count=dying if is_whole else None,
         oldest_timestamp=oldest_ms if is_whole else None,
         oldest_age_ms=max(0, now_ms - oldest_ms) if is_whole and oldest_ms is not None else None,
+        longest_run_ms=longest_run_ms if is_whole else None,
         dead_count=sum(one.dead_count for one in ended),
         dropped_count=sum(one.dropped_count for one in ended),
         expired_count=sum(one.expired_count for one in ended),

@@ -47,7 +47,7 @@ def _workers() -> list[Route]:
             needs=(*JOIN_GROUP, topic(Operation.READ, Place.BODY)),
             name="acknowledgeKraftShareGroupRecords",
             is_repeatable=True,
-            summary="Accept, release or reject acquired records, or renew their locks.",
+            summary="Accept, release, reject or give back acquired records, or renew their locks.",
             about="Each receipt has its own outcome. The request can be repeated, at any node.",
             body=acknowledge.AcknowledgeRequest,
             example={"accept": []},

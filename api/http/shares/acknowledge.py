@@ -1,4 +1,4 @@
-"""`POST Q/records:acknowledge`: accepts, releases or rejects acquired records, or renews their locks, at any node.
+"""`POST Q/records:acknowledge`: takes a worker's verdicts on acquired records, and renews their locks, at any node.
 
 Each receipt has its own outcome. A success is reported only when all in-sync replicas of the group's coordinator have
 stored it (Q1).
@@ -29,7 +29,8 @@ from broker.steps import Pace
 from kraft.background.backoff import Backoff
 from metadata.access.acls import ResourceType
 from metadata.group_configs import WAIT_MS_MAX
-from metadata.versions import check_groups
+from metadata.image import PROGRESS_METADATA_VERSION
+from metadata.versions import check_groups, check_version
 from wire.errors import ErrorCode, RefusedError
 
 Receipts = Annotated[list[str], Meta(max_length=RECORDS_MAX)]
@@ -55,6 +56,11 @@ class AcknowledgeRequest(Struct, forbid_unknown_fields=True, omit_defaults=True)
     """The receipts of the jobs whose lock time is to start again.
 
     After a renewal, a lock also survives a change of the partition's leader.
+    """
+    give_back: Receipts = []
+    """The receipts of the jobs that the worker leaves undone because it stops. It needs metadata version 6.
+
+    These jobs are available again at once, and this delivery does not count towards their limit.
     """
     delay_ms: Annotated[int, Meta(ge=0, le=WAIT_MS_MAX)] | None = None
     """How long the released jobs wait before their next delivery. The default is the group's delay."""
@@ -98,6 +104,8 @@ async def post_acknowledge(request: web.Request) -> web.StreamResponse:
     check_cluster(context, request)
     wanted = await json_body_of(request, AcknowledgeRequest)
     check_groups(context.node.image, "a share group")
+    if wanted.give_back:
+        check_version(context.node.image, PROGRESS_METADATA_VERSION, "give_back")
     receipts, settlements = await _read(group_id, wanted)
     topics = context.node.image.topics
     topic_ids = {one.partition.topic_id for one in settlements} & topics.keys()
@@ -131,7 +139,7 @@ async def _read(
     The lock is None for a receipt that is invalid for this group. A settlement is one verdict on consecutive offsets of
     one lock. Raises ApiError (400) if a receipt is in two lists.
     """
-    lists = wanted.accept, wanted.release, wanted.reject, wanted.renew
+    lists = wanted.accept, wanted.release, wanted.reject, wanted.renew, wanted.give_back
     unique = [dict.fromkeys(one) for one in lists]
     if sum(map(len, unique)) > len(set().union(*unique)):
         twice, _ = Counter(receipt for one in unique for receipt in one).most_common(1)[0]

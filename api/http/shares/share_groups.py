@@ -70,6 +70,7 @@ class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
     dying_count: int | None
     oldest_timestamp: int | None
     oldest_age_ms: int | None
+    longest_run_ms: int | None
     dead_count: int
     dropped_count: int
     expired_count: int

@@ -38,12 +38,17 @@ class RecordState(IntEnum):
 
 
 class Verdict(IntEnum):
-    """How a worker acknowledges a record. The numbers are Kafka's acknowledge types."""
+    """How a worker acknowledges a record. The numbers 1 to 4 are Kafka's acknowledge types."""
 
     ACCEPT = 1
     RELEASE = 2
     REJECT = 3
     RENEW = 4
+    GIVE_BACK = 5
+    """The record is available again at once, and its delivery does not count.
+
+    Only HTTP workers have this verdict, and only from metadata version 6 on.
+    """
 
 
 class StoredRange(Message, frozen=True):

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 import pytest_asyncio
 
-from api.http.shares import acquire
+from api.http.shares import acknowledge, acquire
 from broker.replication.replica import ACKS_ALL
 from broker.shares import budget
 from broker.shares.calls import OpenShare
@@ -177,3 +177,41 @@ async def test_q2_jobs_that_compaction_removes_among_transactions_lie_between_th
     shown = await queue.described(lag=0)
     assert shown["expired_count_min"] <= 5 - len(jobs) <= shown["expired_count"] <= 9 - len(jobs)
     assert len(jobs) <= 2
+
+
+async def test_a_job_that_is_given_back_keeps_even_its_last_delivery(nodes):
+    queue = await HttpQueue(nodes).create("a", "b", share_delivery_count_limit=2, share_retry_delays_ms=HOUR_MS)
+    first, second = await queue.acquire()
+    assert [200, 200] == await queue.acknowledge("renew", [first, second])
+    assert [200] == await queue.acknowledge("release", [first], delay_ms=0)
+    for node in (1, 2, 3):
+        last = await queue.acquire()
+        assert [("a", 2)] == deliveries(last)
+        assert [200] == await queue.acknowledge("give_back", last, node=node)
+    assert [("a", 2)] == deliveries(await queue.acquire())
+    assert [40909] == await queue.acknowledge("give_back", last)  # Q3: a former lock changes nothing
+    await queue.described(acquired_count=2, dead_count=0)
+
+
+async def test_no_job_is_given_back_while_a_leader_may_not_know_that_verdict(nodes, monkeypatch):
+    queue = await HttpQueue(nodes).create("a")
+    (job,) = await queue.acquire()
+    monkeypatch.setattr(acknowledge, "PROGRESS_METADATA_VERSION", 99)
+    answer = await nodes("POST", f"{queue.path}/records:acknowledge", json={"give_back": [job["receipt"]]})
+    assert (400, True) == (answer.status, "metadata version" in answer.body["message"])
+    await queue.described(acquired_count=1)
+
+
+async def test_the_longest_run_is_that_of_the_oldest_lock_and_a_renewal_does_not_hide_it(nodes):
+    queue = await HttpQueue(nodes).create("hangs", "next", share_record_lock_duration_ms=60_000)
+    hanging = await queue.acquire(1)
+    for _ in range(3):
+        await queue.acknowledge("renew", hanging)
+        open_queue(queue).skip_time(30_000)
+    following = await queue.acquire(1)
+    described = await queue.described(acquired_count=2)
+    assert 90_000 <= described["longest_run_ms"] == described["partitions"][0]["longest_run_ms"]
+    await queue.acknowledge("accept", hanging)
+    assert (await queue.described(acquired_count=1))["longest_run_ms"] < 90_000
+    await queue.acknowledge("accept", following)
+    await queue.described(lag=0, longest_run_ms=None)

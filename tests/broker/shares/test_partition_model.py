@@ -21,6 +21,7 @@ class Job:
     lock: Lock | None = None
     due_ms: float = float("inf")
     is_stored: bool = False
+    locked_ms: float = float("inf")
 
 
 class Walk:
@@ -65,7 +66,9 @@ class Walk:
         for offset in range(span.first, end):
             job = self.jobs.get(offset, Job())
             assert (AVAILABLE, span.delivery_count) == (job.state, job.count)
-            self.jobs[offset] = Job(ACQUIRED, job.count + 1, lock, self.now_ms + lock.duration_ms)
+            self.jobs[offset] = Job(
+                ACQUIRED, job.count + 1, lock, self.now_ms + lock.duration_ms, locked_ms=self.now_ms
+            )
 
     def judge(self, offset, verdict, delay_ms=None):
         job, delays_ms = self.jobs[offset], self.limits.delays_ms or (0,)
@@ -73,6 +76,8 @@ class Walk:
             del self.jobs[offset]
         elif verdict is Verdict.RENEW:
             job.due_ms, job.is_stored = self.now_ms + job.lock.duration_ms, job.lock.member_id is None
+        elif verdict is Verdict.GIVE_BACK:
+            self.jobs[offset] = Job(count=job.count - 1)
         elif verdict is Verdict.RELEASE and job.count < self.limits.deliveries_max:
             wait_ms = delays_ms[min(job.count, len(delays_ms)) - 1] if delay_ms is None else delay_ms
             self.jobs[offset] = (
@@ -162,14 +167,19 @@ class Walk:
             if job.state is ACQUIRED and not job.is_stored:
                 self.jobs[offset] = Job(count=job.count - 1)
             elif job.lock:
-                job.due_ms = self.now_ms + job.lock.duration_ms
+                job.due_ms, job.locked_ms = self.now_ms + job.lock.duration_ms, self.now_ms
             else:
                 job.due_ms = max(self.now_ms, job.due_ms + shift_ms - skipped_ms)
 
     def check(self):
         core = self.core
         runs = [(offset, run) for run in core._runs for offset in range(run.first, run.end)]
-        found = [(at, Job(run.state, run.delivery_count, run.lock, run.due_ms, run.is_stored)) for at, run in runs]
+        found = [
+            (at, Job(run.state, run.delivery_count, run.lock, run.due_ms, run.is_stored, run.locked_ms))
+            for at, run in runs
+        ]
+        runs_ms = [self.now_ms - job.locked_ms for job in self.jobs.values() if job.lock]
+        assert max(runs_ms, default=None) == core.longest_run_ms(self.now_ms)
         assert sorted(self.jobs.items()) == found
         assert [sum(job.state is state for job in self.jobs.values()) for state in RecordState] == core.counts
         assert self.limits.unfinished_max >= len(self.jobs) == core.unfinished_count >= len(core._runs)

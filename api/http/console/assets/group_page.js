@@ -34,6 +34,8 @@ function shortfall(queue) {
 }
 
 const oldestText = (jobs) => (jobs.oldest_age_ms === null ? "–" : duration(jobs.oldest_age_ms));
+// A coordinator of release 0.3.0 does not send the field.
+const longestRunText = (jobs) => (typeof jobs.longest_run_ms === "number" ? duration(jobs.longest_run_ms) : "–");
 
 /** The tiles of a share group. */
 function queueTiles(queue) {
@@ -45,6 +47,7 @@ function queueTiles(queue) {
     ["Dropped", count(queue.dropped_count), "Jobs that were given up without a dead letter"],
     ["Expired", (queue.expired_count_min < queue.expired_count ? "up to " : "") + count(queue.expired_count), "Jobs that left their topic before they were finished"],
     ["Oldest job", oldestText(queue)],
+    ["Longest run", longestRunText(queue), "How long the oldest running job has been with its worker"],
   ];
 }
 
@@ -85,6 +88,7 @@ export function openGroup(root, route, group) {
       jobsColumn("Delayed", "delayed_count", { isWide: true }),
       jobsColumn("Dead letters", "dead_count", { isWide: true }),
       { title: "Oldest job", cell: oldestText, isNumber: true, isWide: true, order: (one) => one.oldest_age_ms },
+      { title: "Longest run", cell: longestRunText, isNumber: true, isWide: true, order: (one) => one.longest_run_ms ?? null },
     ],
   });
   const pane = element("div", { class: "pane" }, table.root);
