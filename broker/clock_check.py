@@ -1,14 +1,17 @@
-"""Decides whether this node's wall clock can be trusted for deleting things by their age (S20).
+"""The clock that a node's parts use: this machine's, or the majority's time while the machine's clock is wrong (S20).
 
 The answer to a heartbeat has the time on which a majority of the nodes agree. The node advances that time with its
-monotonic clock, and compares its wall clock with it at every deletion. So a jump between two heartbeats is seen at
-once, and a node whose clock is right goes on deleting while the quorum has no leader. The majority's time is never
-stored. After a start, the node deletes nothing by age until a heartbeat's answer has that time again.
+monotonic clock, and compares its wall clock with it at every reading. So a jump between two heartbeats is seen at
+once, and the comparison goes on while the quorum has no leader. The majority's time is never stored.
+
+A node whose clock is wrong stamps and validates by the majority's time. It deletes nothing by age, because a deletion
+can wait and can't be undone. After a start, it deletes nothing by age until a heartbeat's answer has that time again.
 
 Clocks are not compared in a cluster of fewer than three nodes. They are not compared before metadata version 5 either,
 because some nodes may then not send their time.
 """
 
+import math
 from collections.abc import Callable
 from typing import Final
 
@@ -26,10 +29,16 @@ NOTHING_IS_OLD_MS: Final = 0
 
 A rule that takes it for the present time finds nothing expired, but still deletes by size.
 """
+CONFIRMED_MS: Final = 2_000
+"""A clock is certain to be wrong when the answers to heartbeats have shown it as wrong for this long.
+
+A single answer may mislead. After all machines were suspended, for example, the first node that sends a heartbeat seems
+to be far ahead of the others.
+"""
 
 
 class ClockCheck:
-    """Compares this node's wall clock with the majority's time, and gives out the times that are safe to use.
+    """A `Clock` that compares the machine's `clock` with the majority's time, and gives out times that are safe to use.
 
     `is_registered` returns whether this process has registered. Until then its image may be long out of date.
     """
@@ -42,13 +51,38 @@ class ClockCheck:
 
         A test moves the clock in all nodes, but not in the same instant.
         """
+        self.is_surely_wrong = False
+        """Whether the answers to heartbeats have shown this machine's clock as wrong for `CONFIRMED_MS`."""
+        self.monotonic_ms = clock.monotonic_ms
         self._broker_id = broker_id
         self._clock = clock
         self._image = image
         self._is_registered = is_registered
         self._majority_at_zero_ms: float | None = None
         """The time of the majority minus this machine's monotonic time."""
-        self._was_wrong = False
+        self._wrong_since_ms: float | None = None
+
+    def wall_ms(self) -> int:
+        """Return the time with which to stamp and validate: the machine's, or the majority's if the machine's is wrong.
+
+        A clock that is behind is replaced at once, because retention would delete the records that it has backdated.
+        A clock that is ahead is replaced only when it `is_surely_wrong`. Until then the majority's time may be what is
+        behind, because the monotonic clock stands still while a machine is suspended.
+        """
+        wall_ms, at_zero_ms = self._clock.wall_ms(), self._majority_at_zero_ms
+        if at_zero_ms is None:
+            return wall_ms
+        ahead_ms = wall_ms - at_zero_ms - self.monotonic_ms()
+        is_wrong = ahead_ms < -APART_MS_MAX or (ahead_ms > APART_MS_MAX and self.is_surely_wrong)
+        return round(wall_ms - ahead_ms) if is_wrong and self._is_compared() else wall_ms
+
+    def certain_ms(self) -> int | None:
+        """Return the present time for an action that must not come too early, or None while that time is not known.
+
+        Unlike `wall_ms`, it never trusts a clock that is far ahead, or that has not been compared since the start.
+        """
+        trusted_ms = self.deletion_ms()
+        return self.majority_ms() if trusted_ms == NOTHING_IS_OLD_MS else trusted_ms
 
     def reading(self) -> int | UnsetType:
         """Return the wall time to send in the next heartbeat, or UNSET if clocks are not compared."""
@@ -56,14 +90,21 @@ class ClockCheck:
 
     def on_answer(self, answer: HeartbeatAnswer) -> None:
         """Learn the majority's time from a heartbeat's answer. If the answer has none, keep the last known time."""
+        now_ms, is_first = self.monotonic_ms(), self._majority_at_zero_ms is None
         if answer.majority_ms is not UNSET:
-            self._majority_at_zero_ms = answer.majority_ms - self._clock.monotonic_ms()
+            self._majority_at_zero_ms = answer.majority_ms - now_ms
         wrong = self.wrong_clock()
-        if wrong is not None and not self._was_wrong:
+        if wrong is None:
+            if self._wrong_since_ms is not None:
+                logger().info("clock agrees with the majority's again")
+            self._wrong_since_ms, self.is_surely_wrong = None, False
+            return
+        if self._wrong_since_ms is None:
             logger().error("clock far from the majority's: nothing is deleted by time", ahead_ms=wrong.ahead_ms)
-        elif wrong is None and self._was_wrong:
-            logger().info("clock agrees with the majority's again")
-        self._was_wrong = wrong is not None
+            # A process that has just started was not suspended, so it believes the first answer.
+            self._wrong_since_ms = -math.inf if is_first else now_ms
+        if answer.majority_ms is not UNSET:
+            self.is_surely_wrong = now_ms - self._wrong_since_ms >= CONFIRMED_MS
 
     def deletion_ms(self) -> int:
         """Return the time that rules which delete by age must take as the present.
@@ -75,15 +116,6 @@ class ClockCheck:
             return wall_ms if self.is_shared or self._is_registered() else NOTHING_IS_OLD_MS
         majority_ms = self.majority_ms()
         return wall_ms if majority_ms is not None and abs(wall_ms - majority_ms) <= APART_MS_MAX else NOTHING_IS_OLD_MS
-
-    def dating_ms(self) -> int:
-        """Return the time with which to date something that will expire by its age.
-
-        That is the wall time, or the majority's time if this node's clock is far behind. With a date from such a clock,
-        nodes whose clocks are right would take a new thing for an old one.
-        """
-        wrong = self.wrong_clock()
-        return self._clock.wall_ms() - (min(wrong.ahead_ms or 0, 0) if wrong is not None else 0)
 
     def majority_ms(self) -> int | None:
         """Return the majority's present time, or None if no heartbeat's answer to this process has had it yet."""

@@ -20,6 +20,7 @@ from broker.access.optional_tokens import tokens_for
 from broker.access.passwords import Passwords
 from broker.access.quota_usage import QuotaUsage
 from broker.async_purgatory import AsyncPurgatory
+from broker.clock import Clock  # noqa: TC001 - a public attribute's type
 from broker.clock_check import ClockCheck
 from broker.cluster_image import ClusterImage, OnImage
 from broker.configuration.dynamic_config import DynamicConfig
@@ -112,10 +113,10 @@ class Node:
         self.tasks = Tasks(self.fail)
         """The owner of the node's background tasks; an exception in one of them stops the node."""
         self.machine = machine
-        self.clock = machine.clock
         self.clock_check = ClockCheck(
-            self.broker_id, self.clock, image=lambda: self.image, is_registered=lambda: self.broker_epoch is not None
+            self.broker_id, machine.clock, image=lambda: self.image, is_registered=lambda: self.broker_epoch is not None
         )
+        self.clock: Clock = self.clock_check
         self.place = machine.place_of(config)
         self.purgatory = AsyncPurgatory(self.loop)
         """The purgatory in which answers wait for a partition's progress. Its keys are attributes of `Replica`."""
@@ -442,7 +443,6 @@ class Node:
             has_live_session=lambda: self._session.is_live(self.clock.monotonic_ms()),
             confirm=LeaderConfirmations(self, self._link, self.calls).confirm,
             on_set_aside=self._directories.on_set_aside,
-            dating_ms=self.clock_check.dating_ms,
             disk_speeds=lambda: self._slow_disks.speeds,
             store=self.remote,
             unserved=self.unserved,

@@ -40,6 +40,7 @@ class NodeContext(Protocol):
     config: NodeConfig
     machine: Machine
     clock: Clock
+    """Its wall time is the majority's while this machine's clock is wrong (S20), so never stamp by `machine.clock`."""
     clock_check: ClockCheck
     place: Place
     loop: asyncio.AbstractEventLoop

@@ -43,7 +43,7 @@ from api.http.reads.record_rendering import (
     records_v2,
 )
 from api.http.reads.schema_decoding import RecordDecoder
-from api.http.routing.context import context_of, now_ms
+from api.http.routing.context import context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_partition, find_topic, is_forwarded, leader_headers, redirect_to_leader
 from api.http.topics.partitions import offsets_body
@@ -176,7 +176,7 @@ async def _encoded_records(
     """
     given = await json_guard.decode_records(schema_decoder, body, stored=STORED)
     check_count(produce, len(given.records), "records")
-    fields = await fields_in_steps(given.records, json_content, now_ms())
+    fields = await fields_in_steps(given.records, json_content, produce.context.node.clock.wall_ms())
     client, choice = (
         produce.context.node.schemas,
         partial(SchemaChoice, produce.topic.name, data_type=_DATA_TYPES[form]),
@@ -191,7 +191,7 @@ async def _encoded_records(
 
 async def _records(produce: Produce, form: str, body: bytes) -> tuple[list[RecordFields], Sequence[int | None]]:
     """Decode a v2 body that uses no schemas. Return the records, and the partition that each record names (or None)."""
-    now = now_ms()
+    now = produce.context.node.clock.wall_ms()
     if form in (JSON, JSON_V2, PLAIN_V2, PLAIN_V1):
         in_json = (await json_guard.decode_records(json_decoder, body, stored=STORED)).records
         check_count(produce, len(in_json), "records")

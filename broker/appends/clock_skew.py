@@ -3,17 +3,22 @@
 A node stamps the records that come without a timestamp. A leader refuses records from the future
 (`message.timestamp.after.max.ms`), and the client can't help that, because it has sent no time. Timestamps that clients
 have set stay as they are. There are two cases: the node's clock is set right before the batch is sent or appended, or
-the node's clock is ahead of the leader's clock.
+the node's clock is ahead of the leader's clock. Where clocks are compared, nodes stamp by the majority's time (S20), so
+both cases arise only in the first seconds after a jump.
 """
 
 from collections.abc import Iterable
 from typing import Final
 
+from metadata.deciding.clock_comparison import APART_MS_MAX
 from wire.record_batch import RecordBatch, iterate_batches, shift_timestamps
 from wire.records import TIMESTAMP_MAX
 
-SKEW_MAX_MS: Final = 60_000
-"""Timestamps are corrected only if a clock is ahead by more than this, because smaller differences are normal."""
+SKEW_MAX_MS: Final = 2 * APART_MS_MAX
+"""Timestamps are corrected only if a clock is ahead by more than this.
+
+Two clocks that both count as right can be this far apart, and a client's own timestamps must not move between them.
+"""
 UNDER_WAY_MS_MAX: Final = 120_000
 """The longest time between building a batch and sending it. An older timestamp is taken for the client's own."""
 

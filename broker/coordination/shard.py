@@ -227,7 +227,7 @@ class Shard(ABC, Generic[Core]):
         return result
 
     def now(self) -> Now:
-        return Now(self._node.clock.monotonic_ms(), self._node.clock_check.dating_ms())
+        return Now(self._node.clock.monotonic_ms(), self._node.clock.wall_ms())
 
     def _cancel_call(self, _: str, call: Call[Any], /) -> None:
         """Forget a waiting call whose client has disconnected."""

@@ -327,7 +327,7 @@ class Checkpoints:
             offsets,
             topic_defaults=context.reconciler.topic_defaults,
             control=context.authorizer.control,
-            now_ms=context.node.machine.clock.wall_ms(),
+            now_ms=context.node.clock.wall_ms(),
         )
         topics = await collect(self._losses.noted_in(_with_records(topic, image, tails)) for topic in state.topics)
         former_ids = () if (newest := self._ownership.newest) is None else newest.former_cluster_ids

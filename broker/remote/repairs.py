@@ -204,7 +204,7 @@ class Repairs:
 
     @property
     def _now_ms(self) -> int:
-        return self._context.node.machine.clock.wall_ms()
+        return self._context.node.clock.wall_ms()
 
 
 def _check_unchanged(led: LedPartition, stored: StoredPartition) -> None:

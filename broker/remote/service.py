@@ -31,7 +31,7 @@ class StoreService:
         self._is_used = is_used
         self._tasks = tasks = context.node.tasks.child()
         self.ownership = Ownership(context, on_owned=self._on_owned)
-        index = IndexFiles(self.ownership, tasks, context.node.machine.clock.wall_ms)
+        index = IndexFiles(self.ownership, tasks, context.node.clock.wall_ms)
         self.reads = StoredReads(context, index, tasks)
         self.searches = StoredSearches(context, index, self.reads)
         self.producers = ProducerSnapshots(context, tasks)

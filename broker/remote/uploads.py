@@ -271,7 +271,7 @@ class Uploads:
                 if built is None:
                     break
                 last_crc = _last_crc(led, built.head.end_offset)
-                draft = await files.append(draft, built, writer, now_ms=self._context.node.machine.clock.wall_ms())
+                draft = await files.append(draft, built, writer, now_ms=self._context.node.clock.wall_ms())
                 draft = replace(draft, last_crc=last_crc)
                 self.uploaded_bytes += built.head.size_bytes
                 del built

@@ -33,7 +33,6 @@ from broker.replication.stored_records import StoredRead, freed_newest_ms
 from broker.replication.write_admission import check_write
 from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import ALL_OFFSETS, AppendResult, LogSlice, OffsetOutOfRangeError, TimestampOffset
-from logstore.log_config import TimestampType
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 from wire.markers import Marker
@@ -116,8 +115,7 @@ class Replica(ReplicaRole):
         except RefusedError as refused:
             self._note_refused(buffer, refused)
             raise
-        is_dated_here = log.config.message_timestamp_type is TimestampType.LOG_APPEND_TIME
-        now_ms = self._dating_ms() if is_dated_here else self._context.clock.wall_ms()
+        now_ms = self._context.clock.wall_ms()
         batches, fault = checked or check_append(buffer, log.config, now_ms=now_ms)
         if batches[0].attributes & TRANSACTIONAL_BIT and not in_transaction:
             raise RefusedError(

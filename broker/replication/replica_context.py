@@ -95,11 +95,6 @@ class ReplicaContext:
     """Begins to confirm that this broker still has a leadership (see `LeaderConfirmations.confirm`)."""
     on_set_aside: Callable[[], None] = lambda: None
     """Called when a replica has moved records to `set-aside/`, where only an operator deletes them (S21)."""
-    dating_ms: Callable[[], int] | None = None
-    """Returns the time with which cut tails and `LogAppendTime` records are dated, and by which they expire.
-
-    A node passes `ClockCheck.dating_ms`. With None, the wall clock is used.
-    """
     disk_speeds: Callable[[], DiskSpeeds] = no_slow_disks
     store: StoredRecords | None = None
     """Gives the replicas of stored topics access to their records in the store."""

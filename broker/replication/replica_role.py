@@ -319,7 +319,7 @@ class ReplicaRole:
         committed after all, because a follower learns the high watermark a round late and stores it only once a minute.
         """
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
-        log, now_ms = self.log, self._dating_ms()
+        log, now_ms = self.log, self._context.clock.wall_ms()
         if not may_be_committed and offset >= log.high_watermark:
             log.truncate_to(offset, place=tail_place(now_ms))
             return
@@ -335,7 +335,7 @@ class ReplicaRole:
         kept.
         """
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
-        place = tail_place(self._dating_ms()) if keeps_as_tail else None
+        place = tail_place(self._context.clock.wall_ms()) if keeps_as_tail else None
         return self.log.truncate_fully_and_start_at(offset, place=place)
 
     def start_at_stored_end(self, offset: int, *, start_offset: int) -> None:
@@ -414,10 +414,6 @@ class ReplicaRole:
             purgatory, high_watermark = self._context.purgatory, self.log.high_watermark
             purgatory.advance(self.safe_key, high_watermark)
             purgatory.advance(self.high_watermark_key, high_watermark)
-
-    def _dating_ms(self) -> int:
-        dating_ms = self._context.dating_ms
-        return self._context.clock.wall_ms() if dating_ms is None else dating_ms()
 
     def _now_ms(self) -> int:
         return int(self._context.clock.monotonic_ms())

@@ -1,4 +1,4 @@
-"""S20: a node whose clock is far from the majority's deletes nothing by time, and health names it."""
+"""S20: a node whose clock is far from the majority's uses the majority's time and deletes nothing by time."""
 
 from types import SimpleNamespace
 
@@ -6,8 +6,7 @@ import pytest
 from msgspec import UNSET
 
 from api.faults.parent_process import MovedClock
-from broker.clock_check import NOTHING_IS_OLD_MS, ClockCheck
-from broker.coordination.shard import Shard
+from broker.clock_check import CONFIRMED_MS, NOTHING_IS_OLD_MS, ClockCheck
 from broker.disks.log_cleaning import LogCleaning
 from broker.health.trouble_reasons import NodeView, clock_reasons
 from broker.machine import THIS_MACHINE, Machine
@@ -122,13 +121,13 @@ async def test_a_node_that_is_a_month_ahead_deletes_by_size_only_until_a_majorit
         logs = [wrong.replica(topic.topic_id, 0).log for topic in (by_time, by_size)]
         await until(lambda: all(log.high_watermark for log in logs) and wrong.clock_check.majority_ms())
 
-        wrong.clock.ahead_ms = MONTH_MS
+        wrong.machine.clock.ahead_ms = MONTH_MS
         wrong.apply_retention()
         assert [0, 1] == [log.log_start_offset for log in logs]
         reason = f"the clock of node {wrong.broker_id} is 30 days ahead of the majority's"
         await until(lambda: all(reason in " ".join(node.health().reasons) for node in cluster.running_nodes))
 
-        right.clock.ahead_ms = MONTH_MS
+        right.machine.clock.ahead_ms = MONTH_MS
         await until(lambda: logs[0].log_start_offset == 1, "the retention that had to wait")
 
 
@@ -138,7 +137,7 @@ async def test_offsets_expire_only_by_a_clock_that_is_right(tmp_path, monkeypatc
         await api.ready("t", 1)
         await api.commit("g", {("t", 0): 0})
         (node,) = api.cluster.running_nodes
-        node.clock.ahead_ms = MONTH_MS
+        node.machine.clock.ahead_ms = MONTH_MS
         for deletion_ms, kept in ((NOTHING_IS_OLD_MS, True), (node.clock.wall_ms(), False)):
             monkeypatch.setattr(node.clock_check, "deletion_ms", lambda now_ms=deletion_ms: now_ms)
             await node.groups.expire_offsets()
@@ -166,7 +165,7 @@ async def test_cut_tails_and_parts_of_segments_on_a_full_disk_go_only_by_a_clock
         tail = tmp_path / directory.path / tail_place(node.clock.wall_ms())
         tail.mkdir(parents=True)
         await append_now(node, topic)
-        node.clock.ahead_ms = MONTH_MS
+        node.machine.clock.ahead_ms = MONTH_MS
         await append_now(node, topic)
         monkeypatch.setattr(directory._flusher, "submit", lambda task: task())  # so that a deletion is seen at once
         for is_right in (False, True):
@@ -184,7 +183,7 @@ async def test_a_node_that_is_behind_dates_cut_tails_by_the_majority(tmp_path, m
         await append_now(node, topic)
         earliest = tail_place(node.clock.wall_ms() - 1000)
         node.clock_check.on_answer(answer(node.clock.wall_ms()))
-        node.clock.ahead_ms = -MONTH_MS
+        node.machine.clock.ahead_ms = -MONTH_MS
         replica = node.replica(topic.topic_id, 0)
         replica.resign()
         folder = replica.truncate_fully_and_start_at(5, keeps_as_tail=True)
@@ -197,15 +196,39 @@ async def test_a_leader_that_is_behind_takes_the_time_of_an_append_from_the_majo
         (node,) = cluster.running_nodes
         earliest_ms = node.clock.wall_ms() - 1000
         node.clock_check.on_answer(answer(node.clock.wall_ms()))
-        node.clock.ahead_ms = -MONTH_MS
+        node.machine.clock.ahead_ms = -MONTH_MS
         assert earliest_ms < (await append_now(node, topic)).timestamp_ms
 
 
-@pytest.mark.parametrize(("error_ms", "dated_ms"), [(-MONTH_MS, 0), (-1000, -1000), (MONTH_MS, MONTH_MS)])
-def test_coordinators_date_by_the_majority_only_if_their_clock_is_far_behind(error_ms, dated_ms):
-    """A clock that seems to be ahead may be right: the monotonic clock stands still while a machine is suspended."""
+@pytest.mark.parametrize(("error_ms", "dated_ms"), [(-MONTH_MS, 0), (-1000, -1000), (1000, 1000)])
+def test_a_clock_that_is_far_behind_is_replaced_at_once(error_ms, dated_ms):
     clock = Clock()
-    node = SimpleNamespace(clock=clock, clock_check=check_of(clock))
-    node.clock_check.on_answer(answer(NOW_MS))
+    check = check_of(clock)
+    assert check.certain_ms() is None
+    check.on_answer(answer(NOW_MS))
     clock.error_ms = error_ms
-    assert NOW_MS + dated_ms == Shard.now(SimpleNamespace(_node=node)).wall_ms
+    assert NOW_MS + dated_ms == check.wall_ms() == check.certain_ms()
+
+
+def test_a_clock_that_seems_to_be_ahead_is_replaced_only_when_later_answers_confirm_it():
+    """The monotonic clock stands still while a machine is suspended, so the majority's time may be what is behind."""
+    clock = Clock()
+    check = check_of(clock)
+    check.on_answer(answer(NOW_MS))
+    clock.error_ms = MONTH_MS
+    check.on_answer(answer(NOW_MS))
+    clock.passed_ms = CONFIRMED_MS
+    check.on_answer(answer(UNSET))
+    now_ms = NOW_MS + CONFIRMED_MS
+    assert (now_ms + MONTH_MS, now_ms, False) == (check.wall_ms(), check.certain_ms(), check.is_surely_wrong)
+    check.on_answer(answer(now_ms))
+    assert (now_ms, now_ms, True) == (check.wall_ms(), check.certain_ms(), check.is_surely_wrong)
+    check.on_answer(answer(now_ms + MONTH_MS))
+    assert (now_ms + MONTH_MS, False) == (check.wall_ms(), check.is_surely_wrong)
+
+
+def test_a_node_that_starts_with_a_clock_that_is_ahead_believes_the_first_answer():
+    clock = Clock()
+    check, clock.error_ms = check_of(clock), MONTH_MS
+    check.on_answer(answer(NOW_MS))
+    assert NOW_MS == check.wall_ms()

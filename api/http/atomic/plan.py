@@ -12,7 +12,7 @@ from api.http.atomic.bodies import AtomicEntry
 from api.http.atomic.calls import PARTITIONS_MAX
 from api.http.protocol.errors import BATCH, RECORD_ERRORS, ApiError, from_refusal, topic_not_found
 from api.http.protocol.in_flight import request_bytes
-from api.http.routing.context import Context, now_ms
+from api.http.routing.context import Context
 from api.http.routing.paths import WAIT_S, check_partition
 from api.http.writes.leader_appends import build_batches
 from api.http.writes.records_v3 import fields_of
@@ -75,7 +75,7 @@ async def make_plan(context: Context, entries: Sequence[AtomicEntry], *, body_by
     for name in names:
         check_not_internal(name, "write to")
     topics = await find_topics(context, names)
-    plan = Plan(now_ms(), [], {})
+    plan = Plan(context.node.clock.wall_ms(), [], {})
     for topic in topics.values():
         check_not_internal(topic.name, "write to", topic.topic_id)
         if MIRROR_SOURCE in topic.configs:
@@ -137,8 +137,10 @@ async def _build(context: Context, topic: Topic, records: list[RecordFields], bo
     config = LogConfig.from_topic_configs({**context.node.topic_defaults, **topic.configs})
     try:
         batches = await build_batches(context, topic, records, records_bytes_max=body_bytes)
-        checked = await check_at_leader(context.node.schemas, topic, batches, config, now_ms=now_ms())
-        _, fault = checked or check_append(batches, config, now_ms=now_ms())
+        checked = await check_at_leader(
+            context.node.schemas, topic, batches, config, now_ms=context.node.clock.wall_ms()
+        )
+        _, fault = checked or check_append(batches, config, now_ms=context.node.clock.wall_ms())
     except RefusedError as refused:
         raise from_refusal(refused) from None
     if fault is not None:

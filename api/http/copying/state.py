@@ -14,7 +14,7 @@ from api.http.protocol.errors import RETRIABLE, ApiError
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import STORE_FILE
 from api.http.protocol.replies import body_reply
-from api.http.routing.context import context_of, now_ms
+from api.http.routing.context import context_of
 from api.http.routing.paths import check_cluster
 from broker.errors import OutcomeUnknownError
 from broker.groups.all_offsets import collect_all_offsets
@@ -81,7 +81,9 @@ async def _read_state(request: web.Request) -> Checkpoint:
         raise ApiError(503, RETRIABLE, error.message) from None
     image, control = node.image, node.authorizer.control
     offsets = await offsets_in(image, offsets, before.topic_ids)
-    return await cluster_state(image, offsets, topic_defaults=node.topic_defaults, control=control, now_ms=now_ms())
+    return await cluster_state(
+        image, offsets, topic_defaults=node.topic_defaults, control=control, now_ms=node.clock.wall_ms()
+    )
 
 
 def _reply(state: Checkpoint) -> web.Response:

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from aiohttp import web
 
 from api.http.groups.group_lags import states_of
-from api.http.routing.context import now_ms
 from broker.groups.offsets import TopicPartition
 from broker.steps import Pace, runs, sort
 from broker.traffic_history import HOUR_MS
@@ -89,8 +88,10 @@ class LagHistory:
     async def _sample_regularly(self) -> None:
         while True:
             periods = 1 + len({key.topic for key in self.last_lags}) // TOPICS_PER_PERIOD
-            due_ms = (round(now_ms() / PERIOD_MS) + periods) * PERIOD_MS  # the same times on all nodes
-            await asyncio.sleep((due_ms - now_ms()) / 1000)
+            due_ms = (
+                round(self._context.node.clock.wall_ms() / PERIOD_MS) + periods
+            ) * PERIOD_MS  # the same times on all nodes
+            await asyncio.sleep((due_ms - self._context.node.clock.wall_ms()) / 1000)
             # Skip this round if a coordinator is still loading.
             with suppress(RefusedError):
                 await self.take_samples(due_ms)

@@ -17,7 +17,7 @@ from api.http.protocol.answers import Answer, Listing, ListMetadata
 from api.http.protocol.group_errors import coordinator_unavailable
 from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply
-from api.http.routing.context import Context, context_of, now_ms
+from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.other_brokers import ANSWER_S, ask, read_each
 from api.http.routing.paths import check_cluster, is_forwarded
@@ -139,7 +139,7 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
     is_quick = len({key.topic for key in progress}) <= TOPICS_AT_ONCE
     lags = await read_lags(context, progress) if is_quick else history.last_lags
     largest = await sort(progress, key=lambda key: (-(lags.get(key) or 0), key))
-    since_ms = now_ms() - 1000 * query.seconds
+    since_ms = context.node.clock.wall_ms() - 1000 * query.seconds
     data = await collect(
         _topic_lag(key, progress[key], lags.get(key), history.samples(key, since_ms=since_ms))
         for key in largest[: query.limit]

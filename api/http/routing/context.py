@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from aiohttp import web
@@ -97,7 +96,3 @@ class NodeRequest(web.Request):
 def context_of(request: web.Request) -> Context:
     context: Context = request.context  # type: ignore[attr-defined]  # all are of `NodeRequest`
     return context
-
-
-def now_ms() -> int:
-    return time.time_ns() // 1_000_000

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import io
-import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import aiohttp
@@ -100,14 +99,14 @@ class Forwarder:
         self._session: aiohttp.ClientSession | None = None
 
     async def append(
-        self, leader: Broker, topic: Topic, partition: int, batches: bytearray, query: Query
+        self, leader: Broker, topic: Topic, partition: int, batches: bytearray, query: Query, *, sent_ms: int
     ) -> ForwardedAnswer:
         """Send record batches to the partition's leader, at most once, and return the leader's answer.
 
         The wait for the answer is a little longer than `query["timeout"]`, which is in ms. If the records may have
         reached the leader and it does not say what became of them, the ApiError has the outcome `unknown` (S15).
+        `sent_ms` is this node's wall time, for `correct_timestamps`.
         """
-        sent_ms = time.time_ns() // 1_000_000
         headers = {"Content-Type": RECORD_BATCH, TOPIC_ID: uuid_to_text(topic.topic_id), SENT_MS: str(sent_ms)}
         path = f"{self._cluster_path}/topics/{topic.name}/partitions/{partition}/records"
         total_s = int(query["timeout"]) / 1000 + GRACE_S

@@ -13,7 +13,7 @@ from api.http.protocol.answers import Answer, Listing, Resource
 from api.http.protocol.errors import EXISTS, NOT_FOUND, RETRIABLE, ApiError, Outcome
 from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of, now_ms
+from api.http.routing.context import context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster, path_text
 from api.http.routing.resources import Links, next_path
@@ -113,7 +113,7 @@ async def list_transactions(request: web.Request) -> web.Response:
     )
     found = await context.node.transaction_search.page(selection)
     following = None if found.next_after is None else next_path(PATH, request, found.next_after)
-    data = [_resource(links, entry) for entry in found.entries]
+    data = [_resource(links, entry, context.node.clock.wall_ms()) for entry in found.entries]
     page = links.list_of(TransactionDataList, PATH, data, following=following)
     page.total_count, page.unanswered = found.total_count, list(_by_reason(found.unanswered))
     return json_reply(page)
@@ -152,7 +152,7 @@ async def _find(request: web.Request) -> Entry:
 
 def _reply(request: web.Request, entry: Entry) -> web.Response:
     node, rights = context_of(request).node, client_rights()
-    resource = _resource(Links(request), entry)
+    resource = _resource(Links(request), entry, node.clock.wall_ms())
     resource.partitions = [
         _partition(node, one)
         for one in sorted(entry.transaction.partitions)
@@ -161,7 +161,7 @@ def _reply(request: web.Request, entry: Entry) -> web.Response:
     return json_reply(resource)
 
 
-def _resource(links: Links, entry: Entry) -> TransactionData:
+def _resource(links: Links, entry: Entry, now_ms: int) -> TransactionData:
     one = entry.transaction
     return TransactionData(
         metadata=links.metadata(f"{PATH}/{quote(one.transactional_id, safe='')}"),
@@ -172,7 +172,7 @@ def _resource(links: Links, entry: Entry) -> TransactionData:
         producer_id=one.producer.producer_id,
         producer_epoch=one.producer.epoch,
         timeout_ms=one.timeout_ms,
-        open_ms=None if one.is_idle or one.start_ms == NO_TIME else max(0, now_ms() - one.start_ms),
+        open_ms=None if one.is_idle or one.start_ms == NO_TIME else max(0, now_ms - one.start_ms),
         update_timestamp=one.update_ms,
         partitions_count=len(one.partitions),
     )

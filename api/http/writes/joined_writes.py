@@ -22,7 +22,6 @@ from msgspec import Struct
 
 from api.http.protocol.errors import PASSING_STATUSES, ApiError, Outcome, invalid_records
 from api.http.protocol.in_flight import count_request_bytes
-from api.http.routing.context import now_ms
 from api.http.routing.record_link import current_client
 from api.http.writes.leader_appends import (
     AppendedRecords,
@@ -144,7 +143,12 @@ class JoinedWrites:
         # If this node's clock is wrong, the timestamps of a batch that it has dated are corrected as a whole
         # (`clock_skew.py`). So records with other timestamps go into another batch.
         newest_ms = records[0][3] if len(records) == 1 else max(record[3] for record in records)
-        key = topic.topic_id.int, partition, options, abs(now_ms() - newest_ms) <= UNDER_WAY_MS_MAX
+        key = (
+            topic.topic_id.int,
+            partition,
+            options,
+            abs(self._context.node.clock.wall_ms() - newest_ms) <= UNDER_WAY_MS_MAX,
+        )
         joined = self._open.get(key)
         if joined is None or joined.size_bytes > JOINED_BYTES_MAX or joined.record_count > JOINED_RECORDS_MAX:
             if not self._waiting:

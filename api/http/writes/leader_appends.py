@@ -17,7 +17,6 @@ import msgspec
 
 from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, bad_request, too_large_error
 from api.http.protocol.in_flight import request_bytes
-from api.http.routing.context import now_ms
 from api.http.routing.leading import Target, WriteKind, at_leader, while_it_leads
 from api.http.routing.record_link import current_client, may_use_link, needs_http
 from api.http.writes.idempotence import PRODUCER_SEQ
@@ -227,7 +226,7 @@ async def append_batches(
     """
     clients = clients or (current_client(),)
     clock = asyncio.get_running_loop().time
-    started, started_ms = clock(), now_ms()
+    started, started_ms = clock(), context.node.clock.wall_ms()
     deadline = started + options.timeout_ms / 1000
     target = Target(context, topic, partition, options.may_forward)
     header = read_header(batches)
@@ -238,7 +237,7 @@ async def append_batches(
 
     def correct_times() -> int:
         """Correct the timestamps that this node gave the records if its clock was set back. Return the wall time."""
-        wall_ms = now_ms()
+        wall_ms = context.node.clock.wall_ms()
         expected_ms = started_ms + int((clock() - started) * 1000)
         correct_after_clock_change(batches, wall_ms=wall_ms, expected_ms=expected_ms)
         return wall_ms
@@ -308,7 +307,8 @@ async def _forward(context: Context, leader: Broker, topic: Topic, call: AppendR
     query = {"acks": str(call.acks), "timeout": str(call.timeout_ms)}
     if call.expected_offset is not None:
         query["expected_offset"] = str(call.expected_offset)
-    return _decode_receipt(await context.forwarder.append(leader, topic, call.partition, call.batches, query), leader)
+    answer = await context.forwarder.append(leader, topic, call.partition, call.batches, query, sent_ms=call.sent_ms)
+    return _decode_receipt(answer, leader)
 
 
 def _decode_receipt(answer: ForwardedAnswer, leader: Broker) -> AppendedRecords:

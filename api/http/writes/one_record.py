@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 from api.http.protocol.errors import bad_request
 from api.http.protocol.replies import json_reply
-from api.http.routing.context import now_ms
 from api.http.routing.paths import leader_headers
 from api.http.writes.records_v3 import SchemaRecordV3, fields_of, receipt_of
 from api.http.writes.request_writes import LOOP_KEY_BYTES_MAX, WriteResult, write
@@ -34,13 +33,19 @@ def write_one(produce: Produce, partition: int | None, record: RecordV3, *, body
     wanted = named_partition(partition, record.named_partition)
     if type(record) is SchemaRecordV3:
         return _encode_and_write(produce, wanted, record, body_bytes)
-    return write_fields(produce, wanted, fields_of((record,), now_ms())[0], body_bytes=body_bytes, record=record)
+    return write_fields(
+        produce,
+        wanted,
+        fields_of((record,), produce.context.node.clock.wall_ms())[0],
+        body_bytes=body_bytes,
+        record=record,
+    )
 
 
 async def _encode_and_write(produce: Produce, partition: int | None, record: RecordV3, body_bytes: int) -> web.Response:
     if errors := await encode_records(produce.context.node.schemas, [record], [produce.topic.name]):
         raise errors[0]
-    fields = fields_of((record,), now_ms())
+    fields = fields_of((record,), produce.context.node.clock.wall_ms())
     return await write_fields(
         produce, partition, fields[0], body_bytes=body_bytes + stored_bytes(fields), record=record
     )

@@ -23,7 +23,6 @@ from api.http.protocol.errors import ApiError, Outcome, bad_request
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.list_limits import RECORDS_AND_HEADERS_MAX, too_many_records_error
 from api.http.protocol.replies import JSON
-from api.http.routing.context import now_ms
 from api.http.writes.document_stream import DocumentStream
 from api.http.writes.one_record import named_partition, write_one
 from api.http.writes.records_v3 import SchemaRecordV3, decode_record, fields_of, receipt_of
@@ -106,7 +105,7 @@ async def _write_good(
     has_schemas: bool,
 ) -> None:
     """Write the valid records, and store the receipt or error of each in `outcomes` at its document's index."""
-    convert = partial(fields_of, now_ms=now_ms())
+    convert = partial(fields_of, now_ms=produce.context.node.clock.wall_ms())
     records = await convert_in_runs(convert, [record for _, record in good], count=RECORDS_AT_ONCE)
     body_bytes += stored_bytes(records) if has_schemas else 0
     try:

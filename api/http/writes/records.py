@@ -18,7 +18,7 @@ from api.http.protocol.fields import PartitionField
 from api.http.protocol.media import JSON, MSGPACK, NDJSON, OCTET_STREAM, RECORD_BATCH, content_type, media_type_error
 from api.http.protocol.node_headers import SENT_MS
 from api.http.protocol.replies import body_reply, json_reply
-from api.http.routing.context import context_of, now_ms
+from api.http.routing.context import context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import (
     check_partition,
@@ -141,7 +141,7 @@ async def _post_json(produce: Produce, partition: int | None) -> web.StreamRespo
 
 async def _post_octets(produce: Produce, partition: int | None, key: bytes | None) -> web.Response:
     body = await read_body(produce.request, produce.context.settings)
-    fields: RecordFields = (key, body, (), now_ms())
+    fields: RecordFields = (key, body, (), produce.context.node.clock.wall_ms())
     return await write_fields(produce, partition, fields, body_bytes=len(body) + len(key or b""))
 
 
@@ -152,7 +152,7 @@ async def _post_lines(produce: Produce, partition: int | None) -> web.Response:
     check_count(produce, len(lines), "the body")
     contents = [json_content(line) for line in lines]
     _check_no_arrays(contents)
-    now = now_ms()
+    now = produce.context.node.clock.wall_ms()
     records: list[RecordFields] = [(None, content, (), now) for content in contents]
     written = await write(produce, records, [partition] * len(records), body_bytes=len(body))
     return await offsets_reply(produce, written)
@@ -172,7 +172,7 @@ async def _post_packed(produce: Produce, partition: int | None) -> web.Response:
     body = await read_body(produce.request, produce.context.settings)
     packed = (await json_guard.decode_msgpack(packed_decoder, body)).records
     check_count(produce, len(packed), "records")
-    records = await fields_in_steps(packed, packed_content, now_ms())
+    records = await fields_in_steps(packed, packed_content, produce.context.node.clock.wall_ms())
     # Few records name a partition, so the two calls that check it are made only for those records.
     named = [
         partition
@@ -223,7 +223,7 @@ async def _post_batches(produce: Produce, partition: int | None) -> web.Response
         raise bad_request(f"a batch with a producer_id is sent by itself: the body has {len(batches)} batches")
     sent_ms = produce.request.headers.get(SENT_MS, "")
     if is_forwarded(produce.request) and sent_ms.isdecimal():
-        correct_timestamps(body, batches, sent_ms=int(sent_ms), now_ms=now_ms())
+        correct_timestamps(body, batches, sent_ms=int(sent_ms), now_ms=produce.context.node.clock.wall_ms())
     if not is_forwarded(produce.request) and _is_due(produce.request, batches):
         try:
             await check_readable(body)

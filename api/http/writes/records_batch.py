@@ -17,7 +17,7 @@ from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import BATCH, ApiError, Outcome, SchemaDataError
 from api.http.protocol.fields import date_time
 from api.http.protocol.replies import body_reply
-from api.http.routing.context import context_of, now_ms
+from api.http.routing.context import context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_topic
 from api.http.writes.batch_entries import BatchEntries
@@ -54,7 +54,7 @@ async def post_records_batch(request: web.Request) -> web.StreamResponse:
     except SchemaDataError:
         return await _write_with_schemas(produce, body)
     # Entries beyond the limit are not converted, because the request is refused below if it has any.
-    entries = BatchEntries(batch.entries[: context.settings.batch_entries_max], now_ms())
+    entries = BatchEntries(batch.entries[: context.settings.batch_entries_max], produce.context.node.clock.wall_ms())
     await json_guard.check_no_repeats(batch, body, stored=STORED, quotes_min=entries.quotes_min)
     _check_count(produce, len(batch.entries))
     _check_ids(entries.ids)
@@ -79,7 +79,9 @@ async def _write_with_schemas(produce: Produce, body: bytes) -> web.Response:
     ]
     if len(errors) == len(given):
         return body_reply(encode(ProduceBatchResponse([], mismatches)), status=207)
-    entries = BatchEntries([entry for index, entry in enumerate(given) if index not in errors], now_ms())
+    entries = BatchEntries(
+        [entry for index, entry in enumerate(given) if index not in errors], produce.context.node.clock.wall_ms()
+    )
     body_bytes = len(body) + stored_bytes(entries.records)
     written = await write(produce, entries.records, entries.named_partitions, body_bytes=body_bytes)
     receipts = _receipts(produce, entries, written, mismatches)

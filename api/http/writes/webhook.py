@@ -16,7 +16,7 @@ from aiohttp import web
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import bad_request
 from api.http.protocol.query import SHOWN_MAX, Query
-from api.http.routing.context import context_of, now_ms
+from api.http.routing.context import context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_topic
 from api.http.writes.one_record import write_fields
@@ -52,7 +52,7 @@ async def post_webhook(request: web.Request) -> web.Response:
     key = next((value for name, value in received if name == key_name), None)
     size_bytes = len(body) + len(key or b"")
     size_bytes += sum(len(name) + len(value) + HEADER_OVERHEAD_BYTES for name, value in headers)
-    return await write_fields(produce, None, (key, body, headers, now_ms()), body_bytes=size_bytes)
+    return await write_fields(produce, None, (key, body, headers, context.node.clock.wall_ms()), body_bytes=size_bytes)
 
 
 def _header_name(parameter: str, text: str) -> bytes:

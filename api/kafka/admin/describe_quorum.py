@@ -7,7 +7,6 @@ fetch (KIP-836). Version 2 adds error messages and the voters' endpoints (KIP-85
 
 import asyncio
 import contextlib
-import time
 from typing import Final
 
 from api.kafka.context import Caller
@@ -73,11 +72,12 @@ async def _answer_from_leader(
 def _answer(caller: Caller, request: DescribeQuorumRequest) -> DescribeQuorumResponse:
     status = caller.listener.context.node.quorum.status()
     observers = sorted(caller.listener.context.node.image.brokers.keys() - {voter.node_id for voter in status.voters})
+    now_ms = caller.listener.context.node.clock.wall_ms()
     topics = [
         TopicData(
             topic.topic_name,
             [
-                _partition(status, observers)
+                _partition(status, observers, now_ms)
                 if (topic.topic_name, one.partition_index) == (TOPIC, 0)
                 else PartitionData(one.partition_index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"only {TOPIC}-0 is one")
                 for one in topic.partitions
@@ -89,8 +89,7 @@ def _answer(caller: Caller, request: DescribeQuorumRequest) -> DescribeQuorumRes
     return DescribeQuorumResponse(error_message=None, topics=topics, nodes=nodes)
 
 
-def _partition(status: QuorumStatus, observers: list[int]) -> PartitionData:
-    now_ms = time.time_ns() // 1_000_000
+def _partition(status: QuorumStatus, observers: list[int], now_ms: int) -> PartitionData:
     known = {observer.node_id: observer for observer in status.observers}
     return PartitionData(
         error_message=None,

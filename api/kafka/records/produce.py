@@ -182,7 +182,7 @@ class _Produce:
         is_quick = self._read_weight <= LOOP_WEIGHT_MAX and self._count % APPENDED_AT_ONCE != 0
         if is_quick and not reads_all:
             return None
-        now_ms = self._caller.listener.context.node.machine.clock.wall_ms()
+        now_ms = self._caller.listener.context.node.clock.wall_ms()
         if is_quick:
             return check_append(records, config, now_ms=now_ms, reads_all=True)
         return check_in_thread(records, config, now_ms=now_ms, reads_all=reads_all)
@@ -195,7 +195,7 @@ class _Produce:
         The connection's sample of batches is not used here, because the validation reads every record anyway.
         """
         node, config = self._caller.listener.context.node, replica.log.config
-        now_ms = node.machine.clock.wall_ms()
+        now_ms = node.clock.wall_ms()
         self._validated_weight += weight_of_batch(records) if len(records) >= HEADER_BYTES else 0
         if self._validated_weight <= QUICK_WEIGHT_MAX:
             checked = check_append(records, config, now_ms=now_ms)

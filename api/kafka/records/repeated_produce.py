@@ -173,7 +173,7 @@ class RepeatedProduces:
         destination = None if self._single_count else self._recognise(frames[0])
         if destination is None or not destination.is_named_by(frames[1]):
             return []
-        now_ms = self.caller.listener.context.node.machine.clock.wall_ms()
+        now_ms = self.caller.listener.context.node.clock.wall_ms()
         series = ProduceSeries(destination)
         series.collect(frames, self.caller.record_checks, count_max=count_max, now_ms=now_ms)
         headers = series.headers
@@ -220,7 +220,7 @@ class RepeatedProduces:
         """Check all records of the batch and return the result if the connection's sample selects it, or else None."""
         if not self.caller.record_checks.is_due(batch):
             return None
-        now_ms = self.caller.listener.context.node.machine.clock.wall_ms()
+        now_ms = self.caller.listener.context.node.clock.wall_ms()
         return check_append(batch, replica.log.config, now_ms=now_ms, reads_all=True)
 
     def _is_current(self) -> bool:

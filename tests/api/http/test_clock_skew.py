@@ -6,8 +6,8 @@ import time
 import pytest
 
 from api.http.routing.forwarding import FORWARDED, SENT_MS
-from api.http.writes import leader_appends
 from broker.appends.clock_skew import correct_timestamps
+from broker.clock import SystemClock
 from wire.record_batch import BASE_TIMESTAMP_AT, build_batch, iterate_batches, shift_timestamps
 
 DAY_MS = 24 * 3600 * 1000
@@ -41,11 +41,18 @@ async def test_a_time_of_a_client_stays(api, clock_ms):
     assert [now_ms - DAY_MS] * 2 == [record["timestamp"] for record in (await api.fetch()).body["records"]]
 
 
+async def test_the_present_time_of_a_client_stays_between_two_clocks_that_count_as_right(api):
+    await api.topic()
+    sent_ms = time.time_ns() // 1_000_000 + 200_000
+    assert 200 == (await forward(api, sent_ms, clock_ms=sent_ms)).status
+    assert [sent_ms] * 2 == [record["timestamp"] for record in (await api.fetch()).body["records"]]
+
+
 async def test_a_time_from_before_the_clock_was_set_back_is_corrected(api, monkeypatch):
     await api.topic()
     right_ms = time.time_ns() // 1_000_000
     shown = iter([right_ms + MONTH_MS])
-    monkeypatch.setattr(leader_appends, "now_ms", lambda: next(shown, right_ms))
+    monkeypatch.setattr(SystemClock, "wall_ms", lambda _: next(shown, right_ms))
     batch = bytes(build_batch([(None, b"v", (), right_ms + MONTH_MS - 5)]))
     headers = {"Content-Type": "application/vnd.kafka.recordbatch"}
     answer = await api("POST", "/v3/clusters/-/topics/t/partitions/0/records", data=batch, headers=headers)

@@ -9,7 +9,7 @@ import pytest_asyncio
 
 from api.http.protocol.media import BINARY_V2, NDJSON, RECORD_BATCH
 from api.http.reads import leader_reads
-from api.http.routing.context import now_ms
+from broker.clock import SystemClock
 from logstore.log.rolling import roll
 from logstore.partition_log import PartitionLog
 from metadata.integers import MAX_INT32
@@ -62,7 +62,9 @@ def records_path(topic, partition=0):
 
 
 async def write(api, topic, batches, partition=0):
-    data = b"".join(build_batch([(key, value, (), now_ms()) for key, value in batch]) for batch in batches)
+    data = b"".join(
+        build_batch([(key, value, (), SystemClock().wall_ms()) for key, value in batch]) for batch in batches
+    )
     answer = await api(
         "POST", records_path(topic, partition), data=data, headers={"Content-Type": RECORD_BATCH}, node=2
     )

@@ -7,7 +7,7 @@ import pytest_asyncio
 
 from api.http.groups import lag_history, topic_lags
 from api.http.groups.lag_history import LAG_HISTORY, PERIOD_MS
-from api.http.routing.context import now_ms
+from broker.clock import SystemClock
 from broker.traffic_history import HOUR_MS
 from metadata.delta import Delta
 from tests.api.http.real_groups import C, group_cluster
@@ -72,7 +72,7 @@ async def test_a_member_that_has_committed_nothing_reads_the_topic_with_an_unkno
 
 
 async def test_the_samples_of_the_last_hour_are_kept(api):
-    now = now_ms()
+    now = SystemClock().wall_ms()
     times = [now - HOUR_MS - PERIOD_MS, now - 10 * PERIOD_MS, now]
     for at_ms in times:
         await api.produce("u", 0, "x")
@@ -87,7 +87,7 @@ async def test_the_samples_of_the_last_hour_are_kept(api):
 async def test_beyond_the_bounds_the_largest_lags_have_a_history_and_all_their_last_sample(api, monkeypatch):
     monkeypatch.setattr(lag_history, "SERIES_MAX", 1)
     monkeypatch.setattr(topic_lags, "TOPICS_AT_ONCE", 1)
-    await take_samples(api, now_ms())
+    await take_samples(api, SystemClock().wall_ms())
     before = lines(await lags(api, "topic=u"))[0][2]
     await api.produce("u", 0, "x")
     found = (await lags(api, "group=a&seconds=3600"))["data"]
