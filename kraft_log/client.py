@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 from typing import TYPE_CHECKING, Self
 
 from kraft_log.api import Api
@@ -38,13 +39,18 @@ class Client(BaseClient):
 
     def close(self) -> None:
         """Wait for the sends that are under way, and close the connections. A later call opens new ones."""
-        if (parts := self._parts_by_owner.pop(os.getpid(), None)) is not None:
+        if (parts := self._parts_by_owner.pop(_owner(), None)) is not None:
             run(parts.close())
+
+    def __del__(self) -> None:
+        """End the idle threads and connections of a client that is dropped without `close`."""
+        for parts in getattr(self, "_parts_by_owner", {}).values():  # a constructor that has raised leaves none
+            parts.session.runtime.release()
 
     @property
     def _parts(self) -> Parts:
-        owned, pid = self._parts_by_owner, os.getpid()
-        parts: Parts = owned.get(pid) or owned.setdefault(pid, Parts(self._settings, BlockingRuntime()))
+        owned, owner = self._parts_by_owner, _owner()
+        parts: Parts = owned.get(owner) or owned.setdefault(owner, Parts(self._settings, BlockingRuntime()))
         return parts
 
     @property
@@ -82,7 +88,8 @@ class Client(BaseClient):
         """Write one record exactly once, and return its partition and offset when all in-sync replicas have it on disk.
 
         Bytes are written as they are, a `str` as UTF-8, None as null, and anything else as JSON. That holds for the
-        value, the key and the values of headers.
+        value, the key and the values of headers. If `value` is a `Message` or a record that you have read, its own
+        value, key, headers and timestamp are written, except for those that you pass here.
 
         Records with the same key go to the same partition, in the order of the calls, unless you choose a `partition`.
         `timestamp` is in milliseconds since the epoch. With `schema`, a node encodes the value with the topic's latest
@@ -93,9 +100,9 @@ class Client(BaseClient):
     def send_many(self, topic: str, messages: Iterable[object], *, schema: bool = False) -> int:
         """Write many records in large requests, and return their number.
 
-        Each item of `messages` is a `Message` or a plain value, and is converted as in `send`. The client holds about
-        half a megabyte at a time, so `messages` may be a generator of any length. The call stops at the first failure,
-        and the error's `progress` then says which messages were written.
+        Each item of `messages` is a `Message`, a record or a plain value, and is converted as in `send`. The client
+        holds about half a megabyte at a time, so `messages` may be a generator of any length. The call stops at the
+        first failure, and the error's `progress` then says which messages were written.
         """
         return run(self._parts.producer.send_many(topic, messages, schema=schema))
 
@@ -172,6 +179,14 @@ class Client(BaseClient):
         run(
             Worker(session, names, handler, group, concurrency=concurrency, drain=drain, schema=schema, stop=stop).run()
         )
+
+
+def _owner() -> tuple[int, type]:
+    """Return what a client's connections, threads and locks belong to: this process, and its kind of sockets.
+
+    gevent replaces the class of sockets when it patches the standard library. What was made before would block it.
+    """
+    return os.getpid(), socket.socket
 
 
 class _Records:

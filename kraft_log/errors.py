@@ -76,6 +76,10 @@ class Retry(Exception):  # noqa: N818 - as above
 
     def __init__(self, reason: str = "", *, delay_s: float | None = None) -> None:
         """`delay_s` is the wait before the job runs again, up to 12 hours. The default is the group's retry delay."""
+        if isinstance(reason, int | float) or hasattr(reason, "total_seconds"):
+            raise TypeError(f"the first argument of Retry is the reason, not {reason!r}: write Retry(delay_s=SECONDS)")
+        if not isinstance(delay_s, int | float | None):
+            raise TypeError(f"delay_s must be a number of seconds, not a {type(delay_s).__name__}")
         if delay_s is not None and not 0 <= delay_s <= DELAY_S_MAX:
             raise ValueError(f"delay_s must be from 0 to {DELAY_S_MAX}, not {delay_s}")
         super().__init__(reason)

@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class Message(Struct, frozen=True):
-    """A record for `send_many`. Value, key and the values of headers are converted as in `send`."""
+    """A record to write, for `send` or `send_many`. Value, key and the values of headers are converted as in `send`."""
 
     value: object
     key: object = None
@@ -128,6 +128,8 @@ def to_headers(headers: Mapping[str, object] | None) -> list[Header]:
     """Convert a mapping to headers with values in bytes. Raises TypeError for a name that is not a `str`."""
     if not headers:
         return []
+    if not hasattr(headers, "items"):
+        raise TypeError(f"headers must be a dict from names to values, not a {type(headers).__name__}")
     for name in headers:
         if not isinstance(name, str):
             raise TypeError(f"the name of a header must be a str, not {name!r}")

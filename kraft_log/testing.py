@@ -7,8 +7,11 @@
 
 The cluster ends with the `with` block, and also when this process is killed. Its data is temporary. With pytest, use
 the fixture `kraft_cluster`. In async tests, use `async_cluster` and `Cluster.aio`, which do not block the event loop.
+
+This needs the server, which the distribution `kraft-log` has and `kraft-log-client` lacks.
 """
 
+import importlib.util
 import itertools
 import json
 import os
@@ -334,7 +337,8 @@ def _release_inputs() -> None:
         one._release_input()  # noqa: SLF001 - not for tests to call
 
 
-os.register_at_fork(after_in_child=_release_inputs)
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_release_inputs)
 
 
 def mend_all() -> None:
@@ -344,6 +348,11 @@ def mend_all() -> None:
 
 
 def _start(nodes: int, settings: Mapping[str, Setting]) -> Cluster:
+    if importlib.util.find_spec("kraft_bundle") is None:
+        raise ClusterError(
+            "a cluster for tests needs Kraft's server, and only the client is installed: in the environment of your "
+            "tests, uninstall kraft-log-client and install kraft-log, which has the client and the server"
+        )
     options = [word for key, value in settings.items() for word in ("--set", f"{key}={setting_text(value)}")]
     command = [sys.executable, "-P", "-m", "kraft_bundle", "up", "--ephemeral", "--format", "json", "-n", str(nodes)]
     process = subprocess.Popen(  # noqa: S603 - the command is our own

@@ -6,11 +6,17 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any
 
-import aiohttp
-from yarl import URL
-
 from kraft_log.core.calls import Answer
 from kraft_log.core.runtime import Attempt, no_answer
+
+try:
+    import aiohttp
+    from yarl import URL
+except ModuleNotFoundError as missing:
+    raise ModuleNotFoundError(
+        "AsyncClient needs aiohttp: run `pip install aiohttp`, or install kraft-log-client with its extra `async`",
+        name=missing.name,
+    ) from missing
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
@@ -55,6 +61,26 @@ class _Signal:
                 self._waiters.remove(waiter)
 
 
+class _BrokenConnectionError(Exception):
+    """Carries aiohttp's error about a broken connection past the place where aiohttp would repeat the request."""
+
+    def __init__(self, error: aiohttp.ClientError) -> None:
+        self.error = error
+
+
+async def _send_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+    """Keep aiohttp from repeating a GET, PUT or DELETE whose connection broke. It has no public switch for that.
+
+    A repeated poll would skip the records of the lost answer, and only `retries.py` knows what may be repeated.
+    """
+    try:
+        return await send(request)
+    except aiohttp.ClientConnectorError:  # nothing was sent, and aiohttp does not try again
+        raise
+    except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
+        raise _BrokenConnectionError(error) from None
+
+
 class AsyncRuntime:
     """The `Runtime` of `AsyncClient`. It owns an aiohttp session and the client's background tasks."""
 
@@ -87,6 +113,8 @@ class AsyncRuntime:
             ) as response:
                 headers = {name.lower(): text for name, text in response.headers.items()}
                 return Answer(response.status, headers, await response.read())
+        except _BrokenConnectionError as broken:
+            raise no_answer(server, broken.error, is_sent=True) from broken.error
         except aiohttp.ClientConnectorCertificateError as error:
             raise no_answer(server, error.certificate_error, is_sent=False) from error.certificate_error
         except aiohttp.ClientConnectorError as error:
@@ -102,10 +130,8 @@ class AsyncRuntime:
                 connector=aiohttp.TCPConnector(limit=0),
                 cookie_jar=aiohttp.DummyCookieJar(),
                 skip_auto_headers=("Accept-Encoding",),
+                middlewares=(_send_once,),
             )
-            # aiohttp repeats a GET or DELETE whose connection broke. A repeated poll would skip the records of the
-            # lost answer, and only `retries.py` knows which requests may be repeated.
-            self._session._retry_connection = False  # noqa: SLF001 - it has no public switch
         return self._session
 
     async def sleep(self, seconds: float) -> None:

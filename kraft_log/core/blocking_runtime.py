@@ -1,15 +1,19 @@
-"""The `Runtime` for threads, which uses `http.client`. Its coroutines never suspend, so `run` needs no event loop."""
+"""The `Runtime` for threads, which uses `http.client`. Its coroutines never suspend, so `run` needs no event loop.
+
+The client uses whatever can block through its module, as in `queue.SimpleQueue()`, and never imports it by name. gevent
+replaces these names in their modules, perhaps after the client was imported, and an original would block all greenlets.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import http.client
 import os
+import queue
 import select
 import socket
 import threading
 import time
-from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kraft_log.core.calls import Answer
@@ -80,7 +84,7 @@ class BlockingRuntime:
         The process id is in the key so that a reader that was created before a fork does not use its parent's sockets.
         """
         self._busy: list[http.client.HTTPConnection] = []
-        self._idle_threads: list[SimpleQueue[Coroutine[Any, Any, None] | None]] = []
+        self._idle_threads: list[queue.SimpleQueue[Coroutine[Any, Any, None] | None]] = []
         self._closings_count = 0
         """The number of calls of `release`. A connection or thread that was busy during such a call is not reused."""
 
@@ -111,7 +115,7 @@ class BlockingRuntime:
         call, deadline_s = attempt.call, time.monotonic() + attempt.answer_s
         connection.sock.settimeout(attempt.answer_s)
         # A node that refuses a body before its end closes the connection, and its answer says why.
-        with contextlib.suppress(BrokenPipeError, ConnectionResetError):
+        with contextlib.suppress(BrokenPipeError, ConnectionResetError, ConnectionAbortedError):
             connection.request(call.method, call.target, body=call.body, headers=attempt.headers)
         if call.wait_s and self._on_long_poll is not None:
             self._on_long_poll(connection.sock, attempt.answer_s)
@@ -163,13 +167,13 @@ class BlockingRuntime:
 
     def _serve(self, work: Coroutine[Any, Any, None] | None, closings_count: int) -> None:
         """Run `work`, and then each coroutine that `spawn` gives this thread, until it is idle for long or released."""
-        inbox: SimpleQueue[Coroutine[Any, Any, None] | None] = SimpleQueue()
+        inbox: queue.SimpleQueue[Coroutine[Any, Any, None] | None] = queue.SimpleQueue()
         while work is not None:
             run(work)
             self._idle_threads.append(inbox)
             try:
                 work = inbox.get(timeout=IDLE_THREAD_S if closings_count == self._closings_count else 0)
-            except Empty:
+            except queue.Empty:
                 try:
                     self._idle_threads.remove(inbox)
                 except ValueError:  # `spawn` has just taken this thread
@@ -222,6 +226,8 @@ def _is_closed_by_peer(connection: http.client.HTTPConnection) -> bool:
     """Whether the node has closed this idle connection. An idle socket becomes readable when that happens."""
     if connection.sock is None:
         return True
+    if not hasattr(select, "poll"):  # Windows, whose `select.select` takes any socket
+        return bool(select.select([connection.sock], [], [], 0)[0])
     poll = select.poll()  # `select.select` fails for descriptors above 1023, which a server process has
     poll.register(connection.sock, select.POLLIN)
     return bool(poll.poll(0))

@@ -24,9 +24,10 @@ from kraft_log.core.lane import (
     own_copy,
 )
 from kraft_log.core.partitions import partition_for_key
+from kraft_log.core.rows import MAY_WRAP_VALUES, check_topic, to_row
 from kraft_log.core.runtime import Background
 from kraft_log.errors import KraftError, OutcomeUnknown, Progress, Unavailable
-from kraft_log.records import Message, Receipt, to_bytes, to_document, to_headers
+from kraft_log.records import Message, Receipt, to_bytes, to_document
 
 if TYPE_CHECKING:
     from kraft_log.core.session import Session
@@ -35,22 +36,6 @@ WAITING_BYTES_MAX: Final = 32 * 2**20
 """The limit on records that wait to be sent. Above it, a send to a stalled topic or partition fails at once."""
 GATHERING_S: Final = 0.1
 """`send_many` writes the gathered messages when a message arrives at least this long after the first of them."""
-
-
-def to_row(message: Message, *, schema: bool) -> Row:
-    """Convert a message to the record that a request carries. Raises TypeError or ValueError for an invalid message."""
-    if message.partition is not None:
-        _check_number("partition", message.partition)
-    if message.timestamp is not None:
-        _check_number("timestamp", message.timestamp)
-    value = to_document(message.value) if schema else to_bytes(message.value)
-    key = None if message.key is None else to_bytes(message.key)
-    return Row(value, key, to_headers(message.headers) if message.headers else (), message.timestamp)
-
-
-def _check_number(name: str, number: object) -> None:
-    if type(number) is not int or not 0 <= number < 2**63:
-        raise ValueError(f"{name} must be a whole number from 0, not {number!r}")
 
 
 class _Topic:
@@ -107,13 +92,13 @@ class Producer:
 
     async def send(self, name: str, message: Message, *, schema: bool) -> Receipt:
         """Write one message to the topic `name`, and wait for its outcome. This implements `Client.send`."""
-        row, now_s, session = to_row(message, schema=schema), time.monotonic(), self._session
-        topic, size = self._topics.get(name) or self._topic(name), row.size
+        row, partition = to_row(message, schema=schema)
+        topic, size, now_s, session = self._topic(name), row.size, time.monotonic(), self._session
         parcel = Parcel([row], size, now_s + session.timeout_s, schema, session.runtime.signal())
         if topic.waiters_count or (count := session.known_size(name, now_s)) is None:
             count, now_s = await self._size(topic, size), time.monotonic()
-        if message.partition is not None:
-            lane = topic.lane(message.partition)
+        if partition is not None:
+            lane = topic.lane(partition)
         else:
             lane = topic.any_lane(count, now_s) if row.key is None else topic.lane(partition_for_key(row.key, count))
         self._add(lane, parcel, now_s)
@@ -192,7 +177,11 @@ class Producer:
                 await lane.wait_until_idle()
 
     def _topic(self, name: str) -> _Topic:
-        return self._topics.get(name) or self._topics.setdefault(name, _Topic(self._session, self._identities, name))
+        try:
+            return self._topics[name]
+        except (KeyError, TypeError):
+            pass
+        return self._topics.setdefault(check_topic(name), _Topic(self._session, self._identities, name))
 
     async def _size(self, topic: _Topic, records_bytes: int) -> int:
         """Return the topic's number of partitions. Concurrent sends share one look-up, and keep their order.
@@ -256,11 +245,11 @@ class _Run:
         self._due_s = 0.0
 
     def add(self, message: object) -> bool:
-        """Gather a `Message` or a plain value. Returns whether it is time to call `write`."""
-        if isinstance(message, Message):
-            row = to_row(message, schema=self._schema)
-            if message.partition is not None:
-                self._named[len(self._rows)] = message.partition
+        """Gather a `Message`, a record or a plain value. Returns whether it is time to call `write`."""
+        if isinstance(message, MAY_WRAP_VALUES):
+            row, partition = to_row(message if isinstance(message, Message) else Message(message), schema=self._schema)
+            if partition is not None:
+                self._named[len(self._rows)] = partition
         else:
             row = Row(to_document(message) if self._schema else to_bytes(message))
         now_s = time.monotonic()

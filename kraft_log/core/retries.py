@@ -61,6 +61,9 @@ class Attempts:
     def __init__(
         self, call: Call[Any], options: Options, *, servers_count: int, timeout_s: float, now_s: float
     ) -> None:
+        """Raise Refused if a name in the call's path is empty, because the rest of the path may be another route."""
+        if call.target != "/" and "//" in f"{call.target.partition('?')[0]}/":
+            raise Refused(f"a name is empty: give the name of the topic, group or other resource ({call.target})")
         self._call = call
         self._options = options
         self._is_repeatable = options.get("repeatable", call.is_repeatable)

@@ -6,6 +6,8 @@ Invariant: no `repr` and no error shows a password or a token.
 from __future__ import annotations
 
 import base64
+import contextlib
+import functools
 import json
 import os
 import re
@@ -162,9 +164,11 @@ class Settings:
         self._token = token
         self._basic = None if token is not None else _basic_login(user, password, config, environment)
         self._tls = tls
+        self._create_tls: Callable[[], ssl.SSLContext] | None = None
         if tls is None and any(server.scheme == "https" for server in self.servers):
-            authority_file = ca_file or config.get("ssl.ca.location")
-            self._tls = tls_context(authority_file, config.get("ssl.truststore.certificates"), certificate)
+            trusted = ca_file or config.get("ssl.ca.location"), config.get("ssl.truststore.certificates")
+            self._create_tls = functools.partial(tls_context, *trusted, certificate)
+            self._tls = self._create_tls()
 
     @property
     def has_login(self) -> bool:
@@ -183,6 +187,11 @@ class Settings:
     def tls_context(self, server: Server) -> ssl.SSLContext:  # noqa: ARG002 - as above
         """Return the client's TLS context, which is the same for all servers."""
         assert self._tls is not None, "the client learns only of nodes with a scheme that it was given"
+        # gevent has replaced the class since this context was made, so its sockets would block all greenlets.
+        if type(self._tls) is not ssl.SSLContext and self._create_tls is not None:
+            create, self._create_tls = self._create_tls, None
+            with contextlib.suppress(ValueError):  # a server's worker may have lost the right to read the files
+                self._tls = create()
         return self._tls
 
 

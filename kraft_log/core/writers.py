@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from kraft_log.core.producer import to_row
+from kraft_log.core.rows import check_topic, to_row
 from kraft_log.core.session import CALLS
 from kraft_log.errors import Refused
 
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
 def to_entry(topic: str, message: Message, *, schema: bool) -> AtomicBatchRequestEntry:
     """Convert a message to an entry of an atomic batch. Raises TypeError or ValueError for an invalid message."""
-    row = to_row(message, schema=schema)
-    entry: AtomicBatchRequestEntry = {"topic_name": topic}
+    row, partition = to_row(message, schema=schema)
+    entry: AtomicBatchRequestEntry = {"topic_name": check_topic(topic)}
     if row.value is not None and schema:
         # The text goes into the request as it is, so it must be one JSON document. Data without a type is encoded.
         try:
@@ -34,8 +34,8 @@ def to_entry(topic: str, message: Message, *, schema: bool) -> AtomicBatchReques
         entry["key"] = _binary(row.key)
     if row.headers:
         entry["headers"] = [{"name": header.name, "value": _base64(header.value)} for header in row.headers]
-    if message.partition is not None:
-        entry["partition_id"] = message.partition
+    if partition is not None:
+        entry["partition_id"] = partition
     if row.timestamp is not None:
         entry["timestamp"] = row.timestamp
     return entry

@@ -21,6 +21,8 @@ from pathlib import Path
 from tests.manual.blocks import PROJECT, RUNNABLE_LANGUAGES, Block, blocks_of, missing_lines
 
 NAMESPACES = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+PYTHON_VARIABLE = "KRAFT_TEST_PAGE_PYTHON"
+"""The variable that names another interpreter for the Python blocks, such as one that has only the client."""
 BLOCK_DEADLINE_S = 120
 OUTPUT_DEADLINE_S = 30
 _SIOCSIFFLAGS, _IFF_UP = 0x8914, 1
@@ -75,7 +77,7 @@ class Terminal:
 
     def start(self, block: Block) -> Run:
         if block.language == "python":
-            command = [sys.executable, "-c", block.text]
+            command = [os.environ.get(PYTHON_VARIABLE, sys.executable), "-c", block.text]
         else:
             # The test would otherwise start the suite that it is a part of.
             text = re.sub(r"(?m)^scripts/test\b.*$", "", block.text)

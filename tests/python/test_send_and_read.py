@@ -4,12 +4,14 @@ import dataclasses
 import datetime as dt
 import json
 import math
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 
+import msgspec
 import pydantic
 import pytest
 
-from kraft_log import Message, OutcomeUnknown, Progress, Refused, Unavailable
+from kraft_log import Message, OutcomeUnknown, Progress, Refused, Retry, Unavailable
 from tests.cli.closed_port import closed_port
 from tests.python.both_clients import values
 from wire.partitioner import partition_for_key
@@ -43,6 +45,60 @@ def test_values_keys_and_headers_come_back_as_bytes(kraft, topic):
     assert (b"7", {"trace": b"7", "raw": b"\xff", "null": None}, NOW_MS) == (last.key, last.headers, last.timestamp)
     with pytest.raises(ValueError, match="offset 1 of"):
         records[1].json()
+
+
+def test_a_message_is_written_with_its_own_fields_unless_the_call_replaces_them(kraft, kraft_cluster):
+    topic = kraft_cluster.create_topic(partitions=2)
+    message = Message("tea", key="alice", headers={"trace": "7"}, partition=1, timestamp=NOW_MS)
+    kraft.send(topic, message)
+    kraft.send(topic, message, key="bob", headers={})
+    with kraft.atomic() as batch:
+        batch.send(topic, message)
+    alice, bob = (1, b"alice", b"tea", {"trace": b"7"}, NOW_MS), (1, b"bob", b"tea", {}, NOW_MS)
+    assert [alice, bob, alice] == [(r.partition, r.key, r.value, r.headers, r.timestamp) for r in kraft.read(topic)]
+
+
+def test_records_that_were_read_are_written_as_copies(kraft, kraft_cluster):
+    source, copy = kraft_cluster.create_topic(partitions=3), kraft_cluster.create_topic()
+    kraft.send(source, None, key="gone", partition=2, timestamp=NOW_MS)
+    twice = [{"name": "via", "value": "YQ=="}, {"name": "via", "value": "Yg=="}]
+    kraft.api.produce_record(source, {"partition_id": 2, "value": {"type": "STRING", "data": "tea"}, "headers": twice})
+    records = list(kraft.read(source))
+    kraft.send_many(copy, iter(records))
+    kraft.send(copy, records[1])
+    kraft.send_many(copy, [Message(records[1], key="other")])
+    expected = [*records, records[1], msgspec.structs.replace(records[1], key=b"other")]
+    assert 2 == len(records[1].all_headers)
+    assert [(r.key, r.value, r.all_headers, r.timestamp) for r in expected] == [
+        (r.key, r.value, r.all_headers, r.timestamp) for r in kraft.read(copy)
+    ]
+
+
+@pytest.mark.parametrize("key", [uuid.UUID(int=7), dt.date(2026, 1, 2)], ids=lambda key: type(key).__name__)
+def test_a_key_that_gets_quotes_keeps_them_and_the_warning_says_what_to_write(kraft, topic, key):
+    with pytest.warns(UserWarning, match=rf"{type(key).__name__} is written as JSON.*key=str\(key\)") as caught:
+        kraft.send(topic, "tea", key=key)
+    assert "/kraft_log/" not in caught[0].filename
+    kraft.send(topic, "tea", key=msgspec.json.encode(key))
+    assert [f'"{key}"'.encode()] * 2 == [record.key for record in kraft.read(topic)]
+
+
+def test_a_mistake_is_refused_and_writes_nothing(kraft, topic):
+    for mistake, error, text in [
+        (lambda: kraft.send("", "tea"), Refused, "a name is empty"),
+        (lambda: list(kraft.read("")), Refused, "a name is empty"),
+        (lambda: kraft.api.get_topic(""), Refused, "a name is empty"),  # its path would be that of the list of topics
+        (lambda: kraft.send({"id": 1}, topic), TypeError, "name of the topic"),
+        (lambda: kraft.send_many(None, ["tea"]), TypeError, "name of the topic"),
+        (lambda: kraft.send(topic, [Message("tea")]), TypeError, "pass it to send_many"),
+        (lambda: kraft.send(topic, "tea", headers=[("trace", b"7")]), TypeError, "headers must be a dict"),
+        (lambda: Retry(60), TypeError, r"write Retry\(delay_s=SECONDS\)"),
+        (lambda: Retry(dt.timedelta(minutes=1)), TypeError, r"write Retry\(delay_s=SECONDS\)"),
+        (lambda: Retry(delay_s=dt.timedelta(minutes=1)), TypeError, "a number of seconds"),
+    ]:
+        with pytest.raises(error, match=text):
+            mistake()
+    assert [] == list(kraft.read(topic))
 
 
 def test_a_key_has_kafkas_partition_and_keeps_its_order(kraft, kraft_cluster):
