@@ -9,10 +9,10 @@ the store correctly, at whatever moment a writer was killed.
 
 from collections.abc import Mapping
 from enum import StrEnum
-from typing import Final
+from typing import Annotated, Final
 from uuid import UUID
 
-from msgspec import Raw, Struct, msgpack
+from msgspec import Meta, Raw, Struct, msgpack
 
 from archive.frames import damaged_file, decode_frame, encode_frame
 from archive.group_offsets import GroupOffset
@@ -22,6 +22,7 @@ from metadata.access.access_state import AccessControl
 from metadata.access.acls import Acl
 from metadata.access.client_quotas import QuotaEntity, QuotaValues
 from metadata.access.credentials import Credentials
+from metadata.image import Timeline
 from wire.record_batch import Buffer
 
 CHECKPOINTS_PREFIX: Final = "checkpoints/"
@@ -118,12 +119,28 @@ class AccessCopy(Struct, frozen=True, kw_only=True):
     quotas: tuple[tuple[QuotaEntity, QuotaValues], ...] = ()
 
 
+class History(Struct, frozen=True, kw_only=True):
+    """The cluster's formation, and the way by which its metadata has reached a checkpoint (`archive.histories`)."""
+
+    formation_id: UUID | None
+    timelines: Annotated[tuple[Timeline, ...], Meta(min_length=1)]
+    index: int
+    """The index of the last entry of the metadata log, which belongs to the last of `timelines`."""
+
+
 class Checkpoint(Struct, frozen=True, kw_only=True):
     number: int
     """The checkpoint's number in its store. The first checkpoint has number 1."""
     created_ms: int
     cluster_id: str
     quorum_id: UUID | None = None
+    history: History | None = None
+    """None if the node or the command was of a release before 0.4.0."""
+    abandoned_numbers: tuple[int, ...] = ()
+    """The earlier checkpoints that have records which the cluster has lost, although its metadata continues theirs.
+
+    That happens after an unclean election, or when a snapshot of a running node's disk is put back.
+    """
     token: UUID | None = None
     """The random id that the quorum announced for this checkpoint, by which a cluster knows its own store.
 

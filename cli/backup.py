@@ -6,14 +6,15 @@ from typing import Any, Final
 import click
 from msgspec.structs import replace
 
-from archive.checkpoints import GapCause, checkpoint_numbers
+from archive.checkpoints import GapCause, checkpoint_key
 from archive.completeness import is_complete, lack_lines
 from archive.store_url import FolderUrl, S3Url
 from cli.client.http_client import HttpClient
 from cli.copying.arguments import duration_ms, open_store, run_with_store, store_url, topic_pattern
-from cli.copying.backup_run import copy_cluster, earlier_copies, publish, read_state
+from cli.copying.backup_run import BackupChoices, copy_cluster, prepare, publish
 from cli.copying.checkpoint_history import check_age
 from cli.copying.checkpoint_texts import checkpoint_facts, contents_text, lines_text, names_text, size_of
+from cli.copying.cluster_state import read_cluster_state
 from cli.copying.pruning import Deletion, Keep, Pruning, plan_deletion
 from cli.copying.store_checkpoint import back_up_to_store
 from cli.terminal.failure import Failure
@@ -62,6 +63,23 @@ def _keep(text: str) -> Keep:
     help="Make no backup, but check that the newest complete checkpoint is at most AGE old, such as 26h. This needs "
     "no cluster.",
 )
+@click.option(
+    *("--check-cluster", "checks_cluster"),
+    is_flag=True,
+    help="With --check-age, also ask the running cluster, and check that the checkpoint is a backup of that cluster.",
+)
+@click.option(
+    *("--take-over", "takes_over"),
+    is_flag=True,
+    help="Back up although URL has the backup of another cluster, which this cluster replaces. Give this once, after "
+    "the restore. The other cluster's last checkpoint is never deleted.",
+)
+@click.option(
+    *("--leave-out-hidden", "leaves_out_hidden"),
+    is_flag=True,
+    help="With --topics, go on without the topics and groups of the previous checkpoint that the user may not see any "
+    "more. Give this once.",
+)
 def backup(
     *,
     url: FolderUrl | S3Url | None,
@@ -70,12 +88,16 @@ def backup(
     dry_run: bool,
     wait_ms: int | None,
     age_ms_max: int | None,
+    checks_cluster: bool,
+    takes_over: bool,
+    leaves_out_hidden: bool,
 ) -> None:
     """Copy a running cluster to URL: topics, records, the groups' offsets, settings, users, ACLs and quotas.
 
     URL is a folder on this machine, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME with the keys in AWS_ACCESS_KEY_ID
     and AWS_SECRET_ACCESS_KEY. Each backup adds a checkpoint, which is a state that you can restore. A later backup to
-    the same URL copies only what is new, and deletes nothing unless you give --keep.
+    the same URL copies only what is new, and deletes nothing unless you give --keep. If another cluster has
+    made the backup at URL, even one with the same id, the command ends with exit code 4.
 
     If the checkpoint lacks records, the command lists them and ends with exit code 1. You can still restore that
     checkpoint.
@@ -90,26 +112,34 @@ def backup(
     """  # noqa: D301 - click's mark for "keep these lines"
     if dry_run and keep is None:
         raise click.UsageError("--dry-run shows what --keep would delete; `kraft restore URL --dry-run` checks files.")
+    if checks_cluster and age_ms_max is None:
+        raise click.UsageError("--check-cluster goes with --check-age; a backup always checks whose URL it writes to.")
+    if leaves_out_hidden and pattern is None:
+        raise click.UsageError(
+            "--leave-out-hidden goes with --topics; a backup of the whole cluster leaves nothing out."
+        )
+    choices = BackupChoices(pattern, takes_over=takes_over, leaves_out_hidden=leaves_out_hidden)
     if url is None:
         given = {"--topics": pattern, "--keep": keep, "--wait": wait_ms, "--check-age": age_ms_max}
+        given["--take-over"] = takes_over or None
         if options := [name for name, value in given.items() if value is not None]:
             raise click.UsageError(f"{options[0]} needs a URL: the cluster itself decides what its own store has.")
         back_up_to_store(HttpClient.of(current()))
     elif age_ms_max is not None:
         if keep is not None or wait_ms is not None:
             raise click.UsageError("--check-age makes no backup, so it goes with neither --keep nor --wait.")
-        run_with_store(_check_age(url, pattern, age_ms_max))
+        if takes_over or leaves_out_hidden:
+            raise click.UsageError("--check-age makes no backup, so it neither takes over nor leaves anything out.")
+        run_with_store(_check_age(url, pattern, age_ms_max, checks_cluster=checks_cluster))
     elif dry_run and keep is not None:
-        run_with_store(_show_deletion(url, pattern, keep))
+        run_with_store(_show_deletion(url, choices, keep))
     else:
-        run_with_store(_back_up(url, pattern, keep, wait_s=(WAIT_MS if wait_ms is None else wait_ms) / 1000))
+        run_with_store(_back_up(url, choices, keep, wait_s=(WAIT_MS if wait_ms is None else wait_ms) / 1000))
 
 
-async def _back_up(
-    url: FolderUrl | S3Url, pattern: re.Pattern[str] | None, keep: Keep | None, *, wait_s: float
-) -> None:
+async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | None, *, wait_s: float) -> None:
     invocation, store = current(), open_store(url)
-    result = await copy_cluster(HttpClient.of(invocation), store, pattern, wait_s=wait_s)
+    result = await copy_cluster(HttpClient.of(invocation), store, choices, wait_s=wait_s)
     checkpoint = result.checkpoint
     pruning = Pruning(store, keep) if keep is not None and is_complete(checkpoint) else None
     if pruning is not None:
@@ -121,7 +151,8 @@ async def _back_up(
         f"Backed up {contents_text(checkpoint)} as checkpoint {checkpoint.number} in {store.url}: "
         f"{size(result.new_bytes)} new, {size(size_of(checkpoint))} in all."
     )
-    print_document(invocation, facts | _deletion_facts(deletion), [text, *_deletion_lines(deletion, is_done=True)])
+    lines = [text, *_deletion_lines(deletion, choices, is_done=True)]
+    print_document(invocation, facts | _deletion_facts(deletion), lines)
     # This is printed even with --quiet, because the operator must learn that the backup keeps growing.
     if deletion.failure is not None:
         click.echo(f"kraft: the backup counts, but --keep could not delete everything: {deletion.failure}", err=True)
@@ -133,13 +164,13 @@ async def _back_up(
         raise Failure("\nkraft: ".join([lines_text(heading, lacks), *hints]))
 
 
-async def _show_deletion(url: FolderUrl | S3Url, pattern: re.Pattern[str] | None, keep: Keep) -> None:
+async def _show_deletion(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep) -> None:
     invocation, store = current(), open_store(url)
-    state, numbers = read_state(HttpClient.of(invocation), pattern), await checkpoint_numbers(store)
-    state = replace(state, number=max(numbers, default=0) + 1)
-    await earlier_copies(store, numbers, state)  # refuses what the backup would refuse
+    state, _ = await prepare(HttpClient.of(invocation), store, choices)
     deletion = await plan_deletion(store, state, keep)
-    lines = _deletion_lines(deletion, is_done=False) or ["A complete backup would now delete no checkpoint."]
+    lines = _deletion_lines(deletion, choices, is_done=False)
+    if not deletion.checkpoints:
+        lines.insert(0, "A complete backup would now delete no checkpoint.")
     print_document(invocation, {"url": store.url, "dry_run": True} | _deletion_facts(deletion), lines)
 
 
@@ -149,11 +180,12 @@ def _deletion_facts(deletion: Deletion) -> dict[str, Any]:
         "deleted_files_count": deletion.files_count,
         "deleted_bytes": deletion.size_bytes,
         "lost_topics": sorted(topic.name for topic in deletion.lost_topics),
+        "spared_checkpoints": deletion.spared,
         "deletion_failure": deletion.failure,
     }
 
 
-def _deletion_lines(deletion: Deletion, *, is_done: bool) -> list[str]:
+def _deletion_lines(deletion: Deletion, choices: BackupChoices, *, is_done: bool) -> list[str]:
     parts, lines = [], []
     if numbers := [str(number) for number in deletion.checkpoints]:
         parts.append(f"{count(len(numbers), 'checkpoint')} ({names_text(numbers)})")
@@ -162,11 +194,23 @@ def _deletion_lines(deletion: Deletion, *, is_done: bool) -> list[str]:
     if parts:
         lines.append(f"{'Deleted' if is_done else 'A complete backup would now delete'} {' and '.join(parts)}.")
     if names := sorted(topic.name for topic in deletion.lost_topics):
-        lines.append(f"These deleted topics {'are' if is_done else 'would be'} gone for good: {', '.join(names)}.")
+        topics = "deleted topics" if choices.pattern is None else "topics, which were deleted or left out,"
+        lines.append(f"These {topics} {'are' if is_done else 'would be'} gone for good: {', '.join(names)}.")
+    lines += [
+        f"Checkpoint {number} stays, because it is the last of a history that this cluster does not continue. "
+        f"Delete the file {checkpoint_key(number)} when you no longer need it."
+        for number in deletion.spared
+    ]
     return lines
 
 
-async def _check_age(url: FolderUrl | S3Url, pattern: re.Pattern[str] | None, age_ms_max: int) -> None:
-    checkpoint, age_ms = await check_age(open_store(url), pattern, age_ms_max)
+async def _check_age(
+    url: FolderUrl | S3Url, pattern: re.Pattern[str] | None, age_ms_max: int, *, checks_cluster: bool
+) -> None:
+    state = None
+    if checks_cluster:
+        state = read_cluster_state(HttpClient.of(current()), is_whole=False)  # which needs no right
+        state = replace(state, pattern=None if pattern is None else pattern.pattern)
+    checkpoint, age_ms = await check_age(open_store(url), pattern, age_ms_max, state)
     text = f"Checkpoint {checkpoint.number} is complete, and {duration(age_ms)} old."
     print_document(current(), checkpoint_facts(checkpoint) | {"age_ms": age_ms}, [text])

@@ -33,6 +33,7 @@ from cli.copying.checkpoint_texts import (
     time_text,
 )
 from cli.copying.cluster_state import read_cluster_state
+from cli.copying.earlier_backups import note_how_backups_go_on
 from cli.copying.schema_restore import schemas_to_restore, with_only_highest_id, with_schemas_of, without_schemas
 from cli.copying.take_over import take_back, take_over
 from cli.copying.topic_restore import TopicChoices, TopicRestore
@@ -229,6 +230,7 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
     facts = checkpoint_facts(checkpoint) | {"topics": [choices.prefix + topic.name for topic in checkpoint.topics]}
     text = f"Restored {contents_text(checkpoint)} from {_name(checkpoint)}: {size(size_of(checkpoint))}."
     print_document(invocation, facts, [text + (f" This cluster owns {store.url} now." if takes_over else "")])
+    await note_how_backups_go_on(client, store, checkpoint)
     problems += [
         f"the rest of topic {topic.name}: the checkpoint was made while that topic was being restored"
         for topic in checkpoint.topics

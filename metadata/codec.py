@@ -80,6 +80,8 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     losses: tuple[Loss, ...] | UnsetType = UNSET
     session_timeout_ms: bounds.MillisecondsField | UnsetType = UNSET
     """This field and `losses` are left out before metadata version 5."""
+    first_timeline_id: UUID | UnsetType = UNSET
+    """The field is left out before metadata version 6."""
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
@@ -166,6 +168,7 @@ def encode_snapshot(image: Image) -> bytes:
             transaction_version=image.transaction_version if image.has_transactions else UNSET,
             timelines=image.timelines or UNSET,
             quorum_id=image.quorum_id or UNSET,
+            first_timeline_id=image.first_timeline_id or UNSET,
             remote=UNSET if image.remote == NO_REMOTE_STATE else image.remote,
             first_voters_count=image.first_voters_count or UNSET,
             losses=image.losses or UNSET,
@@ -206,6 +209,7 @@ def decode_snapshot(data: bytes) -> Image:
         transaction_version=parts.transaction_version if isinstance(parts.transaction_version, int) else 0,
         timelines=() if parts.timelines is UNSET else parts.timelines,
         quorum_id=None if parts.quorum_id is UNSET else parts.quorum_id,
+        first_timeline_id=None if parts.first_timeline_id is UNSET else parts.first_timeline_id,
         remote=NO_REMOTE_STATE if parts.remote is UNSET else parts.remote,
         first_voters_count=parts.first_voters_count or 0,
         losses=parts.losses or (),

@@ -294,6 +294,8 @@ class Image(Struct, frozen=True, kw_only=True):
 
     The id changes because a recovered quorum may give out epochs and numbers that the former quorum has used.
     """
+    first_timeline_id: UUID | None = None
+    """The id of the first timeline, which stays here when `timelines` drops it. From metadata version 6 on."""
     remote: RemoteState = NO_REMOTE_STATE
     """The state of tiered storage: which records and checkpoints the cluster's store has."""
     first_voters_count: int = 0
@@ -329,6 +331,7 @@ class Image(Struct, frozen=True, kw_only=True):
         transaction_version: int = 0,
         timelines: Timelines = (),
         quorum_id: UUID | None = None,
+        first_timeline_id: UUID | None = None,
         remote: RemoteState = NO_REMOTE_STATE,
         first_voters_count: int = 0,
         session_timeout_ms: int = EARLIER_SESSION_TIMEOUT_MS,
@@ -353,11 +356,24 @@ class Image(Struct, frozen=True, kw_only=True):
             transaction_version=transaction_version,
             timelines=timelines,
             quorum_id=quorum_id,
+            first_timeline_id=first_timeline_id,
             remote=remote,
             first_voters_count=first_voters_count,
             session_timeout_ms=session_timeout_ms,
             losses=losses,
         )
+
+    @property
+    def formation_id(self) -> UUID | None:
+        """The random id of the first timeline, which distinguishes this cluster from others with its `cluster_id`.
+
+        No configuration can repeat it. It stays when the cluster grows or is recovered, and copies of the cluster's
+        directories have it too. It is None before metadata version 4, and before version 6 also once the list of
+        timelines is full and may have dropped the first.
+        """
+        if self.first_timeline_id is None and 0 < len(self.timelines) < TIMELINES_MAX:
+            return self.timelines[0].timeline_id
+        return self.first_timeline_id
 
     @property
     def has_transactions(self) -> bool:

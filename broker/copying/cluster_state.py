@@ -12,6 +12,7 @@ from archive.checkpoints import (
     Checkpoint,
     Gap,
     GapCause,
+    History,
     PartitionCopy,
     TopicCopy,
 )
@@ -53,6 +54,7 @@ async def cluster_state(
         created_ms=now_ms,
         cluster_id=image.cluster_id,
         quorum_id=image.quorum_id,
+        history=history_of(image),
         topics=tuple(await collect(_topic_copy(topic, topic_defaults) for topic in topics)),
         groups=dict(await collect(groups)),
         settings=image.broker_configs.get(CLUSTER_WIDE, {}),
@@ -65,6 +67,11 @@ async def cluster_state(
         next_producer_id=image.next_producer_id,
         sections={GROUP_SETTINGS: Raw(msgpack.encode(image.group_configs))},
     )
+
+
+def history_of(image: Image) -> History:
+    """Return what a checkpoint records of the image's history. The image must have metadata version 4 or later."""
+    return History(formation_id=image.formation_id, timelines=image.timelines, index=image.applied_index)
 
 
 def _topic_copy(topic: Topic, defaults: Mapping[str, str]) -> TopicCopy:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from archive.checkpoints import Checkpoint, TopicCopy, checkpoint_numbers, is_adoptable, read_checkpoint
 from archive.store import DamagedFileError
 from broker import steps
+from broker.copying.cluster_state import history_of
 from broker.errors import StoreConflictError
 from broker.remote.adoption import adoption_of
 from broker.remote.checkpoints import announce, publish
@@ -251,6 +252,7 @@ class TakeOver:
             token=await announce(context, number),
             cluster_id=image.cluster_id,
             quorum_id=image.quorum_id,
+            history=history_of(image),
             former_cluster_ids=tuple(former_ids)[-FORMER_CLUSTERS_MAX:],
             is_take_over=True,
         )

@@ -25,18 +25,20 @@ from archive.checkpoints import (
     checkpoint_key,
     checkpoint_numbers,
     create_checkpoint,
-    decode_checkpoint,
     encode_checkpoint,
     read_checkpoint,
 )
 from archive.completeness import hold_groups_back, may_lack_results, with_gaps
 from archive.folder_store import FolderStore
+from archive.histories import continues
 from archive.names import Writer
 from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError, Store, StoreError
 from cli.client.cluster_partitions import list_topics
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.cluster_state import keep_topics, read_cluster_state, select_topics
+from cli.copying.earlier_backups import UNFINISHED, EarlierBackups, covers, read_earlier_backups
+from cli.copying.hidden_names import check_nothing_is_hidden
 from cli.copying.partition_backup import SAVE_S, PartitionBackup, UnsettledError
 from cli.copying.partition_routes import PartitionRoutes
 from cli.copying.schema_restore import with_schemas
@@ -46,7 +48,6 @@ from wire.identifiers import uuid_to_text
 
 WRITER: Final = Writer(UUID(int=0), secrets.randbits)
 """Names the files of backups. All backups share the writer id 0, by which `--keep` recognizes their files."""
-UNFINISHED: Final = "unfinished"
 
 
 class BackupResult(NamedTuple):
@@ -58,28 +59,53 @@ class BackupResult(NamedTuple):
     """A message for each partition that could not be brought up to date because a request for it failed."""
 
 
-async def copy_cluster(
-    client: HttpClient, store: Store, pattern: re.Pattern[str] | None, *, wait_s: float
-) -> BackupResult:
+class BackupChoices(NamedTuple):
+    """The options of `kraft backup` that say what is copied, and which refusals the operator overrules."""
+
+    pattern: re.Pattern[str] | None
+    takes_over: bool = False
+    leaves_out_hidden: bool = False
+
+
+async def prepare(client: HttpClient, store: Store, choices: BackupChoices) -> tuple[Checkpoint, EarlierBackups]:
+    """Return the next checkpoint without its records, and what it builds on. Nothing is written.
+
+    Raises Failure if the backup must not be made.
+    """
+    state, earlier = replace(_read_state(client, choices.pattern), number=1), EarlierBackups()
+    if not isinstance(store, FolderStore) or await store.exists():
+        numbers = await checkpoint_numbers(store)
+        state = replace(state, number=max(numbers, default=0) + 1)
+        earlier = await read_earlier_backups(store, numbers, state, takes_over=choices.takes_over)
+        if not choices.leaves_out_hidden:
+            await check_nothing_is_hidden(client, store, numbers, state)
+    if state.pattern is not None and not state.topics:
+        raise Failure(f"--topics {state.pattern} matches the whole name of no topic", ExitCode.NOT_FOUND)
+    return replace(state, abandoned_numbers=tuple(sorted(earlier.abandoned_numbers))), earlier
+
+
+async def copy_cluster(client: HttpClient, store: Store, choices: BackupChoices, *, wait_s: float) -> BackupResult:
     """Copy the cluster's new records to the store, and return the new checkpoint, which `publish` then writes.
 
-    `pattern` is the value of `--topics`. `wait_s` is the longest wait for open transactions to end.
+    `wait_s` is the longest wait for open transactions to end.
     """
-    state = read_state(client, pattern)
+    pattern = choices.pattern
+    state, earlier = await prepare(client, store, choices)
     if isinstance(store, FolderStore):
         store.make_folder()
-    numbers = await checkpoint_numbers(store)
-    state = replace(state, number=max(numbers, default=0) + 1)
-    earlier, bases = await earlier_copies(store, numbers, state)
     run = _Run(store, state, earlier)
     await run.copy_records(client, wait_s)
     checkpoint = run.checkpoint(_transactional_ids(client) if run.waiting_jobs() else {})
-    if any(failure.exit_code is ExitCode.NOT_FOUND for failure in run.failures.values()):
+    if gone_ids := {key[0] for key, failure in run.failures.items() if failure.exit_code is ExitCode.NOT_FOUND}:
         # A topic that was deleted during the backup is left out, so that it does not make the checkpoint incomplete.
-        existing = {topic.topic_id for topic in read_cluster_state(client, is_whole=pattern is None).topics}
-        checkpoint = keep_topics(checkpoint, lambda topic: topic.topic_id in existing or not topic.stale_partitions)
+        # The topics of a cluster that has taken this cluster's address meanwhile say nothing about that.
+        present = read_cluster_state(client, is_whole=pattern is None)
+        if continues(present, state):
+            gone_ids -= {topic.topic_id for topic in present.topics}
+            checkpoint = keep_topics(checkpoint, lambda topic: topic.topic_id not in gone_ids)
     if may_lack_results(checkpoint):
-        checkpoint = hold_groups_back(checkpoint, await _previous_checkpoint(store, numbers, state.pattern))
+        previous = await _previous_checkpoint(store, await checkpoint_numbers(store), checkpoint)
+        checkpoint = hold_groups_back(checkpoint, previous)
     checkpoint = with_schemas(client, checkpoint, is_whole=pattern is None)
     failures = [
         f"{topic.name}-{index}: {run.failures[topic.topic_id, index].message}"
@@ -87,7 +113,7 @@ async def copy_cluster(
         for index in topic.stale_partitions
         if (topic.topic_id, index) in run.failures
     ]
-    return BackupResult(checkpoint, bases, run.progress.size_bytes, failures)
+    return BackupResult(checkpoint, earlier.bases, run.progress.size_bytes, failures)
 
 
 async def publish(store: Store, result: BackupResult) -> None:
@@ -129,30 +155,24 @@ def _transactional_ids(client: HttpClient) -> dict[int, str]:
     return {}
 
 
-def covers(checkpoint: Checkpoint, pattern: str | None) -> bool:
-    """Whether the checkpoint was made of the whole cluster, or with exactly this `--topics` pattern.
-
-    Such a checkpoint has every topic that a backup with `pattern` would have included at that time.
-    """
-    return checkpoint.access is not None or (pattern is not None and checkpoint.pattern == pattern)
-
-
-async def _previous_checkpoint(store: Store, numbers: list[int], pattern: str | None) -> Checkpoint | None:
-    """Return the newest readable checkpoint that covers `pattern`, as a source of earlier offsets for the groups.
+async def _previous_checkpoint(store: Store, numbers: list[int], state: Checkpoint) -> Checkpoint | None:
+    """Return the newest readable checkpoint that `state` continues, as a source of earlier offsets for the groups.
 
     A checkpoint of other topics is not used, because its groups may be ahead of results in topics that it leaves out.
     """
     for number in reversed(numbers):
         with contextlib.suppress(DamagedFileError, MissingFileError):
-            if covers(checkpoint := await read_checkpoint(store, number), pattern):
+            if covers(checkpoint := await read_checkpoint(store, number), state.pattern) and continues(
+                state, checkpoint
+            ):
                 return checkpoint
     return None
 
 
-def read_state(client: HttpClient, pattern: re.Pattern[str] | None) -> Checkpoint:
+def _read_state(client: HttpClient, pattern: re.Pattern[str] | None) -> Checkpoint:
     """Read the cluster's state, and return it as a checkpoint that still lacks its number and its records.
 
-    Raises Failure if `pattern` matches no topic, or a topic that the user may not back up.
+    Raises Failure if `pattern` matches a topic that the user may see but not back up.
     """
     if pattern is None:
         return select_topics(read_cluster_state(client, is_whole=True), None)
@@ -163,8 +183,6 @@ def read_state(client: HttpClient, pattern: re.Pattern[str] | None) -> Checkpoin
     # topic may also be missing because it was just deleted.
     if hidden and (hidden := hidden & _matching_names(client, pattern)):
         raise Failure(f"a backup of topic {min(hidden)} needs DESCRIBE_CONFIGS and READ on it", ExitCode.DENIED)
-    if not state.topics:
-        raise Failure(f"--topics {pattern.pattern} matches the whole name of no topic", ExitCode.NOT_FOUND)
     return replace(state, pattern=pattern.pattern)
 
 
@@ -172,68 +190,16 @@ def _matching_names(client: HttpClient, pattern: re.Pattern[str]) -> set[str]:
     return set(filter(pattern.fullmatch, (row["topic_name"] for row in list_topics(client, internal=False))))
 
 
-async def earlier_copies(store: Store, numbers: list[int], state: Checkpoint) -> tuple[dict[UUID, TopicCopy], set[int]]:
-    """Return the latest copy of each topic of `state` by topic id, and the numbers of the checkpoints that have them.
-
-    The progress of an interrupted backup counts as the latest copy. Raises Failure if the store holds something other
-    than a backup of this cluster.
-    """
-    wanted = {topic.topic_id for topic in state.topics}
-    copies: dict[UUID, TopicCopy] = {}
-    bases: set[int] = set()
-
-    def take(checkpoint: Checkpoint) -> None:
-        _check_owner(store, checkpoint, state)
-        for topic in checkpoint.topics:
-            if topic.topic_id in wanted and topic.topic_id not in copies:
-                copies[topic.topic_id] = topic
-                bases.add(checkpoint.number)
-
-    with contextlib.suppress(DamagedFileError, MissingFileError):
-        unfinished = decode_checkpoint(await store.read(UNFINISHED), place=f"{UNFINISHED} in {store.url}")
-        if unfinished.number == state.number:
-            take(unfinished)
-    for number in reversed(numbers):
-        try:
-            take(checkpoint := await read_checkpoint(store, number))
-        except MissingFileError:
-            continue  # the `--keep` of another backup has just deleted it
-        except DamagedFileError as error:
-            # Only the newest checkpoint shows whose store this is, so it can't be skipped.
-            if number == numbers[-1]:
-                raise Failure(f"{error}; move that file away, or back up to another URL") from None
-            continue
-        # Checkpoints of other topics may lie in between, so the search goes back to a checkpoint that covers these
-        # topics. A topic that is missing there was created later.
-        if len(copies) == len(wanted) or covers(checkpoint, state.pattern):
-            break
-    return copies, bases - {state.number}
-
-
-def _check_owner(store: Store, checkpoint: Checkpoint, state: Checkpoint) -> None:
-    if checkpoint.token is not None:
-        owner = "this cluster" if checkpoint.cluster_id == state.cluster_id else f"cluster {checkpoint.cluster_id}"
-        raise Failure(
-            f"{store.url} is the store of {owner}, which deletes old files there: back up to another URL",
-            ExitCode.CONFLICT,
-        )
-    if checkpoint.cluster_id != state.cluster_id:
-        raise Failure(
-            f"{store.url} has a backup of cluster {checkpoint.cluster_id}, and this is {state.cluster_id}: "
-            "back up to another URL",
-            ExitCode.CONFLICT,
-        )
-
-
 class _Run:
     """Copies the records of all partitions for one backup, and saves its progress every few seconds."""
 
-    def __init__(self, store: Store, state: Checkpoint, earlier: dict[UUID, TopicCopy]) -> None:
+    def __init__(self, store: Store, state: Checkpoint, earlier: EarlierBackups) -> None:
         self._store = store
         self._state = state
+        self._earlier_numbers = earlier.own_numbers
         self._partitions: dict[tuple[UUID, int], PartitionBackup] = {}
         for topic in state.topics:
-            copies = dict(enumerate(earlier[topic.topic_id].partitions)) if topic.topic_id in earlier else {}
+            copies = dict(enumerate(earlier.copies.get(topic.topic_id, topic).partitions))
             for index in range(len(topic.partitions)):
                 files, name = PartitionFiles(store, topic.topic_id, index), f"{topic.name}-{index}"
                 self._partitions[topic.topic_id, index] = PartitionBackup(files, WRITER, copies.get(index), name=name)
@@ -321,4 +287,10 @@ class _Run:
             copies = tuple(self._partitions[topic.topic_id, index].copy for index in indexes)
             gaps = filter(None, (gap_of(topic.topic_id, index) for index in indexes))
             topics.append(with_gaps(replace(topic, partitions=copies), gaps))
-        return replace(self._state, topics=tuple(topics))
+        abandoned = {
+            self._earlier_numbers[topic_id]
+            for (topic_id, _), partition in self._partitions.items()
+            if partition.has_lost_records and topic_id in self._earlier_numbers
+        }
+        abandoned.update(self._state.abandoned_numbers)
+        return replace(self._state, topics=tuple(topics), abandoned_numbers=tuple(sorted(abandoned)))

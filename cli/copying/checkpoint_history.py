@@ -10,12 +10,13 @@ from uuid import UUID
 
 from archive.checkpoints import Checkpoint, TopicCopy, checkpoint_numbers, read_checkpoint
 from archive.completeness import is_complete, is_half_restored
+from archive.histories import continues, is_of_same_formation
 from archive.store import DamagedFileError, MissingFileError, NewerFormatError, Store, StoreError
 from broker.steps import runs
-from cli.copying.backup_run import covers
 from cli.copying.checkpoint_choice import existing_numbers
 from cli.copying.checkpoint_texts import NAMED_MAX, checkpoint_facts, names_text, time_text, topic_size
 from cli.copying.cluster_state import select_topics
+from cli.copying.earlier_backups import check_formation, covers
 from cli.copying.workers import WORKERS
 from cli.terminal.failure import Failure
 from cli.terminal.rendering import Column, Columns, count, duration, size
@@ -59,7 +60,7 @@ async def list_checkpoints(store: Store, pattern: re.Pattern[str] | None) -> lis
     With a pattern, each row describes only the matching topics, and checkpoints without such a topic are left out.
     """
     rows: list[dict[str, Any]] = []
-    changes = _TopicChanges()
+    changes, previous = _TopicChanges(), None
     async for number, whole in read_checkpoints(store, await existing_numbers(store)):
         if isinstance(whole, StoreError):
             rows.append({"checkpoint": number, "is_complete": False, "note": str(whole)})
@@ -70,10 +71,19 @@ async def list_checkpoints(store: Store, pattern: re.Pattern[str] | None) -> lis
             "is_whole": whole.access is not None,
             "new_topics": new_names,
             "gone_topics": gone_names,
+            "break": None if previous is None else _break_between(previous, whole),
         }
+        previous = whole
         if pattern is None or selected.topics:
             rows.append(facts | {"note": _note(facts)})
     return rows
+
+
+def _break_between(previous: Checkpoint, checkpoint: Checkpoint) -> str | None:
+    """Say why `checkpoint` does not continue the checkpoint before it, or return None if it does."""
+    if continues(checkpoint, previous):
+        return None
+    return "another history" if is_of_same_formation(checkpoint, previous) else "another cluster"
 
 
 class _TopicChanges:
@@ -107,6 +117,8 @@ class _TopicChanges:
 
 def _note(facts: dict[str, Any]) -> str | None:
     notes = [] if facts["is_whole"] else [f"only {facts['pattern']}" if facts["pattern"] else "some topics"]
+    if facts["break"]:
+        notes.append(f"{facts['break']} from here on")
     for label, key in [("behind in", "stale_partitions"), ("gone:", "gone_topics"), ("new:", "new_topics")]:
         if facts[key]:
             notes.append(f"{label} {names_text(facts[key])}")
@@ -159,15 +171,23 @@ def exact_pattern(topic_name: str) -> str:
     return topic_name.replace(".", r"\.")
 
 
-async def check_age(store: Store, pattern: re.Pattern[str] | None, age_ms_max: int) -> tuple[Checkpoint, int]:
+async def check_age(
+    store: Store, pattern: re.Pattern[str] | None, age_ms_max: int, state: Checkpoint | None
+) -> tuple[Checkpoint, int]:
     """Return the newest complete checkpoint of the whole cluster or of this pattern, and its age in milliseconds.
 
-    Raises Failure if there is no such checkpoint, or if it is older than `age_ms_max`.
+    Raises Failure if there is no such checkpoint, or if it is older than `age_ms_max`. If `state` is the present state
+    of a cluster, only the checkpoints of that cluster's history count, and the newest must be of its formation.
     """
     wanted = None if pattern is None else pattern.pattern
     advice = f"`kraft restore {shlex.quote(store.url)} --list` shows all"
-    async for number, whole in read_checkpoints(store, (await existing_numbers(store))[::-1]):
-        if isinstance(whole, StoreError) or not covers(whole, wanted):
+    numbers = await existing_numbers(store)
+    async for number, whole in read_checkpoints(store, numbers[::-1]):
+        if isinstance(whole, StoreError):
+            continue
+        if state is not None and number == numbers[-1] and whole.token is None:
+            check_formation(store, whole, state)  # the next backup would be refused
+        if not covers(whole, wanted) or (state is not None and not continues(state, whole)):
             continue
         checkpoint = select_topics(whole, pattern)
         if checkpoint.topics or pattern is None:
@@ -179,4 +199,5 @@ async def check_age(store: Store, pattern: re.Pattern[str] | None, age_ms_max: i
             when = f"{duration(age_ms)} old ({time_text(checkpoint.created_ms)})"
             raise Failure(f"checkpoint {number}, the newest complete one, is {when}; {advice}")
     scope = "the whole cluster" if wanted is None else f"--topics {wanted}"
+    scope += "" if state is None else " in the history that this cluster continues"
     raise Failure(f"there is no complete checkpoint of {scope}; {advice}")

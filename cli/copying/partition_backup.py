@@ -39,6 +39,8 @@ class PartitionBackup:
         self.name = name
         self.copy = earlier or PartitionCopy()
         """The latest copy whose files are all in the store. A checkpoint can use it even after `run` has failed."""
+        self.has_lost_records = False
+        """Whether the partition has lost records of the earlier copy, which retention or compaction can't explain."""
         self._files = files
         self._writer = writer
         self._last_crc: int | None = None
@@ -73,12 +75,14 @@ class PartitionBackup:
         now_s = asyncio.get_running_loop().time
         goal: int | None = None
         replaces_copy, saved_s = False, now_s()
+        is_refused = is_cleaned = False
         try:
             while goal is None or draft.end_offset < goal:
                 last = None if self._last_crc is None else LastBatch(draft.last_leader_epoch, self._last_crc)
                 found = await reader.read_object(draft.end_offset, last)
                 if found is None or self._may_lack_tombstones(draft, found):
                     self._count_setback("compaction or a new leader changes its records")
+                    is_refused |= found is None and self._is_continued and draft.end_offset == self.copy.end_offset
                     draft = self._files.empty_manifest(number=draft.number, offset=0)
                     goal, self._last_crc, self._is_continued = None, None, False
                     # A draft that replaces an existing copy is saved only at the end, so that a failure leaves the old
@@ -89,6 +93,7 @@ class PartitionBackup:
                     draft = await self._extend(draft, found, goal)
                     progress.add(found.stored.head.size_bytes)
                     self._note_end(found)
+                    is_cleaned |= found.is_cleaned
                 # Free this object's memory before the next object arrives.
                 del found
                 if goal is not None and goal <= draft.end_offset < self._wanted_offset and now_s() < wait_until_s:
@@ -100,6 +105,9 @@ class PartitionBackup:
             if not replaces_copy and draft.end_offset > self.copy.end_offset:
                 await self._save(draft)
             raise
+        if is_refused and draft.start_offset < self.copy.end_offset:
+            # Compaction may have removed the copy's last batch, but it never makes a log end earlier.
+            self.has_lost_records |= not is_cleaned or self._wanted_offset < self.copy.end_offset
         if replaces_copy or (draft.start_offset, draft.end_offset) != (self.copy.start_offset, self.copy.end_offset):
             await self._save(draft)
 

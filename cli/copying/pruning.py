@@ -8,6 +8,9 @@ at the same time. A killed command would leave a lock behind, so the order of th
   write its checkpoint any more, and the files of a later backup are not in the list.
 - A later backup may continue the copies of an old checkpoint. `backup_run.publish` explains why that is noticed.
 - No file is deleted unless every checkpoint of the last listing could still be read.
+
+Invariant (R8): a checkpoint is deleted only if a later complete checkpoint continues it. So the last checkpoint of
+another cluster stays, and so does the last checkpoint of a history that this cluster has left.
 """
 
 from collections import defaultdict
@@ -15,8 +18,11 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from msgspec.structs import replace
+
 from archive.checkpoints import Checkpoint, checkpoint_key, checkpoint_numbers
 from archive.completeness import is_complete
+from archive.histories import continues
 from archive.manifests import Entry, entries_from
 from archive.names import TOPICS_PREFIX, FileKind, parse_key, partition_prefix
 from archive.partition_files import PartitionFiles
@@ -24,6 +30,7 @@ from archive.store import DamagedFileError, MissingFileError, Store, StoreError,
 from broker.steps import runs
 from cli.copying.backup_run import WRITER
 from cli.copying.checkpoint_history import read_checkpoints
+from cli.copying.earlier_backups import covers
 from cli.copying.workers import run_jobs
 from cli.terminal.failure import Failure
 
@@ -55,6 +62,8 @@ class Deletion:
 
     checkpoints: list[int] = field(default_factory=list)
     lost_topics: list[LostTopic] = field(default_factory=list)
+    spared: list[int] = field(default_factory=list)
+    """The expired checkpoints that stay, because each is the last of a history that this cluster does not continue."""
     files_count: int = 0
     size_bytes: int = 0
     failure: str | None = None
@@ -64,13 +73,14 @@ class Deletion:
 async def plan_deletion(store: Store, newest: Checkpoint, keep: Keep) -> Deletion:
     """Return the checkpoints that `keep` allows to delete, given the complete checkpoint `newest`. Raises StoreError.
 
-    If `keep` is a number, only complete checkpoints with the same `--topics` count. So neither a week of failures nor
-    frequent backups of a few topics push out good checkpoints. An age is measured back from the time of `newest`, so
-    only the cluster's clock matters.
+    If `keep` is a number, only complete checkpoints of this history with the same `--topics` count. So neither a week
+    of failures nor frequent backups of a few topics push out good checkpoints. An age is measured back from the time of
+    `newest`, so only the cluster's clock matters.
     """
     deletion, complete_count = Deletion(), 1
     kept_ids = {topic.topic_id for topic in newest.topics}
     expired_topics: dict[UUID, LostTopic] = {}
+    successors = [newest]
     earlier = [number for number in reversed(await checkpoint_numbers(store)) if number < newest.number]
     async for number, older in read_checkpoints(store, earlier):
         if isinstance(older, StoreError):
@@ -81,13 +91,18 @@ async def plan_deletion(store: Store, newest: Checkpoint, keep: Keep) -> Deletio
         else:
             has_expired = complete_count >= (keep.complete_count or 1)
         # A backup of the whole cluster may delete checkpoints of any pattern, and any other backup only its own.
-        if has_expired and (is_alike or newest.access is not None) and older.cluster_id == newest.cluster_id:
+        is_due = has_expired and (is_alike or newest.access is not None)
+        if is_due and any(covers(later, older.pattern) and continues(later, older) for later in successors):
             deletion.checkpoints.insert(0, number)
             for topic in older.topics:
                 expired_topics.setdefault(topic.topic_id, LostTopic(topic.name, number))
         else:
-            complete_count += is_alike and is_complete(older)
+            if is_due:
+                deletion.spared.insert(0, number)
+            complete_count += is_alike and is_complete(older) and continues(newest, older)
             kept_ids.update(topic.topic_id for topic in older.topics)
+        if is_complete(older):
+            successors.append(replace(older, topics=(), groups={}, sections={}))  # these parts can be large
     deletion.lost_topics = [topic for topic_id, topic in expired_topics.items() if topic_id not in kept_ids]
     return deletion
 
@@ -120,6 +135,7 @@ class Pruning:
             if self._done.failure is None:
                 unneeded = self._sizes.keys() - await self._checked_files_of(newest)
                 plan = await plan_deletion(self._store, newest, self._keep)
+                self._done.spared = plan.spared
                 # The oldest go first, because a bucket with Object Lock refuses to delete only the younger files.
                 for number in plan.checkpoints:
                     await self._store.delete([checkpoint_key(number)])

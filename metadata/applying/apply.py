@@ -62,6 +62,7 @@ from metadata.delta import NOTHING, Delta
 from metadata.image import (
     ACCESS_METADATA_VERSION,
     OPERATIONS_METADATA_VERSION,
+    PROGRESS_METADATA_VERSION,
     SAFEGUARDS_METADATA_VERSION,
     CommandId,
     Image,
@@ -120,6 +121,17 @@ def _remember(image: Image, command_id: CommandId, answer: Answer) -> Image:
     return structs.replace(image, answers=kept)
 
 
+def _with_first_timeline(image: Image, command: SetMetadataVersion) -> Image:
+    """Begin the first timeline at metadata version 4, and keep its id for good from version 6 on."""
+    if command.version >= OPERATIONS_METADATA_VERSION and not image.timelines:
+        # Every node must get the same id for the first timeline, so the id is derived from the command's random secret.
+        random_bytes = command.secret if isinstance(command.secret, bytes) else b""
+        image = history_entries.with_timeline(image, UUID(bytes=sha256(b"timeline" + random_bytes).digest()[:16]))
+    if command.version >= PROGRESS_METADATA_VERSION and image.first_timeline_id is None:
+        image = structs.replace(image, first_timeline_id=image.timelines[0].timeline_id)
+    return image
+
+
 def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion) -> ApplyResult:
     if image.cluster_metadata_version != command.expected_version:
         raise RefusedError(
@@ -149,10 +161,7 @@ def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion)
     after = structs.replace(image, cluster_metadata_version=command.version, access=access)
     if after.has_transactions and not image.has_transactions:
         after = structs.replace(after, transaction_version=INITIAL_TRANSACTION_VERSION)
-    if command.version >= OPERATIONS_METADATA_VERSION and not image.timelines:
-        # Every node must get the same id for the first timeline, so the id is derived from the command's random secret.
-        random_bytes = command.secret if isinstance(command.secret, bytes) else b""
-        after = history_entries.with_timeline(after, UUID(bytes=sha256(b"timeline" + random_bytes).digest()[:16]))
+    after = _with_first_timeline(after, command)
     if command.first_voters_count:
         session_ms = command.session_timeout_ms or image.session_timeout_ms
         after = structs.replace(after, first_voters_count=command.first_voters_count, session_timeout_ms=session_ms)

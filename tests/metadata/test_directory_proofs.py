@@ -5,7 +5,7 @@ from msgspec import structs
 
 from metadata.answers import DirectoriesJudged
 from metadata.applying.history_entries import with_timeline
-from metadata.codec import encode_snapshot
+from metadata.codec import decode_snapshot, encode_snapshot
 from metadata.commands import BeginTimeline, Proposal
 from metadata.deciding.recovery_plan import PRODUCER_ID_STEP, LogEnd, NodeLogs, plan_recovery
 from metadata.directory_proofs import DirectoryProof, has_passed, judge, position_of
@@ -230,3 +230,15 @@ def test_s22_the_image_notes_an_unclean_election_after_a_recovery_if_all_nodes_c
     is_noted = is_recovered and bool(world.image.timelines)
     assert (2, state.leader_epoch if is_noted else -1) == (state.leader, world.image.topic("pay").unclean_epoch(0))
     assert is_noted == (b"unclean_epochs" in encode_snapshot(world.image))
+
+
+def test_r8_the_formation_outlives_its_timeline_and_a_snapshot():
+    world = World(brokers=1)
+    assert world.image.formation_id is None
+    world.upgrade()
+    image, formation_id = world.image, world.image.timelines[0].timeline_id
+    assert formation_id == structs.replace(image, first_timeline_id=None).formation_id  # as before version 6
+    for number in range(TIMELINES_MAX):
+        image = with_timeline(image, an_id(50_000 + number))
+    assert formation_id == decode_snapshot(encode_snapshot(image)).formation_id
+    assert structs.replace(image, first_timeline_id=None).formation_id is None

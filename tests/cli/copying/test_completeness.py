@@ -42,7 +42,7 @@ async def test_r5_a_backup_waits_for_the_transactions_that_were_open_and_not_for
     await source.write(records(b"later"), producer_id=8)
     await source.end(7, commits=True)
     await backup
-    assert "" == (await kraft(target, "restore", folder)).err
+    assert "incomplete" not in (await kraft(target, "restore", folder)).err
     assert (4, {("g", "t"): 4}) == (len((await target.read())[2]), await offsets_of(target))
 
 

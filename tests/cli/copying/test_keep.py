@@ -20,14 +20,11 @@ from cli.copying.checkpoint_texts import time_text
 from cli.copying.topic_restore import TopicRestore
 from cli.main import run
 from tests.cli.copying.failures import fail_after, files_in
+from tests.cli.copying.kept_checkpoints import check_all, numbers_in
 from tests.cli.copying.sites import records
 from tests.waiting import until
 
 DAY_MS = 86_400_000
-
-
-def numbers_in(folder):
-    return sorted(int(path.name) for path in (folder / "checkpoints").iterdir())
 
 
 async def make_older(folder, number, days):
@@ -44,11 +41,6 @@ async def replace_records(site):
         "POST", "/topics/t/partitions/0/records:trim", json={"before_offset": site.replica().high_watermark}
     )
     await site.fill(5)
-
-
-async def check_all(kraft, folder):
-    for number in numbers_in(folder):
-        await kraft(None, "restore", folder, "--dry-run", "--checkpoint", number)
 
 
 @contextlib.asynccontextmanager

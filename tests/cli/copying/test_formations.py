@@ -1,0 +1,182 @@
+"""A backup knows its cluster by its formation and its history, and not by the id that twins share (R8)."""
+
+import contextlib
+import json
+import shutil
+
+import pytest
+from msgspec.structs import replace
+
+from archive.checkpoints import checkpoint_key, encode_checkpoint, read_checkpoint
+from archive.folder_store import FolderStore
+from broker.configuration.meta_properties import new_cluster_id
+from tests.cli.copying.failures import files_in
+from tests.cli.copying.kept_checkpoints import check_all, numbers_in
+from tests.cli.copying.sites import records, running_site
+
+
+@pytest.fixture
+async def twin(tmp_path, source, monkeypatch):
+    """A cluster that was formed separately from `source`, with the same configured id."""
+    with monkeypatch.context() as patch:
+        patch.setattr("tests.clusters.new_cluster_id", lambda: source.cluster.cluster_id)
+        async with running_site(tmp_path / "twin") as site:
+            patch.setattr("tests.clusters.new_cluster_id", new_cluster_id)
+            yield site
+
+
+async def write_as_older_release(folder, number, **changes):
+    store = FolderStore(str(folder))
+    checkpoint = replace(await read_checkpoint(store, number), history=None, **changes)
+    await store.put(checkpoint_key(number), encode_checkpoint(checkpoint))
+
+
+async def put_back(site, saved):
+    directory = site.cluster.directories[1]
+    await site.cluster.members[1].stop()
+    shutil.rmtree(directory)
+    shutil.copytree(saved, directory)
+    await site.start_again()
+
+
+async def save_stopped(site, saved):
+    await site.cluster.members[1].stop()
+    shutil.copytree(site.cluster.directories[1], saved)
+    await site.start_again()
+
+
+@pytest.mark.parametrize("is_of_older_release", [False, True])
+async def test_r8_a_twin_is_refused_and_changes_no_file(kraft, source, twin, folder, is_of_older_release):
+    for site in (source, twin):
+        await site.create("t")
+        await site.fill(2)
+    await kraft(source, "backup", folder)
+    if is_of_older_release:
+        await write_as_older_release(folder, 1)
+    before = files_in(folder)
+    for options in [(), ("--keep", 1), ("--keep", 1, "--dry-run"), ("--topics", "t")]:
+        said = (await kraft(twin, "backup", folder, *options, code=4)).err
+        assert "was formed separately" in said
+        assert f"restore first: `kraft restore {folder}`" in said
+        assert "start a new backup" in said
+    assert before == files_in(folder)
+    assert "0 B new" in (await kraft(source, "backup", folder, "--keep", 1)).out
+    assert [2] == numbers_in(folder)
+
+
+@pytest.mark.parametrize("successor", ["twin", "target"])
+async def test_r8_after_a_whole_restore_the_named_command_lets_the_backups_go_on(
+    kraft, source, twin, target, folder, successor
+):
+    site = twin if successor == "twin" else target
+    await source.create("t")
+    for _ in range(2):
+        await source.fill(2)
+        await kraft(source, "backup", folder)
+    monitoring = "backup", folder, "--check-age", "1h", "--check-cluster"
+    await kraft(source, *monitoring)
+    assert f"run `kraft backup {folder} --take-over` once" in (await kraft(site, "restore", folder, "-q")).err
+    assert "--take-over" in (await kraft(site, *monitoring, code=4)).err
+    await kraft(site, "backup", folder, code=4)
+    await kraft(site, "backup", folder, "--take-over")
+    await kraft(site, *monitoring)
+    facts = json.loads((await kraft(site, "backup", folder, "--keep", 1, "--format", "json")).out)
+    assert ([1, 3], [2]) == (facts["deleted_checkpoints"], facts["spared_checkpoints"])
+    assert "another cluster from here on" in (await kraft(None, "restore", folder, "--list")).out
+    await check_all(kraft, folder)
+    await kraft(source, "backup", folder, code=4)
+    await kraft(source, *monitoring, code=4)
+
+
+async def test_a_restore_into_the_cluster_itself_needs_no_take_over(kraft, source, folder):
+    await source.create("t")
+    await kraft(source, "backup", folder)
+    await source.http("DELETE", "/topics/t")
+    assert "--take-over" not in (await kraft(source, "restore", folder)).err
+    await kraft(source, "backup", folder, "--keep", 1)
+    assert [2] == numbers_in(folder)
+
+
+async def test_r8_the_last_checkpoint_of_each_history_stays_when_older_directories_are_put_back(
+    kraft, source, folder, tmp_path
+):
+    await source.create("t")
+    await source.fill(2)
+    await kraft(source, "backup", folder)
+    await save_stopped(source, tmp_path / "saved")
+    await source.create("late")  # only the metadata shows that this is lost
+    await source.fill(2, "late")
+    for _ in range(2):
+        await kraft(source, "backup", folder)
+    late = await source.read("late")
+    await put_back(source, tmp_path / "saved")
+    assert "Checkpoint 1 is" in (await kraft(source, "backup", folder, "--check-age", "1h", "--check-cluster")).out
+    assert "Checkpoint 3 stays" in (await kraft(source, "backup", folder, "--keep", 1, "--dry-run")).out
+    for newest in (4, 5):
+        said = (await kraft(source, "backup", folder, "--keep", 1)).out
+        assert [3, newest] == numbers_in(folder)
+        assert "Checkpoint 3 stays" in said
+        assert "gone for good" not in said
+    await kraft(source, "restore", folder, "--topics", "late")
+    assert late == await source.read("late")
+    (folder / checkpoint_key(3)).unlink()  # as the command says
+    assert "stays" not in (await kraft(source, "backup", folder, "--keep", 1)).out
+    assert 2 == len([*(folder / "topics").glob("*/*/*.batches")])  # one for each topic
+
+
+@pytest.mark.parametrize("rewritten_count", [0, 3])
+async def test_r8_records_that_a_snapshot_of_a_running_node_lacks_stay_in_the_backup(
+    kraft, source, folder, tmp_path, rewritten_count
+):
+    """The metadata does not change after the snapshot, so only the records show the other history."""
+    await source.create("t")
+    await kraft(source, "backup", folder)
+    with contextlib.suppress(shutil.Error):  # a temporary file has gone
+        shutil.copytree(source.cluster.directories[1], tmp_path / "saved")
+    await source.write(records(b"lost"))
+    await kraft(source, "backup", folder)
+    lost = await source.read()
+    await put_back(source, tmp_path / "saved")
+    await source.fill(rewritten_count)
+    for newest in (3, 4, 5):
+        await kraft(source, "backup", folder, "--keep", 1)
+        assert [2, newest] == numbers_in(folder)
+    await kraft(source, "restore", folder, "--checkpoint", 2, "--prefix", "x")
+    assert lost == await source.read("xt")
+
+
+async def test_r8_a_copy_that_backs_up_to_the_same_url_pushes_out_no_last_checkpoint(kraft, source, folder, tmp_path):
+    await source.create("t")
+    await save_stopped(source, tmp_path / "original")
+    shutil.copytree(tmp_path / "original", tmp_path / "copy")
+    for night in range(4):
+        name = "copy" if night % 2 else "original"
+        await put_back(source, tmp_path / name)
+        await source.write(records(name.encode()))
+        await kraft(source, "backup", folder, "--keep", 1)
+        assert [night, night + 1][not night :] == numbers_in(folder)
+        shutil.rmtree(tmp_path / name)
+        await save_stopped(source, tmp_path / name)
+    await check_all(kraft, folder)
+
+
+async def test_the_backup_of_an_older_release_goes_on_after_recoveries(kraft, source, folder):
+    await source.create("t")
+    await source.fill(2)
+    await kraft(source, "backup", folder)
+    await write_as_older_release(folder, 1, quorum_id=source.node.image.topic("t").topic_id)  # any other id
+    assert "0 B new" in (await kraft(source, "backup", folder, "--keep", 1)).out
+    assert [1, 2] == numbers_in(folder)  # nothing shows whether the recovery has lost a part of checkpoint 1
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ("--take-over",),
+        ("b", "--check-cluster"),
+        ("b", "--leave-out-hidden"),
+        ("b", "--check-age", "1h", "--take-over"),
+    ],
+)
+async def test_options_that_would_do_nothing_are_refused(kraft, arguments):
+    await kraft(None, "backup", *arguments, code=2)
