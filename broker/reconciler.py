@@ -9,6 +9,7 @@ loop. A partition that a request needs is handled at once. Invariants:
 - S21, V11: such a folder is set aside instead if the metadata may be older than the folder, as after a restore or a
   recovery.
 - S22: before a replica follows, its log is compared with the leader's log if either may be of another history.
+- S25: a log from before a cut is compared too if it is compacted, or if retention has emptied it.
 - S3, S19: a replica on a failed disk is reported as lost for as long as the image has it in sync or eligible.
 - R2: a new leader's log continues the records in the store, or is set aside.
 - S18: a damaged replica does not follow while the image has it in sync or eligible. After that it starts empty.
@@ -81,7 +82,7 @@ class Reconciler:
         The next leader may lack their records, so these are set aside before the log starts empty (S21).
         """
         self._compared_epochs: dict[tuple[UUID, int], int] = {}
-        """The leader epoch in which each log was last compared by content."""
+        """The leader epoch in which each log was last compared by content, or needed no comparison."""
         self._kept_copies = KeptCopies(directories)
         self.comparisons = LogComparisons(quorum, on_compared=self._on_compared)
         self._stated_defaults = topic_defaults
@@ -320,6 +321,7 @@ class Reconciler:
         """Make the replica lead, follow or do neither, as the partition's state and the log's condition allow."""
         leader = self._image.leader_of(topic, replica.partition)
         self.comparisons.cancel(replica.key)
+        replica.is_electable = self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas)
         if self._directories.is_offline(*replica.key):
             leader = None
             self._report_if_counted(replica.key, state)
@@ -328,18 +330,22 @@ class Reconciler:
         if leader is not None and leader.broker_id == self._broker_id and leader.epoch == self._broker_epoch:
             self._fetchers.unfollow(replica.key)
             self._proofs.settle(replica.key)
-            if replica.leader_epoch == state.leader_epoch or self._continues_store(replica):
+            if replica.leader_epoch == state.leader_epoch or self._prepare_to_lead(replica):
                 replica.lead(state, min_in_sync_replicas=self._min_in_sync_replicas(topic))
             return
         replica.resign()
         if replica.log.damaged_from is not None and not (state.in_sync_replicas or state.eligible_leader_replicas):
             self._irreplaceable.add(replica.key)
         if leader is not None and leader.broker_id != self._broker_id and self._may_follow(replica, topic, state):
+            if topic.cuts_of(replica.partition):
+                # After its first fetch the replica may be about to join the in-sync replicas, so a comparison for an
+                # earlier cut must not begin any more. It might empty the log (S3).
+                self._compared_epochs[replica.key] = state.leader_epoch
             self._fetchers.follow(replica, state, leader)
         else:
             self._fetchers.unfollow(replica.key)
 
-    def _continues_store(self, replica: Replica) -> bool:
+    def _prepare_to_lead(self, replica: Replica) -> bool:
         """Make a new leader's log continue the records in the store (R2), and return whether the replica may lead.
 
         A log that does not continue them starts again at the store's end. If the disk refuses that, the step is retried
@@ -349,6 +355,7 @@ class Reconciler:
         try:
             if is_overruled(replica.log, self._image.remote):
                 replica.start_at_stored_end(stored.next_offset, start_offset=stored.start_offset)
+            replica.log.limit_basis()
         except (OSError, RefusedError) as error:
             replica.abandon()
             self._retry_later(replica.key, error)
@@ -373,12 +380,14 @@ class Reconciler:
         if log.damaged_from is None:
             return not (is_doubted or self._doubts_leader(replica, topic)) or self._is_compared(replica, state)
         is_reported = self._on_damage(replica)
-        if not is_reported or self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas):
+        if not is_reported or replica.is_electable:
             return False
         self._log.warning("damaged replica starts empty", log=log.name, damaged_from=log.damaged_from)
         self._fetchers.unfollow(replica.key)  # S11: a fetch in flight is not for the empty log
         try:
-            if (is_doubted or replica.key in self._irreplaceable) and log.size_bytes:  # S21
+            if replica.must_be_copied:
+                replica.copy_again()
+            elif (is_doubted or replica.key in self._irreplaceable) and log.size_bytes:  # S21
                 replica.truncate_to(log.log_start_offset, may_be_committed=True)
             self._kept_copies.start_empty(replica)
         except (OSError, RefusedError) as error:
@@ -389,20 +398,26 @@ class Reconciler:
         return log.damaged_from is None
 
     def _doubts_leader(self, replica: Replica, topic: Topic) -> bool:
-        """Whether an unclean election has happened since this log last agreed with a leader.
+        """Whether the leader's log may differ from this log in a way that leader epochs do not show.
 
-        The leader's log may then be of another history.
+        After an unclean election, the leader's log may be of another history. After any cut, one of the two logs may
+        have been compacted on account of records that are gone, and an empty log may start beyond offsets that have
+        got new records. Only events since this log last agreed with a leader count.
         """
-        if (unclean_epoch := topic.unclean_epoch(replica.partition)) < 0 or not replica.log.size_bytes:
+        log = replica.log
+        is_empty = log.log_start_offset == log.log_end_offset
+        cut_epochs = topic.cuts_of(replica.partition) if is_empty or log.may_have_holes else ()
+        if (doubted_epoch := max((topic.unclean_epoch(replica.partition), *cut_epochs))) < 0 or not log.log_end_offset:
             return False
-        return max(last_record_epoch(replica.log), self._compared_epochs.get(replica.key, -1)) < unclean_epoch
+        compared_epoch = self._compared_epochs.get(replica.key, -1)
+        return max(last_record_epoch(log), log.basis.leader_epoch, compared_epoch) < doubted_epoch
 
     def _is_compared(self, replica: Replica, state: Partition) -> bool:
         """Return whether a doubtful log may follow now. If not, begin to compare it with the leader's log.
 
         It may follow if it is in sync or eligible, because it becomes so only after a comparison or an election (S3).
         """
-        if self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas):
+        if replica.is_electable:
             self._proofs.settle(replica.key)
             return True
         self.comparisons.begin(replica, state)

@@ -35,6 +35,7 @@ from logstore.files.partition_folder import (
 )
 from logstore.flusher import Flusher
 from logstore.log.aborts import recover_indexes
+from logstore.log.compaction_basis import restore_basis
 from logstore.log.compaction_state import CompactionState
 from logstore.log.recovery import Recovery
 from logstore.log.retention import expire_segments
@@ -302,6 +303,7 @@ class LogDirectory:
         log.sync_later(paths=[], directories=[folder])  # a killed process may have left unsynced names
         if recovery.leader_epochs is not None:
             log.leader_epochs = recovery.leader_epochs
+        restore_basis(log, recovery.basis)
         recover_indexes(log)
         if recovery.unsynced and log.damaged_from is None:
             log.sync_segments(recovery.unsynced)

@@ -11,7 +11,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from logstore.log.aborts import find_aborts
-from logstore.log.damage import known_producers, known_transactions
+from logstore.log.compaction_basis import extend_basis, is_compacted, limit_basis
+from logstore.log.compaction_state import Basis
+from logstore.log.damage import known_producers, known_transactions, mark_damaged
 from logstore.log.log_reader import ReadRequest, find_timestamp, read_slice
 from logstore.log.log_state import LogState
 from logstore.log.replicated_append import check_replicated, start_of_whole_batch
@@ -146,12 +148,20 @@ class PartitionLog(LogState):
                 f"leader epoch {leader_epoch} cannot append to {self.name}, where epoch {epochs.latest} wrote (S4)",
             )
 
-    def append_replicated(self, buffer: bytearray | bytes | memoryview, *, now_ms: int) -> AppendResult | None:
+    def append_replicated(
+        self,
+        buffer: bytearray | bytes | memoryview,
+        *,
+        now_ms: int,
+        leader_high_watermark: int = 0,
+        leader_epoch: int = 0,
+    ) -> AppendResult | None:
         """Append batches as a follower, with the leader's offsets and epochs. Return None if there is no whole batch.
 
         Every CRC is checked, and the buffer is written without a copy in memory. Raise CORRUPT_MESSAGE, with nothing
         written, if a batch is broken, has an older epoch than the log (S4), or does not continue the log. A hole from
-        compaction is allowed.
+        compaction is allowed. The leader may have compacted the batches on account of any record below its high
+        watermark, so a follower must pass that and the leader's epoch (S25).
         """
         self.check_writable()
         start_offset = start_of_whole_batch(self, buffer)
@@ -174,6 +184,8 @@ class PartitionLog(LogState):
                 # A restart takes the log start from the first segment, so that segment must begin before the hole.
                 if self.segments.active is None:
                     self.roll()
+        if checked.placed[0].base_offset < leader_high_watermark and is_compacted(checked):
+            extend_basis(self, Basis(leader_high_watermark, leader_epoch), syncs=False)
         self.write(memoryview(buffer)[: checked.size_bytes], checked.placed, checked.next_offset)
         for epoch, epoch_start_offset in checked.epoch_starts:
             self.leader_epochs.assign(epoch, epoch_start_offset)
@@ -196,6 +208,10 @@ class PartitionLog(LogState):
     def roll(self, base_offset: int | None = None) -> Segment:
         """Start a new active segment at `base_offset`, by default at the log's end. The next sync makes it durable."""
         return roll(self, self.log_end_offset if base_offset is None else base_offset)
+
+    def mark_damaged(self, offset: int) -> None:
+        """Make the log refuse appends and call `on_damaged`, because it lacks records from `offset` on (S18)."""
+        mark_damaged(self, offset)
 
     # ---- reading
 
@@ -226,6 +242,15 @@ class PartitionLog(LogState):
     def may_have_holes(self) -> bool:
         """Whether some offsets may have no record, since the log is or was compacted."""
         return self.has_cleaner_line
+
+    @property
+    def basis(self) -> Basis:
+        """The records on whose account compaction has removed other records from this log (S25)."""
+        return self.compaction.basis
+
+    def limit_basis(self) -> None:
+        """Let the basis end with the log, because its replica becomes the leader. Raises as `append` does."""
+        limit_basis(self)
 
     def offset_for_timestamp(self, timestamp_ms: int, *, upper_offset: int) -> TimestampOffset | None:
         """Find the first record below `upper_offset` whose timestamp is at least `timestamp_ms` (ListOffsets)."""

@@ -172,6 +172,7 @@ class Recovery:
             log_start_offset=log.log_start_offset,
             batch=batch_at(log, offset),
             uncommitted_offsets=tuple(first_offset for first_offset in first_offsets if first_offset < offset),
+            basis_end_offset=log.basis.end_offset,
         )
 
     def _earlier_recovery(self, lost: Sequence[int] | None) -> RecoveryReport | None:

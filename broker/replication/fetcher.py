@@ -356,12 +356,12 @@ class LeaderFetcher:
         match step:
             case Append(records):
                 self._append(followed, records)
-            case TruncateTo(offset, committed_lost):
+            case TruncateTo(offset, committed_lost, leader_start_offset):
                 level = self._log.error if committed_lost else self._log.info
                 level(
                     "truncating log", log=log.name, offset=offset, log_end=log.log_end_offset, committed=committed_lost
                 )
-                followed.replica.truncate_to(offset)
+                followed.replica.truncate_to(offset, leader_start_offset=leader_start_offset)
                 self._due[key] = None
             case StartAt(offset):
                 self._log.info("log truncated fully", log=log.name, offset=offset, log_end=log.log_end_offset)
@@ -377,8 +377,13 @@ class LeaderFetcher:
     def _append(self, followed: FollowedPartition, records: bytes | bytearray | memoryview) -> None:
         if not len(records):
             return
-        log = followed.replica.log
-        log.append_replicated(records, now_ms=self._settings.clock.wall_ms())
+        log, core = followed.replica.log, followed.core
+        log.append_replicated(
+            records,
+            now_ms=self._settings.clock.wall_ms(),
+            leader_high_watermark=core.leader_high_watermark,
+            leader_epoch=core.leader_epoch,
+        )
         self._round_size.on_records(records)
         if followed.is_throttled:
             self._settings.throttle.spend(len(records))

@@ -73,6 +73,7 @@ class TruncateTo:
     committed_lost: int
     """How many records below this replica's high watermark the truncation removes. It is 0 unless an election was
     unclean or the leader's log is damaged (S5)."""
+    leader_start_offset: int = NO_OFFSET
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,9 +111,9 @@ class PartitionFollower:
         "_failed_at",
         "_failures",
         "_in_flight",
-        "_leader_high_watermark",
         "is_fenced",
         "leader_epoch",
+        "leader_high_watermark",
         "leader_id",
     )
 
@@ -121,7 +122,7 @@ class PartitionFollower:
         self.leader_epoch = leader_epoch
         self.is_fenced = False
         self._in_flight: FetchPosition | None = None
-        self._leader_high_watermark = -1
+        self.leader_high_watermark = -1
         self._failures = 0
         self._failed_at = NO_OFFSET
 
@@ -155,11 +156,11 @@ class PartitionFollower:
         if answer.error_code != ErrorCode.NONE:
             return self._back_off(answer.error_code)
         if answer.diverging is not None:
-            return self._truncate(answer.diverging, log)
+            return self._truncate(answer.diverging, answer.log_start_offset, log)
         # A good answer does not reset the backoff while its records fail to be appended at the same offset.
         if asked.fetch_offset != self._failed_at:
             self._failures = 0
-        self._leader_high_watermark = answer.high_watermark
+        self.leader_high_watermark = answer.high_watermark
         return Append(answer.records, answer.log_start_offset)
 
     def on_high_watermark(self, asked: FetchPosition, high_watermark: int) -> bool:
@@ -170,7 +171,7 @@ class PartitionFollower:
         """
         if asked is not self._in_flight:
             return False
-        self._leader_high_watermark = high_watermark
+        self.leader_high_watermark = high_watermark
         return True
 
     def on_failure(self, asked: FetchPosition) -> BackOff | Stale:
@@ -191,17 +192,17 @@ class PartitionFollower:
         The leader's value may lie beyond the records that this replica has synced. This replica checkpoints its high
         watermark and may later lead with it, so the value must still be true after a power failure (S2, S12).
         """
-        return max(log.high_watermark, min(self._leader_high_watermark, log.durable_end_offset))
+        return max(log.high_watermark, min(self.leader_high_watermark, log.durable_end_offset))
 
     def log_start_offset(self, step: Append, log: ReplicaLog) -> int:
         """Return the follower's new log start offset: the leader's, but at most the follower's high watermark."""
         return max(log.log_start_offset, min(step.log_start_offset, log.high_watermark))
 
-    def _truncate(self, diverging: EpochEnd, log: ReplicaLog) -> Step:
+    def _truncate(self, diverging: EpochEnd, leader_start_offset: int, log: ReplicaLog) -> Step:
         offset = truncation_point(log, diverging)
         if not 0 <= offset < log.log_end_offset:
             return self._back_off(ErrorCode.NONE)
-        return TruncateTo(offset, max(0, log.high_watermark - offset))
+        return TruncateTo(offset, max(0, log.high_watermark - offset), leader_start_offset)
 
     def _restart_or_back_off(self, answer: FetchAnswer, log: ReplicaLog) -> Step:
         """Decide what to do after OFFSET_OUT_OF_RANGE: restart the log at the leader's log start, or back off.

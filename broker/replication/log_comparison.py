@@ -1,9 +1,12 @@
-"""Compares a replica's log with its leader's log by content, if the log may come from a restored backup (S6, S22).
+"""Compares a replica's log with its leader's log by content, if their leader epochs can't show a difference (S6).
 
-The replica follows only after the comparison. Leader epochs can't find such a divergence, because after a restore the
-cluster may have given the same epoch to another leader. Two logs that share an identical batch are equal up to that
-batch, so a binary search finds the last shared batch. All later records are set aside (S21). Compaction can make equal
-batches differ, and then more records are set aside than necessary.
+That is so if the log may come from a restored backup, because after a restore the cluster may have given the same epoch
+to another leader (S22). It is also so after a cut, if the log is compacted or retention has emptied it (S25). The
+replica follows only after the comparison.
+
+Two logs that share an identical batch have the same history up to that batch, so a binary search finds the last shared
+batch. All later records are set aside (S21). If either log was compacted on account of such later records, the logs may
+differ before that batch too, and the whole log is set aside.
 """
 
 import asyncio
@@ -84,11 +87,11 @@ class LogComparisons:
             return
         replica, state = wanted
         try:
-            end_offset = await self._common_end(key, wanted)
-            if self._wanted.get(key) is not wanted:
-                return
-            if end_offset < replica.log.log_end_offset:
-                replica.truncate_to(end_offset, may_be_committed=True)
+            if replica.log.log_end_offset:
+                end_offset, leader = await self._common_end(key, wanted)
+                if self._wanted.get(key) is not wanted:
+                    return
+                _cut(replica, end_offset, leader)
         # The replica stays in `_wanted`, so `run` tries again.
         except (QuorumError, OSError):
             return
@@ -99,14 +102,17 @@ class LogComparisons:
         self.cancel(key)
         self._on_compared(key, state.leader_epoch)
 
-    async def _common_end(self, key: Key, wanted: tuple[Replica, Partition]) -> int:
-        """Return the end offset of the last batch that the leader has too, or the log's start if there is none."""
+    async def _common_end(self, key: Key, wanted: tuple[Replica, Partition]) -> tuple[int, LeaderBatch]:
+        """Return the end offset of the last batch that the leader has too, or the log's start if there is none.
+
+        Also return the leader's last answer.
+        """
         log, leader_id = wanted[0].log, wanted[1].leader
         common_end = low = log.log_start_offset
         high = log.log_end_offset
         # The search begins with the last batch, so a log that has not diverged needs only one question.
-        offset = high - 1
-        while low < high and self._wanted.get(key) is wanted:
+        offset = max(low, high - 1)
+        while True:
             own = batch_at(log, offset)
             question = IdentifyBatch(topic_id=log.topic_id, partition=log.partition, offset=offset)
             leader = await ask(self._quorum, leader_id, question, LeaderBatch, timeout_s=TIMEOUT_S)
@@ -115,5 +121,19 @@ class LogComparisons:
             else:
                 high = offset if own is None else min(offset, own.base_offset)
                 low = max(low, leader.log_start_offset)
+            if low >= high or self._wanted.get(key) is not wanted:
+                return common_end, leader
             offset = (low + high) // 2
-        return common_end
+
+
+def _cut(replica: Replica, common_end_offset: int, leader: LeaderBatch) -> None:
+    """Remove all records from the replica's log that may differ from those of the leader."""
+    log = replica.log
+    # If the logs share no batch, the leader's records before this log's start may be of another history too.
+    starts_too_late = common_end_offset == log.log_start_offset > leader.log_start_offset
+    # The leader's basis counts too. The leader may have removed a key together with its tombstone since this log was
+    # backed up, or it may have been elected while it was still copying a compacted log.
+    if starts_too_late or common_end_offset < max(log.basis.end_offset, leader.basis_end_offset):
+        replica.copy_again()
+    elif common_end_offset < log.log_end_offset:
+        replica.truncate_to(common_end_offset, may_be_committed=True, leader_start_offset=leader.log_start_offset)

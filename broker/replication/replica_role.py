@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from uuid import UUID
 
 from broker.event_log import logger
+from broker.replication.incomplete_logs import lacks_records_after_cut
 from broker.replication.leader import FollowerState, PartitionLeader
 from broker.replication.replica_context import Leadership, ReplicaContext
 from broker.replication.stored_records import StoredRecords, earliest_offset
@@ -65,8 +66,10 @@ class ReplicaRole:
         "awaits_store",
         "counts",
         "high_watermark_key",
+        "is_electable",
         "log",
         "log_end_key",
+        "must_be_copied",
         "on_durable",
         "safe_key",
     )
@@ -86,6 +89,10 @@ class ReplicaRole:
         """Called when a follower's log has been synced."""
         self.awaits_store = False
         """Whether the store may have records before this leader's log that the metadata has forgotten (R4)."""
+        self.is_electable = False
+        """Whether the image has this replica in sync or eligible. The reconciler keeps it up to date."""
+        self.must_be_copied = False
+        """Whether the log waits as damaged for `copy_again`, because the replica was still electable (S25)."""
         self._context = context
         self.counts = context.counts.topic(log.topic_name)
         self._leader: PartitionLeader | None = None
@@ -311,13 +318,18 @@ class ReplicaRole:
         if self.log.advance_high_watermark(high_watermark):
             self._context.purgatory.advance(self.safe_key, self.log.high_watermark)
 
-    def truncate_to(self, offset: int, *, may_be_committed: bool = False) -> None:
+    def truncate_to(self, offset: int, *, may_be_committed: bool = False, leader_start_offset: int = -1) -> None:
         """Remove a follower's records from `offset` on, because the leader lacks them.
 
         Waiting writers get an unknown outcome. The records are set aside if `offset` is below the high watermark or if
         they `may_be_committed` (S21). Otherwise they are kept for some days as a cut tail. They might have been
         committed after all, because a follower learns the high watermark a round late and stores it only once a minute.
+
+        If the rest of the log would lack records that the leader has, call `copy_again` instead (S25).
         """
+        if lacks_records_after_cut(self.log, offset, leader_start_offset=leader_start_offset):
+            self.copy_again()
+            return
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
         log, now_ms = self.log, self._context.clock.wall_ms()
         if not may_be_committed and offset >= log.high_watermark:
@@ -327,6 +339,26 @@ class ReplicaRole:
         log.truncate_to(offset, place=place)
         logger().error("records set aside", log=self.name, offset=offset, end_offset=end_offset, place=place)
         self._context.on_set_aside()
+
+    def copy_again(self) -> None:
+        """Set a follower's whole log aside, so that the follower copies the leader's log from its start (S25).
+
+        An electable replica must not become empty (S3). It is reported as damaged instead, and this method raises
+        KAFKA_STORAGE_ERROR. The reconciler calls it again when the controller no longer counts on the replica.
+        """
+        log = self.log
+        if self.is_electable:
+            self.must_be_copied = True
+            log.mark_damaged(log.log_start_offset)
+            raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.name} must be copied from its leader again")
+        self.fail_writers()
+        end_offset = log.log_end_offset
+        place = permanent_place("cut", self._context.clock.wall_ms()) if log.log_start_offset < end_offset else None
+        # If the leader's log starts later, the first fetch moves this log's start there.
+        if log.truncate_fully_and_start_at(0, place=place) is not None:
+            logger().error("log set aside, to be copied again", log=self.name, end_offset=end_offset, place=place)
+            self._context.on_set_aside()
+        self.must_be_copied = False
 
     def truncate_fully_and_start_at(self, offset: int, *, keeps_as_tail: bool = False) -> str | None:
         """Remove all records of a follower, because they are damaged or beyond retention, and start at `offset`.

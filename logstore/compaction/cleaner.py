@@ -16,12 +16,15 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logstore.compaction.cleaning import CleaningPlan, SegmentFile
 from logstore.log.aborts import find_aborts
+from logstore.log.compaction_basis import extend_basis
+from logstore.log.compaction_state import Basis
 from logstore.log.damage import add_gaps, mark_damaged
 from logstore.log.record_age import newest_record_ms
 from logstore.log_config import FOREVER_MS
 from logstore.segments.segment import LOG_SUFFIX, Segment
 from logstore.segments.segment_swap import CLEANED_SUFFIX, stem, swap_path, take_place
 from logstore.segments.segments import discard_segments
+from wire.identifiers import NO_EPOCH
 
 if TYPE_CHECKING:
     from logstore.compaction.cleaned_file import CleanedSegment
@@ -134,6 +137,7 @@ def plan_cleaning(found: CleanableLog, now_ms: int, *, drops_tombstones: bool) -
         drops_tombstones=drops_tombstones,
         producer_batch_ends=_producer_batch_ends(log),
         aborts=tuple(find_aborts(log, segments[0].base_offset, segments[-1].next_offset)),
+        markers_end_offset=log.high_watermark if log.producers.has_transactions else 0,
         reserved_bytes=log.disk.reserve_for(log.topic_name),
         generation=log.generation,
     )
@@ -164,10 +168,14 @@ def is_current(log: PartitionLog, plan: CleaningPlan) -> bool:
 def replace_segments(log: PartitionLog, plan: CleaningPlan, cleaned: CleanedSegment) -> bool:
     """Put a cleaned segment in the place of its old segments. Return False if the log has changed since the plan.
 
-    An OSError takes the directory offline, and is raised.
+    Raise KAFKA_STORAGE_ERROR, with the log unchanged, if space or descriptors are lacking. An OSError takes the
+    directory offline, and is raised.
     """
     if not is_current(log, plan) or not log.segments.holds(cleaned.replaced):
         return False
+    basis_end_offset = max(plan.end_offset, plan.markers_end_offset)
+    if log.compaction.stored_basis is None or log.compaction.stored_basis.end_offset < basis_end_offset:
+        extend_basis(log, Basis(basis_end_offset, NO_EPOCH), syncs=True)
     log.compaction.may_have_holes = True
     for segment in log.segments:
         segment.may_have_holes = True

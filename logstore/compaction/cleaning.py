@@ -80,6 +80,8 @@ class CleaningPlan(NamedTuple):
     """The last offsets of the batches and markers that must stay, because the producer state is rebuilt from them."""
     aborts: tuple[Abort, ...]
     """The aborted transactions that overlap the segments. All other transactions in the segments are committed."""
+    markers_end_offset: int
+    """The offset below which the markers of these transactions lie, or 0 if the log has no transactions."""
     reserved_bytes: int
     generation: int
 

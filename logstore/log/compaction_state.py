@@ -10,12 +10,24 @@ means that the log is or was compacted. Invariants:
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from wire.identifiers import NO_OFFSET
+from wire.identifiers import NO_EPOCH, NO_OFFSET
 
 if TYPE_CHECKING:
     from logstore.files.checkpoints import RecoveryPoint
+
+
+class Basis(NamedTuple):
+    """The records on whose account compaction has removed other records from a log (`compaction_basis.py`)."""
+
+    end_offset: int
+    """The offset below which these records lie. It is 0 if compaction has removed nothing."""
+    leader_epoch: int
+    """The epoch of the last leader from which compacted batches were copied, or -1 if none were copied."""
+
+
+NO_BASIS: Final = Basis(0, NO_EPOCH)
 
 
 @dataclass(slots=True)
@@ -27,6 +39,9 @@ class CompactionState:
     written_point: RecoveryPoint
     """The recovery point in the checkpoint file. The cleaner leaves its segment alone, as recovery may start there."""
     clean_end_offset: int = 0
+    basis: Basis = NO_BASIS
+    stored_basis: Basis | None = None
+    """The basis that the log's folder records, or None if it records none."""
     holes_are_written: bool = False
     """Whether the checkpoint on disk says that there may be holes."""
     has_unsynced_names: bool = False

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from logstore.files.checkpoints import RecoveryPoint
 from logstore.files.disk import DELETED_SUFFIX, Disk
+from logstore.log.compaction_basis import stored_basis
 from logstore.log.damage import add_gaps, find_gap
 from logstore.log.leader_epochs import EpochScan, LeaderEpochs, known_leader_epochs
 from logstore.producers.log_producers import LogProducers
@@ -31,6 +32,7 @@ from logstore.segments.segments import discard_segments
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from logstore.log.compaction_state import Basis
     from logstore.log_config import LogConfig
     from wire.record_batch import RecordBatch
 
@@ -78,6 +80,7 @@ class Recovery:
         self.log_end_offset = 0
         self.recovery_point = point or RecoveryPoint(0, 0, 0)
         self.damaged_from: int | None = None
+        self.basis: Basis | None = None
         self.scanned_bytes = 0
 
     def run(self, log_start_offset: int) -> None:
@@ -88,6 +91,7 @@ class Recovery:
         self._disk.unlink_later([f"{self._folder}/{name}" for name in names if _is_leftover(name)])
         self.segments = self._open_segments(names)
         self._remove_lone_indexes(names)
+        self.basis = stored_basis(names)
         if DAMAGE_FILE in names:
             add_gaps(self.segments, load_gaps(self._disk.storage, self._folder))
         self.producers = self._producers(names)

@@ -14,6 +14,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from logstore.files.checkpoints import RecoveryPoint
+from logstore.log.compaction_basis import extend_basis, forget_basis
 from logstore.log.damage import forget_gaps, note_damage
 from logstore.log.kept_tail import copy_tail, make_tail_folder, move_segments
 from logstore.segments.batch_walk import BrokenBatchError
@@ -29,7 +30,8 @@ if TYPE_CHECKING:
 def truncate_to(log: LogState, offset: int, place: str | None) -> None:
     """Remove everything from `offset` on, durably. If `offset` is in the middle of a batch, the whole batch goes.
 
-    The removed records are kept in `place` (see `set_aside.py`), or deleted if `place` is None.
+    The removed records are kept in `place` (see `set_aside.py`), or deleted if `place` is None. If `offset` is below
+    the end of the log's basis, the rest lacks records, so a replica must empty the log instead (S25).
     """
     if offset >= log.log_end_offset:
         return
@@ -78,11 +80,15 @@ def truncate_fully_and_start_at(log: LogState, offset: int, place: str | None) -
     kept_in = None if place is None or not log.size_bytes else make_tail_folder(log, place)
     first = log.segments[0].base_offset if len(log.segments) else log.log_start_offset
     _sync_names(log)
+    if log.compaction.basis.end_offset and log.compaction.stored_basis is None:
+        # A crash may leave the first segments, whose basis is so far known only from `clean_end_offset` (S25).
+        extend_basis(log, log.compaction.basis, syncs=True)
     log.compaction.clean_end_offset = 0
     lowest = min(first, log.log_start_offset, offset)
     _lower_recovery_point(log, RecoveryPoint(lowest, lowest, 0))
     log.producers.discard_snapshots(NO_OFFSET)
     _delete_segments_from(log, 0, kept_in)
+    log.disk.attempt(lambda: forget_basis(log))
     log.producers.restart_at(offset)
     log.restart_at(offset)
     log.recovery_point = RecoveryPoint(offset, offset, 0)

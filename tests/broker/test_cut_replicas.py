@@ -1,0 +1,136 @@
+"""After an unclean election, no replica lacks records that it had removed on account of the lost records (S25)."""
+
+import asyncio
+import shutil
+import time
+import uuid
+from pathlib import Path
+
+import pytest
+
+from broker.replication.replica import ACKS_ALL
+from logstore.log.compaction_basis import extend_basis
+from logstore.log.compaction_state import Basis
+from metadata.requests import ElectLeadersRequest, PartitionName
+from tests.broker.nodes import Three, set_aside, three_nodes
+from tests.broker.replication.brokers import brokers, state_of
+from tests.clusters import create
+from tests.logstore.cleaning_harness import as_map, read_keyed
+from tests.waiting import until
+from wire.errors import RefusedError
+from wire.record_batch import build_batch
+
+CLEANS_SOON = ("log.cleaner.backoff.ms=50", "auto.leader.rebalance.enable=false")
+COMPACTED = {"cleanup_policy": "compact", "segment_ms": "1", "min_cleanable_dirty_ratio": "0.01"}
+
+
+async def put(replica, key: bytes, value: bytes | None) -> None:
+    await asyncio.sleep(0.003)  # each record gets a later time than `segment.ms` allows, and so its own segment
+    record = (key, value, (), time.time_ns() // 1_000_000)
+    await replica.append(build_batch([record]), acks=ACKS_ALL, timeout_ms=20_000)
+
+
+async def elect_the_first(three: Three, topic_id: uuid.UUID) -> None:
+    """Node 1 is down and behind. Node 3 loses its log, and node 2 returns with its log after an unclean election."""
+    folder = three.nodes[3].replica(topic_id, 0).log.folder
+    await three.close()
+    shutil.rmtree(folder)
+    await three.start(1, 3)
+    await until(lambda: three.state(topic_id).leader == -1 and not three.state(topic_id).in_sync_replicas)
+    request = ElectLeadersRequest(election="UNCLEAN", partitions=(PartitionName(name="t", partition=0),), leader=1)
+    assert 1 == (await three.nodes[1].admin(request, timeout_s=30)).changed
+    await until(lambda: len(three.state(topic_id).in_sync_replicas) == 2)
+
+
+async def records_of_all(three: Three, topic_id: uuid.UUID) -> list[list[tuple]]:
+    await three.all_in_sync(topic_id)
+    return [read_keyed(three.nodes[node_id].replica(topic_id, 0).log) for node_id in (1, 2, 3)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_tail", [True, False])
+async def test_s25_a_compacted_log_is_copied_again(tmp_path: Path, *, has_tail: bool) -> None:
+    """Without a tail, node 2 is like a replica that has copied only the start of a compacted log."""
+    async with three_nodes(tmp_path, *CLEANS_SOON) as three:
+        topic_id = await create(three.nodes[1], "t", replication_factor=3, **COMPACTED)
+        for key in (b"a", b"b", b"c"):
+            await put(await three.leading(topic_id), key, b"old")
+        await three.stop(1)
+        await until(lambda: three.state(topic_id).leader in (2, 3))
+        for key in (b"a", b"x", b"x"):
+            await put(await three.leading(topic_id), key, b"new")
+        log = three.nodes[2].replica(topic_id, 0).log
+        await until(lambda: (0, b"a", b"old") not in read_keyed(log))
+        if not has_tail:
+            if three.state(topic_id).leader == 2:
+                await three.nodes[2].admin(ElectLeadersRequest(**to_node(3)), timeout_s=30)
+            await until(lambda: three.nodes[3].replica(topic_id, 0).is_leader)
+            three.nodes[2]._fetchers.unfollow(log.key)
+            log.truncate_to(3)
+        await elect_the_first(three, topic_id)
+        await three.start(2)
+        expected = dict.fromkeys((b"a", b"b", b"c"), b"old")
+        assert [expected] * 3 == [as_map(records) for records in await records_of_all(three, topic_id)]
+        assert [b"old"] * 2 + [b"new"] * 2 * has_tail == set_aside(three.cluster.directories[2] / "data")[:4]
+
+
+def to_node(node_id: int) -> dict:
+    return {"election": "DESIGNATED", "partitions": (PartitionName(name="t", partition=0),), "leader": node_id}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("left_count", [0, 1])
+async def test_s25_a_log_whose_start_has_passed_the_cut_is_copied_again(tmp_path: Path, left_count: int) -> None:
+    """The new leader writes beyond the old log's end, so an empty log would fit without a truncation."""
+    async with three_nodes(tmp_path, *CLEANS_SOON) as three:
+        topic_id = await create(three.nodes[1], "t", replication_factor=3)
+        await three.send(topic_id, b"first")
+        await three.stop(1)
+        for _ in range(3):
+            await three.send(topic_id, b"lost")
+        log = three.nodes[2].replica(topic_id, 0).log
+        await until(lambda: log.high_watermark == 4)
+        log.delete_records_before(4 - left_count)
+        await elect_the_first(three, topic_id)
+        for _ in range(5):
+            await three.send(topic_id, b"new")
+        await three.start(2)
+        found = [[value for _, _, value in records] for records in await records_of_all(three, topic_id)]
+        assert [[b"first"] + [b"new"] * 5] * 3 == found
+
+
+@pytest.mark.parametrize("basis_end_offset", [2, 3])
+async def test_s25_a_follower_copies_again_only_for_a_cut_below_its_basis(tmp_path: Path, basis_end_offset) -> None:
+    async with brokers(tmp_path, 2) as (one, two):
+        for broker, values in ((one, (b"a", b"b")), (two, (b"a", b"b", b"lost"))):
+            replica = broker.lead(state_of((broker.broker_id,)), min_in_sync_replicas=1)
+            for value in values:
+                await put(replica, b"key", value)
+        extend_basis(replica.log, Basis(basis_end_offset, -1), syncs=True)
+        state = state_of((1, 2), leader_epoch=2, in_sync_replicas=(1,))
+        await put(one.lead(state, min_in_sync_replicas=1), b"key", b"c")
+        log = two.follow(one, state).log
+        await until(lambda: [value for _, _, value in read_keyed(log)] == [b"a", b"b", b"c"])
+        assert [b"a", b"b", b"lost"][0 if basis_end_offset == 3 else 2 :] == set_aside(tmp_path / "broker-2")
+
+
+async def test_s3_s25_an_in_sync_replica_is_emptied_only_after_it_has_left_the_in_sync_replicas(tmp_path, monkeypatch):
+    async with three_nodes(tmp_path, *CLEANS_SOON) as three:
+        topic_id = await create(three.nodes[1], "t", replication_factor=3)
+        await three.send(topic_id, b"first")
+        node_id = next(one for one in three.nodes if one != three.state(topic_id).leader)
+        replica, states = await three.replica(node_id, topic_id), []
+        empty = type(replica.log).truncate_fully_and_start_at
+
+        def note_and_empty(log, *arguments, **options):
+            states.append(three.state(topic_id))
+            return empty(log, *arguments, **options)
+
+        monkeypatch.setattr(type(replica.log), "truncate_fully_and_start_at", note_and_empty)
+        with pytest.raises(RefusedError, match="copied from its leader again"):
+            replica.copy_again()
+        await until(lambda: states)
+        assert node_id not in (*states[0].in_sync_replicas, *states[0].eligible_leader_replicas)
+        await three.send(topic_id, b"second")
+        assert [[(0, None, b"first"), (1, None, b"second")]] * 3 == await records_of_all(three, topic_id)
+        assert [b"first"] == set_aside(three.cluster.directories[node_id] / "data")
