@@ -139,7 +139,7 @@ def backup(
 
 async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | None, *, wait_s: float) -> None:
     invocation, store = current(), open_store(url)
-    result = await copy_cluster(HttpClient.of(invocation), store, choices, wait_s=wait_s)
+    result = await copy_cluster(HttpClient.of_one_cluster(invocation), store, choices, wait_s=wait_s)
     checkpoint = result.checkpoint
     pruning = Pruning(store, keep) if keep is not None and is_complete(checkpoint) else None
     if pruning is not None:

@@ -160,7 +160,10 @@ def recover(*, lost_text: str | None, dry_run: bool) -> None:
         for line in lines:
             invocation.notice(line)
         invocation.confirm("Go on with the older metadata?" if document["generation"] is None else "Recover?")
-        patient = HttpClient([client.server], timeout_s=max(invocation.timeout_s or 0, RECOVERY_TIMEOUT_S))
+        patient = HttpClient(
+            [client.server], timeout_s=max(invocation.timeout_s or 0, RECOVERY_TIMEOUT_S), cluster=client.cluster
+        )
+        client.cluster.follows = False  # the operator has confirmed the recovery of this cluster only
         with contextlib.closing(patient):
             document = patient.api.recover_quorum({"lost_node_ids": lost_ids, "dry_run": False})
             if document["generation"] is not None:

@@ -211,7 +211,7 @@ async def _check(source: _Source) -> None:
 
 async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) -> None:
     invocation, store = current(), open_store(source.url)
-    client = HttpClient.of(invocation)
+    client = HttpClient.of_one_cluster(invocation)
     if source.choice == CheckpointChoice() and not takes_over:
         choice = await unfinished_choice(client, store, source.pattern, choices.prefix)
         source = dataclasses.replace(source, choice=choice)

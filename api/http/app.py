@@ -45,6 +45,7 @@ from api.http.routes import STAGES
 from api.http.routing.admission import admit
 from api.http.routing.context import CONTEXT, Context, context_of
 from api.http.routing.dispatch import DISPATCHER, Dispatcher
+from api.http.routing.expected_cluster import CLUSTER_HEADER, check_expected_cluster, name_cluster
 from api.http.routing.paths import is_forwarded
 from api.http.routing.route import route_of
 from api.http.routing.without_metadata import doubt_absence, doubt_login
@@ -127,6 +128,8 @@ async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
             if context.is_draining:
                 response.force_close()
             label_v2(request, response)
+            if CLUSTER_HEADER in request.headers:
+                name_cluster(request, response, context.node.image)
             if type(response) is web.Response and type(body := response.body) is bytes and len(body) >= GZIP_BYTES_MIN:
                 await _compress_and_send(request, response, request_bytes)
         return response
@@ -155,6 +158,8 @@ async def _handle(request: web.Request, handler: Handler) -> web.StreamResponse:
     state may be wrong. A bug in the HTTP API itself fails only this request.
     """
     try:
+        if CLUSTER_HEADER in request.headers:
+            check_expected_cluster(request, context_of(request).node.image)
         return await admit(request, handler)
     except ConnectionError:
         raise  # the client has closed the connection

@@ -17,6 +17,7 @@ from cli.local.ports import FIRST_HTTP_PORT, usual_http_port
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import DEFAULT_DATA_DIRECTORY, Invocation
 from kraft_log.core import settings
+from kraft_log.core.cluster_check import ClusterCheck
 
 LOOPBACK_HOSTS: Final = ("localhost", HOST, "::1")
 
@@ -28,6 +29,11 @@ class Server(NamedTuple):
     host: str
     port: int
     access: ServerAccess = OPEN
+    learned_by: ClusterCheck["Server"] | None = None
+    """None for an address that the operator has chosen. For an advertised address, the check that it must pass.
+
+    The check travels with the address, so that no client can be made that uses the address without it.
+    """
 
     def __str__(self) -> str:
         host = f"[{self.host}]" if ":" in self.host else self.host

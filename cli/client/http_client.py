@@ -26,6 +26,7 @@ from kraft_log import errors
 from kraft_log.api import Api
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import Answer, Call, Options, T
+from kraft_log.core.cluster_check import ClusterCheck, NotANodeError
 from kraft_log.core.requester import Requester, read_answer
 from kraft_log.core.retries import NoAnswerError
 
@@ -88,6 +89,10 @@ class NoAnswer(Failure):
         super().__init__(message, ExitCode.UNAVAILABLE, advice=advice)
 
 
+class NotANode(Failure):
+    """The last server that was tried has answered, but not as a node of the command's cluster."""
+
+
 class _Credentials:
     """Supplies the `Authorization` header and TLS context for each server, which has its own login and authority."""
 
@@ -110,13 +115,23 @@ class HttpClient:
     All methods report errors by raising Failure.
     """
 
-    def __init__(self, servers: Sequence[Server], *, timeout_s: float = DEFAULT_TIMEOUT_S) -> None:
+    def __init__(
+        self,
+        servers: Sequence[Server],
+        *,
+        timeout_s: float = DEFAULT_TIMEOUT_S,
+        cluster: ClusterCheck[Server] | None = None,
+    ) -> None:
+        """`cluster` is that of another client of the same command. By default it comes from the servers."""
+        cluster = cluster or next((server.learned_by for server in servers if server.learned_by), None)
+        # A change of the cluster is printed even with --quiet.
+        self.cluster = cluster or ClusterCheck(servers, lambda notice: click.echo(f"kraft: {notice}", err=True))
         self.timeout_s = timeout_s
         self.user_agent: str | None = None
         self.api = Api(lambda call, options: self.ask(call, **options))
         # A long poll raises OutputClosed if the reader of stdout leaves meanwhile.
         self._runtime = BlockingRuntime(lambda socket, left_s: check_reader(socket=socket, timeout_s=left_s))
-        self._requester = Requester(self._runtime, servers, _Credentials(), timeout_s)
+        self._requester = Requester(self._runtime, servers, _Credentials(), timeout_s, self.cluster)
 
     @classmethod
     def of(cls, invocation: Invocation) -> "HttpClient":
@@ -125,9 +140,16 @@ class HttpClient:
         click.get_current_context().call_on_close(client.close)
         return client
 
+    @classmethod
+    def of_one_cluster(cls, invocation: Invocation) -> "HttpClient":
+        """Create the client as `of` does, for a command that must fail if another cluster takes its addresses."""
+        client = cls.of(invocation)
+        client.cluster.follows = False
+        return client
+
     def another(self) -> "HttpClient":
         """Create a client with the same servers for another thread; it is closed at the command's end."""
-        client = HttpClient(self.servers, timeout_s=self.timeout_s)
+        client = HttpClient(self.servers, timeout_s=self.timeout_s, cluster=self.cluster)
         click.get_current_context().call_on_close(client.close)
         return client
 
@@ -213,6 +235,8 @@ class HttpClient:
                 hint = _trust_hint(cause, is_local=default_cluster_of(self.servers) is not None)
                 return Failure(f"{error}{hint}{self._port_hint()}")
             failure = self._unreachable(str(error))
+            if isinstance(silence, NotANodeError):
+                failure = NotANode(failure.problem, failure.exit_code, advice=failure.advice)
             is_in_doubt = isinstance(error, errors.OutcomeUnknown)
             return NoAnswer(failure.problem, advice=failure.advice) if is_in_doubt else failure
         if isinstance(cause, http.client.HTTPException) and usual_http_port(server.port) is not None:

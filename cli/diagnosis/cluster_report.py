@@ -9,8 +9,8 @@ from broker.configuration.config_values import is_loopback
 from broker.configuration.descriptors import OTHERS
 from cli.client.bootstrap import Server
 from cli.client.cluster_partitions import list_brokers
-from cli.client.http_client import HttpClient, trusting_context
-from cli.client.login import ServerAccess
+from cli.client.http_client import HttpClient, NotANode, trusting_context
+from cli.client.node_servers import learn
 from cli.cluster import read_version, state_text
 from cli.diagnosis.disks import space_finding
 from cli.diagnosis.finding import Finding
@@ -48,9 +48,13 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     context = trusting_context(access.authority_file, access.authority) if scheme == "https" else None
     addresses = [address for broker in brokers for address in _addresses(broker, protocols, context)]
     findings += _loopback_findings(addresses)
-    for broker in brokers:
-        if not broker["is_fenced"]:
-            findings += _node_findings(broker, scheme, access)
+    advertised = {
+        broker["broker_id"]: Server(scheme, broker["http"]["host"], broker["http"]["port"], access)
+        for broker in brokers
+        if not broker["is_fenced"]
+    }
+    for node_id, server in learn(client, brokers, advertised).items():
+        findings += _node_findings(node_id, server)
     return ClusterReport(findings, addresses)
 
 
@@ -81,17 +85,19 @@ def _loopback_findings(addresses: Sequence[Address]) -> Iterator[Finding]:
             )
 
 
-def _node_findings(broker: BrokerData, scheme: str, access: ServerAccess) -> Iterator[Finding]:
+def _node_findings(node_id: int, server: Server) -> Iterator[Finding]:
     """Yield the problems that a node's metrics show: unenforced settings, low disk space and a low open-file limit.
 
     A node that does not answer yields nothing here, because the check of the network reports that.
     """
-    node_id, at = broker["broker_id"], broker["http"]
-    client = HttpClient([Server(scheme, at["host"], at["port"], access)], timeout_s=NODE_ANSWER_S)
+    client = HttpClient([server], timeout_s=NODE_ANSWER_S)
     try:
         samples = _SAMPLE.findall(client.api.using(retry=False).get_metrics().decode())
         configs = {row["name"]: row["value"] or "" for row in client.api.list_broker_configs(node_id)["data"]}
-    except Failure:
+    except Failure as failure:
+        if isinstance(failure, NotANode):
+            advice = "run this where that address leads to the node, or change its advertised.http.listeners"
+            yield Finding("listeners", f"node {node_id} was not checked: {failure.problem}", advice, node_id)
         return
     finally:
         client.close()

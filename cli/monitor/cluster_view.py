@@ -16,6 +16,7 @@ from cli.monitor.node_counts import NodeCounts, NodeRates, Traffic, parse_counts
 from cli.monitor.poller import Poller
 from cli.terminal.invocation import Invocation
 from kraft_log.api_types import BrokerData, HealthData
+from kraft_log.core.cluster_check import ClusterCheck
 
 Row = dict[str, object]
 """A part of the report, as it is printed in JSON."""
@@ -37,16 +38,19 @@ class ClusterView:
         self._invocation = invocation
         self._interval_s = interval_s
         self._internal = internal
-        client = self._new_client(servers(invocation))
+        self._notices: list[str] = []
+        given = servers(invocation)
+        self._check = ClusterCheck(given, self._notices.append)
+        self._lister = client = self._new_client(given)
         try:
             state = _read_state(client)  # in this thread, since it may ask for a password
-            self._reached = client.server
             add_nodes(invocation, client, state.brokers)
         finally:
             client.close()
         known = client.servers
         self._cluster = Poller(self._new_client(known), _read_state, interval_s)
         self._groups = Poller(self._new_client(known), GroupLags().read, interval_s)
+        self._changes_count = 0
         self._nodes: dict[int, Poller[NodeCounts]] = {}
         self._watch_nodes(state.brokers)
 
@@ -62,6 +66,8 @@ class ClusterView:
 
     def report(self) -> Row:
         """Return a report made from the newest readings. Rates that are not known yet are None."""
+        if self._changes_count != self._check.changes_count:
+            self._begin_again()
         reading = self._cluster.latest
         state = reading.value if reading is not None else _ClusterState(None, ())
         self._watch_nodes(state.brokers)
@@ -74,6 +80,7 @@ class ClusterView:
             "cluster_id": state.health and state.health["cluster_id"],
             "healthy": not reasons,
             "reasons": reasons,
+            "notice": self._notices[-1] if self._notices else None,
             "topics_count": state.health and state.health["topics_count"],
             "partitions_count": state.health and state.health["partitions_count"],
             "requests_per_s": _rounded(sum(found.requests for found in known)) if known else None,
@@ -88,12 +95,22 @@ class ClusterView:
         return [self._cluster, self._groups, *self._nodes.values()]
 
     def _new_client(self, known: Sequence[Server]) -> HttpClient:
-        return HttpClient(known, timeout_s=self._invocation.timeout_s or TIMEOUT_S)
+        return HttpClient(known, timeout_s=self._invocation.timeout_s or TIMEOUT_S, cluster=self._check)
+
+    def _begin_again(self) -> None:
+        """Drop all readings, because the given addresses lead to another cluster now. Rates must not span both."""
+        self.close()
+        self._changes_count, self._nodes = self._check.changes_count, {}
+        given = [server for server in self._lister.servers if server.learned_by is None]
+        self._lister.servers = given
+        self._cluster = Poller(self._new_client(given), _read_state, self._interval_s)
+        self._groups = Poller(self._new_client(given), GroupLags().read, self._interval_s)
+        self._cluster.wait(1, TIMEOUT_S)
 
     def _watch_nodes(self, brokers: Sequence[BrokerData]) -> None:
         if {broker["broker_id"] for broker in brokers} == {*self._nodes} or not brokers:
             return
-        listed = node_servers(self._invocation, self._reached, brokers)
+        listed = node_servers(self._invocation, self._lister, brokers)
         for broker_id in [one for one in self._nodes if one not in listed]:
             self._nodes.pop(broker_id).close()
         for broker_id, server in listed.items():

@@ -147,7 +147,8 @@ def _summary(report: Row, columns: int, *, reasons_max: int) -> list[str]:
         f"{_number('records_in_per_s')(report)} records/s, {_size('bytes_in_per_s')(report)}/s in,"
         f" {_size('bytes_out_per_s')(report)}/s out, {_number('requests_per_s')(report)} requests/s"
     )
-    return [first, *reasons, traffic]
+    notice = _wrapped(printable(report["notice"]), columns) if report.get("notice") else []
+    return [first, *reasons, *notice, traffic]
 
 
 def _wrapped(text: str, columns: int) -> list[str]:

@@ -1,4 +1,4 @@
-"""Sends a request to one node after another, as `retries.py` decides."""
+"""Sends a request to one node after another, as `retries.py` decides, and only where `cluster_check.py` allows."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ import time
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 from kraft_log.core.calls import JSON
+from kraft_log.core.cluster_check import HEADER, UNKNOWN, is_misdirected
 from kraft_log.core.retries import Attempts, NoAnswerError
+from kraft_log.core.routes import Routes
 from kraft_log.core.runtime import Address, Attempt
 from kraft_log.errors import Refused
 
@@ -16,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from kraft_log.core.calls import Answer, Call, Options, T
+    from kraft_log.core.cluster_check import ClusterCheck
     from kraft_log.core.runtime import Runtime
 
 AVOIDED_S: Final = 30.0
@@ -38,7 +41,14 @@ class Credentials(Protocol[S_contra]):
 class Requester(Generic[S]):
     """Sends requests to the first of `servers`, and moves on to the next when that fails. Any thread may call it."""
 
-    def __init__(self, runtime: Runtime, servers: Sequence[S], credentials: Credentials[S], timeout_s: float) -> None:
+    def __init__(
+        self,
+        runtime: Runtime,
+        servers: Sequence[S],
+        credentials: Credentials[S],
+        timeout_s: float,
+        cluster: ClusterCheck[S],
+    ) -> None:
         assert servers, "no server to try"
         self.runtime = runtime
         self.servers = list(servers)
@@ -46,22 +56,22 @@ class Requester(Generic[S]):
         self.timeout_s = timeout_s
         self.user_agent: str | None = None
         self.has_connected = False
-        self.check_server: Callable[[S, Attempt], Awaitable[None]] | None = None
-        """An optional check that runs before each attempt. It raises NoAnswerError to skip the attempt's server."""
+        self.cluster = cluster
+        self._changes_count = 0
         self._credentials = credentials
         self._silent_s: dict[tuple[str, int], float] = {}
 
     async def request(self, call: Call[Any], options: Options, preferred: S | None = None) -> Answer:
         """Send a call until it has a successful answer, or raise KraftError. The server `preferred` is asked first."""
+        if self._changes_count != self.cluster.changes_count:  # drop the addresses of the former cluster
+            self._changes_count = self.cluster.changes_count
+            self.servers = [*filter(self.cluster.knows, self.servers)] or self.servers
         count = len(self.servers)
         attempts = Attempts(call, options, servers_count=count, timeout_s=self.timeout_s, now_s=time.monotonic())
         server = preferred or self.servers[0]
         while True:
             try:
-                attempt = self._attempt(server, call, options, attempts)
-                if self.check_server is not None:
-                    await self.check_server(server, attempt)
-                answer = await self.runtime.exchange(attempt)
+                answer = await self._exchange(server, call, options, attempts)
             except NoAnswerError as silence:
                 self.put_last(server)
                 self._silent_s[server.host, server.port] = time.monotonic()
@@ -95,8 +105,33 @@ class Requester(Generic[S]):
         if server in servers:
             self.servers = [*(other for other in servers if other != server), server]
 
-    def _attempt(self, server: S, call: Call[Any], options: Options, attempts: Attempts) -> Attempt:
-        headers = {"Accept": call.accept}
+    async def _exchange(self, server: S, call: Call[Any], options: Options, attempts: Attempts) -> Answer:
+        """Send the call to this server if it leads to the client's cluster (N1). Raises NoAnswerError."""
+
+        async def ask(server: S, timeout_s: float) -> Answer:
+            question = self._attempt(server, Routes().list_clusters(), {}, attempts, UNKNOWN)
+            try:
+                return await self.runtime.exchange(question._replace(connect_s=timeout_s, answer_s=timeout_s))
+            except NoAnswerError as silence:
+                silence.is_sent = False  # the caller's request has not left
+                raise
+
+        cluster, timeout_s = self.cluster, attempts.connect_s(time.monotonic())
+        await cluster.admit(server, ask, timeout_s=timeout_s, last_silence_s=self.last_silence_s(server))
+        # A second try goes to the cluster that the client has followed to.
+        for _ in range(2):
+            expected = cluster.identity
+            if not cluster.knows(server):  # another thread has just followed
+                break
+            answer = await self.runtime.exchange(self._attempt(server, call, options, attempts, expected))
+            if not is_misdirected(answer):
+                cluster.note_answer(server, answer)
+                return answer
+            await cluster.on_misdirected(server, ask, timeout_s=timeout_s, expected=expected)
+        raise cluster.not_a_node(server)
+
+    def _attempt(self, server: S, call: Call[Any], options: Options, attempts: Attempts, expected: str) -> Attempt:
+        headers = {"Accept": call.accept, HEADER: expected}
         if call.body is not None:
             headers["Content-Type"] = call.content_type
         if self.user_agent is not None:

@@ -5,14 +5,15 @@ The size of a topic is its number of partitions.
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import socket
 import time
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
+from kraft_log.core.cluster_check import ClusterCheck
 from kraft_log.core.requester import Requester
-from kraft_log.core.retries import NoAnswerError
 from kraft_log.core.routes import Routes
 from kraft_log.core.settings import LOOPBACK_HOSTS, Server, Settings
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused
@@ -22,14 +23,14 @@ if TYPE_CHECKING:
 
     from kraft_log.api_types import NewTopic
     from kraft_log.core.calls import Answer, Call, Options, T
-    from kraft_log.core.runtime import Attempt, Runtime
+    from kraft_log.core.runtime import Runtime
 
 CALLS: Final = Routes()
 """The builder of calls: each of its methods returns the `Call` for a route, and sends nothing."""
 ATTEMPT_S: Final = 10.0
 """How long the client waits for a node's answer to a repeatable write before it asks the next node."""
 NODES_AGE_S: Final = 60.0
-"""For how long the list of nodes, and the check that an address belongs to this cluster, stay valid."""
+"""For how long the list of nodes stays valid."""
 TOPIC_AGE_S: Final = 5.0
 """For how long a topic's size is cached. After a topic has grown, keys may go to their old partitions for this long."""
 _NEVER_READ: Final = (0, -math.inf)
@@ -44,13 +45,10 @@ class Session:
         self.attempt_s = min(ATTEMPT_S, self.timeout_s / 2)
         self.pid = os.getpid()
         self._settings = settings
-        self._requester = Requester(runtime, settings.servers, settings, settings.timeout_s)
+        cluster = ClusterCheck(settings.servers, self._forget_cluster)
+        self._requester = Requester(runtime, settings.servers, settings, settings.timeout_s, cluster)
         host = socket.gethostname().encode("ascii", "replace").decode()
         self._requester.user_agent = f"kraft_log (pid {self.pid} on {host})"  # a worker's name in the console
-        self._requester.check_server = self._check_cluster
-        self._cluster_id: str | None = None
-        self._confirmed_s: dict[Server, float] = {}
-        """When each address that the nodes advertise was last confirmed to belong to this cluster."""
         self._nodes: dict[int, Server] = {}
         self._nodes_read_s = -math.inf
         self._leaders: dict[tuple[str, int], int] = {}
@@ -107,41 +105,20 @@ class Session:
             # Try again after `TOPIC_AGE_S`, instead of a whole `NODES_AGE_S`.
             self._nodes_read_s = time.monotonic() - NODES_AGE_S + TOPIC_AGE_S
             return  # the caller's own request reports the failure if it lasts
-        self._cluster_id = next((broker["cluster_id"] for broker in brokers["data"]), self._cluster_id)
         listeners = {
             broker["broker_id"]: (broker["http"]["host"], broker["http"]["port"]) for broker in brokers["data"]
         }
         self._nodes = usable_nodes(self._settings.servers, listeners, has_login=self._settings.has_login) or self._nodes
+        if brokers["data"]:
+            self._requester.cluster.learn(brokers["data"][0]["cluster_id"], self._nodes.values())
         wanted = [*self._settings.servers, *self._nodes.values()]
         kept = [server for server in self._requester.servers if server in wanted]
         self._requester.servers = list(dict.fromkeys([*kept, *wanted]))
 
-    async def _check_cluster(self, server: Server, attempt: Attempt) -> None:
-        """Raise NoAnswerError unless the application gave this server, or the server confirms the cluster's id.
-
-        An advertised address can lead to another cluster, through a tunnel or after its node has stopped. That cluster
-        would acknowledge the records. So an address is checked before its first use, after it has failed to answer, and
-        every `NODES_AGE_S`.
-        """
-        if server in self._settings.servers:
-            return
-        now_s = time.monotonic()
-        if self._confirmed_s.get(server, -math.inf) > max(now_s - NODES_AGE_S, self._requester.last_silence_s(server)):
-            return
-        headers = {name: text for name, text in attempt.headers.items() if name in ("Authorization", "User-Agent")}
-        question = attempt._replace(call=CALLS.list_clusters(), headers=headers, answer_s=attempt.connect_s)
-        try:
-            answer = await self.runtime.exchange(question)
-        except NoAnswerError as silence:
-            silence.is_sent = False  # the caller's request has not left
-            raise
-        try:
-            is_same_cluster = answer.document()["data"][0]["cluster_id"] == self._cluster_id
-        except (ValueError, LookupError, TypeError):  # a refusal, or the page of another program
-            is_same_cluster = False
-        if not is_same_cluster:
-            raise NoAnswerError(server, f"it does not answer as a node of cluster {self._cluster_id}", is_sent=False)
-        self._confirmed_s[server] = now_s
+    def _forget_cluster(self, notice: str) -> None:
+        """Drop all that was learned from a cluster that the given addresses no longer lead to."""
+        self._nodes, self._nodes_read_s, self._leaders, self._sizes = {}, -math.inf, {}, {}
+        logging.getLogger("kraft_log").warning("%s", notice)
 
     # ---- topics
 

@@ -165,10 +165,11 @@ def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion)
     if command.first_voters_count:
         session_ms = command.session_timeout_ms or image.session_timeout_ms
         after = structs.replace(after, first_voters_count=command.first_voters_count, session_timeout_ms=session_ms)
-    if command.first_voters_count == 1 and command.version >= SAFEGUARDS_METADATA_VERSION:
+    skips_from = SAFEGUARDS_METADATA_VERSION if command.first_voters_count == 1 else PROGRESS_METADATA_VERSION
+    if command.first_voters_count and command.version >= skips_from:
         # A sole voter may be the first node of a grown cluster that has lost its disk and forms a second quorum (V14).
         # Its producers will go on in the older cluster. If their ids were in use there, their batches would pass for
-        # retries and be dropped (S13).
+        # retries and be dropped (S13). Any new cluster may also take the address of a lost one, and get its producers.
         after = history_entries.with_skipped_producer_ids(after)
     delta = Delta(
         metadata_version_changed=True,

@@ -37,6 +37,7 @@ class FakeReplication:
 
     def add_broker(self, broker_id: int, **facts: Any) -> None:
         self.brokers[broker_id] = {
+            "cluster_id": self.cluster_id,
             "broker_id": broker_id,
             "rack": None,
             "broker_epoch": 7,

@@ -15,7 +15,6 @@ import pytest
 import kraft_log
 from kraft_log import AsyncClient, Client, Message, OutcomeUnknown, Refused, Unavailable
 from kraft_log.core.async_runtime import AsyncRuntime
-from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import Answer, Call
 from kraft_log.core.producer import Producer
 from kraft_log.core.requester import read_answer
@@ -130,40 +129,6 @@ async def test_a_list_lacks_what_any_of_its_pages_lacks():
 
     whole = await read_answer(request, READ, {})
     assert ([1, 2], ["a", "b"], False) == (whole["data"], whole["unanswered"], whole["is_complete"])
-
-
-class Addresses(BlockingRuntime):
-    """Nodes on the ports 1 to 3 advertise each other. A port leads to the cluster that `clusters` names, or nowhere."""
-
-    def __init__(self, clusters):
-        super().__init__()
-        self.clusters, self.written_to = clusters, []
-
-    async def exchange(self, attempt):
-        if (cluster_id := self.clusters.get(attempt.server.port)) is None:
-            raise NoAnswerError(attempt.server, "refused", is_sent=False)
-        if attempt.call.is_write:
-            self.written_to.append((attempt.server.port, cluster_id))
-        data = [
-            {"cluster_id": cluster_id, "broker_id": port, "http": {"host": "127.0.0.1", "port": port}}
-            for port in (1, 2, 3)
-        ]
-        return Answer(200, {}, json.dumps({"data": data}).encode())
-
-
-def test_an_advertised_address_that_leads_to_another_cluster_gets_no_write():
-    addresses = Addresses({1: "ours", 2: "theirs", 3: "ours"})
-    session = Session(Client("127.0.0.1:1")._settings, addresses)
-    run(session.request(WRITE))
-    del addresses.clusters[1]
-    run(session.request(WRITE))
-    del addresses.clusters[3]
-    with pytest.raises(Unavailable):
-        run(session.request(WRITE, patient=False))
-    addresses.clusters[3] = "theirs"  # it has taken the port of the node that stopped
-    with pytest.raises(Unavailable):
-        run(session.request(WRITE, patient=False))
-    assert [(1, "ours"), (3, "ours")] == addresses.written_to
 
 
 class CountedWrites(AsyncRuntime):

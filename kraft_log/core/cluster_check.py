@@ -1,0 +1,196 @@
+"""Keeps a client with the cluster behind the addresses that its user gave. Both clients and all commands use it.
+
+Besides these *given* addresses, a client uses the addresses that the nodes advertise. Such a *learned* address can lead
+to another cluster: behind a tunnel it belongs to this side, and after a node has stopped, another may take its port.
+That cluster would acknowledge records and hand out its jobs. It may even have the same cluster id, which is a setting.
+
+So every request names its cluster in a header, by the cluster id and the id of the formation, and a node of another
+cluster refuses the request. Nodes before release 0.4.0 ignore the header. Because of them, a learned address is also
+asked for its cluster id: before its first use, after it has failed to answer, and every `CONFIRMED_S`.
+
+Invariant (N1): only an answer at a given address decides which cluster is the client's own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import threading
+import time
+from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
+from urllib.parse import quote, unquote
+
+from kraft_log.core.retries import NoAnswerError
+from kraft_log.core.runtime import Address
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from kraft_log.core.calls import Answer
+
+HEADER: Final = "Kraft-Cluster"
+UNKNOWN: Final = "-"
+"""The header's value while the client does not know its cluster. Any node accepts it, and names its cluster."""
+MISDIRECTED: Final = 421
+OTHER_CLUSTER: Final = 42101
+CONFIRMED_S: Final = 60.0
+"""For how long the client relies on an address's answer about its cluster."""
+LOOK_S: Final = 1.0
+"""The longest wait for an address that the request itself does not need, and that may have been down for long."""
+
+S = TypeVar("S", bound=Address)
+S_contra = TypeVar("S_contra", bound=Address, contravariant=True)
+
+
+class NotANodeError(NoAnswerError):
+    """An address has answered, but not as a node of the client's cluster. The request was not carried out."""
+
+
+class Question(Protocol[S_contra]):
+    async def __call__(self, server: S_contra, timeout_s: float) -> Answer:
+        """Ask the server for its list of clusters, with `UNKNOWN` in the header. Raises NoAnswerError."""
+
+
+class ClusterCheck(Generic[S]):
+    """Knows a client's cluster, and which addresses may be used for it. Several requesters and threads may share it."""
+
+    def __init__(self, given: Iterable[S], on_change: Callable[[str], None]) -> None:
+        """`on_change` is called with a sentence for the user when the client has followed to another cluster."""
+        self.identity = UNKNOWN
+        """The header's value: the cluster id, and then a slash and the id of the formation if that is known."""
+        self.follows = True
+        """Whether the client goes on with another cluster that has taken the given addresses, or finds no server."""
+        self.changes_count = 0
+        self._given = {_place(server): server for server in given}
+        self._on_change = on_change
+        self._confirmed_s: dict[tuple[str, int], float] = {}
+        """The learned addresses, each with the time at which it last answered as a node of this cluster."""
+        self._next_look_s = math.inf
+        self._looks_count = 0
+        self._changing = threading.Lock()
+
+    def learn(self, cluster_id: str, servers: Iterable[S]) -> None:
+        """Allow the servers that the cluster `cluster_id` advertises, wherever they lead to the client's cluster."""
+        listed = quote(cluster_id, safe="")
+        if self.identity == UNKNOWN:  # an older node has answered
+            self.identity = listed
+        if _differ(listed, self.identity):
+            self._next_look_s = -math.inf  # either the list is outdated, or an older node has taken a given address
+            return
+        for place in map(_place, servers):
+            if place not in self._given:
+                self._confirmed_s.setdefault(place, -math.inf)
+                self._next_look_s = min(self._next_look_s, time.monotonic() + CONFIRMED_S)
+
+    def knows(self, server: S) -> bool:
+        """Whether the server was given, or was learned from the present cluster."""
+        return _place(server) in self._given or _place(server) in self._confirmed_s
+
+    async def admit(self, server: S, ask: Question[S], *, timeout_s: float, last_silence_s: float) -> None:
+        """Raise NoAnswerError unless a request may be sent to this server."""
+        now_s, place = time.monotonic(), _place(server)
+        if now_s >= self._next_look_s:
+            await self._look_at_given(ask)
+        if place in self._given:
+            return
+        confirmed_s = self._confirmed_s.get(place)
+        if confirmed_s is not None and confirmed_s > max(now_s - CONFIRMED_S, last_silence_s):
+            return
+        identity = self.identity
+        found = None if confirmed_s is None else _identity_in(await ask(server, timeout_s))
+        with self._changing:
+            if found is None or _differ(found, identity) or identity != self.identity:
+                raise self.not_a_node(server, found)
+            self._confirmed_s[place] = now_s
+
+    def note_answer(self, server: S, answer: Answer) -> None:
+        """Take the cluster's identity from an answer, if that has more of it than the client knows."""
+        if (found := answer.headers.get("kraft-cluster")) is not None and _place(server) in self._given:
+            with self._changing:
+                if self.identity == UNKNOWN or found.startswith(f"{self.identity}/"):
+                    self.identity = found
+
+    async def on_misdirected(self, server: S, ask: Question[S], *, timeout_s: float, expected: str) -> None:
+        """Follow to the cluster of a server that has refused a request for `expected`, or raise NoAnswerError."""
+        if _place(server) not in self._given:
+            raise self.not_a_node(server)
+        # If the other cluster refuses the login, the caller's request reports that next.
+        found = _identity_in(await ask(server, timeout_s)) or UNKNOWN
+        if not await self._follow(server, ask, former=expected, found=found):
+            raise self.not_a_node(server, found)
+
+    def not_a_node(self, server: S, found: str | None = None) -> NotANodeError:
+        """Return the error for a server that can't be used for this cluster, and has named `found` as its own."""
+        reason = f"it does not answer as a node of cluster {_cluster_id(self.identity)}"
+        if found is not None and _cluster_id(found) == _cluster_id(self.identity):
+            reason = "it leads to another cluster, which has the same id but was formed separately"
+        return NotANodeError(server, reason, is_sent=False)
+
+    async def _look_at_given(self, ask: Question[S]) -> None:
+        """Ask one of the given addresses for its cluster, because the requests may all go to learned addresses."""
+        self._next_look_s = time.monotonic() + CONFIRMED_S
+        servers, former = [*self._given.values()], self.identity
+        server = servers[self._looks_count % len(servers)]
+        self._looks_count += 1
+        with contextlib.suppress(NoAnswerError):
+            answer = await ask(server, LOOK_S)
+            self.note_answer(server, answer)
+            if former != UNKNOWN and (found := _identity_in(answer)) is not None and _differ(found, former):
+                await self._follow(server, ask, former=former, found=found)
+
+    async def _follow(self, server: S, ask: Question[S], *, former: str, found: str) -> bool:
+        """Make `found` the client's cluster, and return True, unless another given address still leads to `former`.
+
+        Without that condition, the client would go back and forth between two clusters. And a node that has lost its
+        disk and formed a cluster of its own would draw the client away from the other nodes.
+        """
+        if not self.follows:
+            return False
+        for other in self._given.values():
+            if _place(other) != _place(server):
+                with contextlib.suppress(NoAnswerError):
+                    if (there := _identity_in(await ask(other, LOOK_S))) is not None and not _differ(there, former):
+                        return False
+        with self._changing:
+            if self.identity != former or (found != UNKNOWN and not _differ(found, former)):
+                return True  # another request has followed already, or the address has changed back
+            self.identity, self._confirmed_s, self._next_look_s = found, {}, math.inf
+            self.changes_count += 1
+        other_cluster = "another cluster" if found == UNKNOWN else f"cluster {_cluster_id(found)}"
+        if _cluster_id(found) == _cluster_id(former):
+            other_cluster = "another cluster with the same id, which was formed separately"
+        self._on_change(
+            f"{server} led to cluster {_cluster_id(former)}, and now leads to {other_cluster}: going on there"
+        )
+        return True
+
+
+def is_misdirected(answer: Answer) -> bool:
+    """Whether a node has refused the request because the header names another cluster. A proxy may send 421 too."""
+    if answer.status != MISDIRECTED:
+        return False
+    try:
+        return bool(answer.document()["error_code"] == OTHER_CLUSTER)
+    except (ValueError, LookupError, TypeError):
+        return False
+
+
+def _identity_in(answer: Answer) -> str | None:
+    """Return the identity in a server's answer to the `Question`, or None for a refusal or another program's page."""
+    try:
+        return answer.headers.get("kraft-cluster") or quote(answer.document()["data"][0]["cluster_id"], safe="")
+    except (ValueError, LookupError, TypeError):
+        return None
+
+
+def _differ(first: str, second: str) -> bool:
+    """Whether two identities are of different clusters. The formations count only if both are known."""
+    return any(one != other for one, other in zip(first.split("/"), second.split("/"), strict=False))
+
+
+def _cluster_id(identity: str) -> str:
+    return unquote(identity.partition("/")[0])
+
+
+def _place(server: Address) -> tuple[str, int]:
+    return server.host, server.port

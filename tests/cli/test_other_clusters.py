@@ -1,0 +1,144 @@
+"""Commands use an advertised address only while it leads to their own cluster, and real nodes enforce that (N1)."""
+
+import asyncio
+import contextlib
+import functools
+
+import pytest
+
+from cli.client.bootstrap import Server
+from cli.client.cluster_partitions import list_brokers
+from cli.client.http_client import HttpClient
+from cli.client.node_servers import add_nodes
+from cli.diagnosis.cluster_report import read_cluster_report
+from cli.monitor.cluster_view import ClusterView
+from cli.terminal.failure import Failure
+from cli.terminal.invocation import Invocation
+from tests.cli.copying.sites import running_site
+from tests.waiting import until
+
+
+class Tunnel:
+    """A port that leads to the HTTP listener of `site`, or nowhere."""
+
+    def __init__(self, site):
+        self.site, self.port, self._writers = site, 0, []
+
+    def lead_to(self, site):
+        self.site = site
+        while self._writers:
+            self._writers.pop().transport.abort()
+
+    async def serve(self, reader, writer):
+        async def copy(source, sink):
+            with contextlib.closing(sink), contextlib.suppress(OSError):
+                while data := await source.read(65536):
+                    sink.write(data)
+
+        if self.site is None:
+            writer.close()
+            return
+        far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port_of(self.site))
+        self._writers += [writer, far_writer]
+        await asyncio.gather(copy(reader, far_writer), copy(far_reader, writer))
+
+
+def port_of(site):
+    return site.cluster.nodes[0].http.port
+
+
+@pytest.fixture
+async def twins(tmp_path, monkeypatch, away):
+    """The clusters `far` and `near`, with one id. A tunnel leads to `far`, whose advertised address leads to `near`."""
+    monkeypatch.setattr("tests.clusters.new_cluster_id", lambda: "a288e3a657c640af7c73bA")
+    async with running_site(tmp_path / "far") as far, running_site(tmp_path / "near") as near:
+        await far.create("far-jobs")
+        await near.create("near-jobs")
+
+        def advertised(client, **options):
+            http = {"host": "127.0.0.1", "port": port_of(near)}
+            return [broker | {"http": http} for broker in list_brokers(client, **options)]
+
+        for module in ("client.node_servers", "monitor.cluster_view", "diagnosis.cluster_report"):
+            monkeypatch.setattr(f"cli.{module}.list_brokers", advertised)
+        tunnel = Tunnel(far)
+        async with await asyncio.start_server(tunnel.serve, "127.0.0.1", 0) as listener:
+            tunnel.port = listener.sockets[0].getsockname()[1]
+            yield far, near, tunnel
+            tunnel.lead_to(None)
+
+
+@pytest.fixture
+def client(twins):
+    with contextlib.closing(HttpClient([Server("http", "127.0.0.1", twins[2].port)], timeout_s=10)) as made:
+        yield made
+
+
+async def topics_of(client):
+    return [row["topic_name"] for row in (await asyncio.to_thread(client.api.list_topics))["data"]]
+
+
+async def test_n1_a_node_does_nothing_for_a_request_that_names_another_cluster(twins):
+    far, near, _ = twins
+
+    async def create(site, expected, name):
+        url, headers = site.cluster.url("/v3/clusters/-/topics"), {"Kraft-Cluster": expected}
+        async with site.cluster.client.post(url, json={"topic_name": name}, headers=headers) as answer:
+            return answer.status, answer.headers.get("Kraft-Cluster"), (await answer.json()).get("error_code")
+
+    _, identity, _ = await create(far, "-", "first")
+    assert (201, None, None) == await create(far, identity, "second")
+    assert (201, identity, None) == await create(far, far.cluster.cluster_id, "third")
+    for expected in (identity, "another", "", f"{far.cluster.cluster_id}/"):
+        assert (421, None, 42101) == await create(near, expected, "stray")
+    assert ["near-jobs"] == near.topic_names
+
+
+async def test_n1_no_client_of_a_command_goes_on_with_a_twin_when_the_tunnel_breaks(twins, client):
+    far, _, tunnel = twins
+    await asyncio.to_thread(add_nodes, Invocation(), client)
+    assert 2 == len(client.servers)
+    tunnel.lead_to(None)
+    with contextlib.closing(HttpClient(client.servers[::-1])) as made_from_servers:
+        for one in (client, made_from_servers):
+            with pytest.raises(Failure):
+                await topics_of(one)
+        tunnel.lead_to(far)
+        assert ["far-jobs"] == await topics_of(client) == await topics_of(made_from_servers)
+
+
+async def test_a_command_follows_its_own_address_and_says_so_unless_it_must_not(twins, client, capfd):
+    _, near, tunnel = twins
+    assert ["far-jobs"] == await topics_of(client)
+    tunnel.lead_to(near)
+    client.cluster.follows = False
+    with pytest.raises(Failure, match="has the same id but was formed separately"):
+        await topics_of(client)
+    client.cluster.follows = True
+    assert ["near-jobs"] == await topics_of(client) == await topics_of(client)
+    assert 1 == capfd.readouterr().err.count("now leads to another cluster with the same id")
+
+
+async def test_the_doctor_does_not_examine_a_twin_and_says_so(client):
+    findings = (await asyncio.to_thread(read_cluster_report, client)).findings
+    assert any("node 1 was not checked" in str(one) and "formed separately" in str(one) for one in findings)
+
+
+async def test_top_shows_no_numbers_of_a_twin_and_begins_again_when_it_follows(twins):
+    _, near, tunnel = twins
+    invocation = Invocation(bootstrap_servers=f"127.0.0.1:{tunnel.port}")
+    view = await asyncio.to_thread(functools.partial(ClusterView, invocation, 0.05, internal=False))
+    try:
+        await asyncio.to_thread(view.wait, 1, 60)
+        report = view.report()
+        assert (None, None) == (report["nodes"][0]["memory_bytes"], report["notice"])
+        assert any("formed separately" in reason for reason in report["reasons"])
+        tunnel.lead_to(near)
+        await until(lambda: view._notices)
+        await asyncio.to_thread(view.report)
+        await asyncio.to_thread(view.wait, 1, 60)
+        report = view.report()
+        assert "now leads to another cluster" in report["notice"]
+        assert report["nodes"][0]["memory_bytes"]
+    finally:
+        await asyncio.to_thread(view.close)

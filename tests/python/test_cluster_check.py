@@ -1,0 +1,141 @@
+"""A client stays with the cluster behind the addresses that its user gave (N1). The nodes are stand-ins."""
+
+import json
+import math
+
+import pytest
+
+from kraft_log import Client, Refused, Unavailable
+from kraft_log.core.blocking_runtime import BlockingRuntime, run
+from kraft_log.core.calls import Answer, Call
+from kraft_log.core.retries import NoAnswerError
+from kraft_log.core.session import Session
+
+WRITE = Call("POST", "/records", is_write=True, is_repeatable=False)
+OURS, TWIN, OTHER = "shop/first", "shop/second", "other/third"
+OLDER, OTHER_OLDER = "shop", "other"
+"""Nodes of older releases have no formation, and ignore the header."""
+
+
+class Addresses(BlockingRuntime):
+    """Nodes on the ports 1 to 3 advertise each other. A port leads to the cluster that `clusters` names, or nowhere."""
+
+    def __init__(self, clusters):
+        super().__init__()
+        self.clusters, self.written_to, self.asked_ports, self.refusing = clusters, [], [], set()
+
+    async def exchange(self, attempt):
+        self.asked_ports.append(attempt.server.port)
+        if (own := self.clusters.get(attempt.server.port)) is None:
+            raise NoAnswerError(attempt.server, "refused", is_sent=False)
+        cluster_id, expected = own.partition("/")[0], attempt.headers["Kraft-Cluster"]
+        if "/" in own and expected not in ("-", cluster_id, own):
+            return Answer(421, {}, b'{"error_code": 42101}')
+        if own in self.refusing:
+            return Answer(401, {}, b'{"message": "wrong password"}')
+        if attempt.call.is_write:
+            self.written_to.append((attempt.server.port, own))
+        data = [
+            {"cluster_id": cluster_id, "broker_id": port, "http": {"host": "127.0.0.1", "port": port}}
+            for port in (1, 2, 3)
+        ]
+        headers = {"kraft-cluster": own} if "/" in own and own != expected else {}
+        return Answer(200, headers, json.dumps({"data": data, "partitions_count": len(own)}).encode())
+
+
+def connect(clusters, given="127.0.0.1:1", *, finds_nodes=True):
+    addresses, settings = Addresses(clusters), Client(given)._settings
+    settings.finds_nodes = finds_nodes
+    session = Session(settings, addresses)
+    write(session)
+    return addresses, session
+
+
+def write(session):
+    run(session.request(WRITE, patient=False))
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs"), [(OURS, TWIN), (OURS, OTHER), (OURS, OTHER_OLDER), (OLDER, OTHER), (OLDER, OTHER_OLDER)]
+)
+def test_n1_an_advertised_address_that_leads_to_another_cluster_gets_no_write(ours, theirs):
+    addresses, session = connect({1: ours, 2: theirs, 3: ours})
+    del addresses.clusters[1]
+    write(session)
+    del addresses.clusters[3]
+    with pytest.raises(Unavailable):
+        write(session)
+    addresses.clusters[3] = theirs  # it has taken the port of the node that stopped
+    with pytest.raises(Unavailable):
+        write(session)
+    assert [(1, ours), (3, ours)] == addresses.written_to
+
+
+def test_n1_an_address_that_changes_between_two_requests_gets_no_write():
+    addresses, session = connect({1: OURS, 2: OURS})
+    del addresses.clusters[1]
+    write(session)
+    addresses.clusters[2] = TWIN
+    with pytest.raises(Unavailable):
+        write(session)
+    assert [(1, OURS), (2, OURS)] == addresses.written_to
+
+
+@pytest.mark.parametrize(("given", "learned"), [(OURS, OLDER), (OLDER, OURS)])
+def test_older_and_newer_nodes_of_one_cluster_are_both_used(given, learned):
+    addresses, session = connect({1: given, 2: learned})
+    del addresses.clusters[1]
+    write(session)
+    assert [(1, given), (2, learned)] == addresses.written_to
+
+
+@pytest.mark.parametrize("finds_nodes", [True, False])
+def test_a_client_follows_its_own_address_says_so_once_and_forgets_the_former_cluster(caplog, finds_nodes):
+    addresses, session = connect({1: OURS, 2: OURS}, finds_nodes=finds_nodes)
+    assert len(OURS) == run(session.size("t"))
+    addresses.clusters[1] = TWIN
+    write(session)
+    assert len(TWIN) == run(session.size("t"))
+    del addresses.clusters[1]
+    with pytest.raises(Unavailable):
+        write(session)
+    assert [(1, OURS), (1, TWIN)] == addresses.written_to
+    (message,) = caplog.messages
+    assert "127.0.0.1:1 led to cluster shop, and now leads to another cluster with the same id" in message
+
+
+@pytest.mark.parametrize(("ours", "theirs"), [(OURS, TWIN), (OLDER, OTHER_OLDER)])
+def test_a_client_that_uses_only_learned_addresses_looks_at_its_own_now_and_then(caplog, ours, theirs):
+    addresses, session = connect({1: ours, 2: ours})
+    session.change_node()
+    addresses.clusters[1] = theirs
+    write(session)
+    session._requester.cluster._next_look_s = -math.inf  # a minute later
+    write(session)
+    assert [(1, ours), (2, ours), (1, theirs)] == addresses.written_to
+    assert 1 == len(caplog.messages)
+
+
+def test_a_client_stays_while_one_of_its_own_addresses_leads_to_its_cluster(caplog):
+    addresses, session = connect({1: OURS, 2: OURS}, "127.0.0.1:1,127.0.0.1:2")
+    addresses.clusters[1] = TWIN  # it has lost its disk, and formed a cluster of its own
+    write(session)
+    assert ([(1, OURS), (2, OURS)], []) == (addresses.written_to, caplog.messages)
+
+
+def test_a_login_that_the_new_cluster_refuses_is_reported():
+    addresses, session = connect({1: OURS})
+    addresses.clusters[1] = TWIN
+    addresses.refusing.add(TWIN)
+    with pytest.raises(Refused, match="wrong password"):
+        write(session)
+
+
+def test_the_check_costs_one_request_for_each_learned_address():
+    addresses, session = connect({1: OURS, 2: OURS})
+    addresses.asked_ports.clear()
+    write(session)
+    session.change_node()
+    write(session)
+    write(session)
+    assert [1, 2, 2, 2] == addresses.asked_ports
