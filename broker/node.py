@@ -40,11 +40,12 @@ from broker.disks.log_cleaning import LogCleaning
 from broker.disks.log_directories import DirectoryState, LogDirectories
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
-from broker.handovers.full_disk_handover import FullDiskHandover
 from broker.handovers.leadership_handover import LeadershipHandover
 from broker.handovers.leaving_leaders import LeavingLeaders
+from broker.handovers.port_probes import PortProbes, may_report_port
 from broker.handovers.preferred_handover import PreferredHandover
-from broker.handovers.slow_disk_handover import SlowDiskHandover
+from broker.handovers.slow_disks import SlowDisks
+from broker.handovers.unfit_handover import UnfitHandover
 from broker.health.catching_up import CatchingUp
 from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
@@ -205,8 +206,8 @@ class Node:
             Part("replicas", self._reconciler.on_image_change, close=self._reconciler.close),
             Part("in-sync replicas", run=self._in_sync_changes.run),
             Part("log comparisons", run=self._reconciler.comparisons.run),
-            Part("handover from full disks", run=self._full_disks.run),
-            Part("handover from slow disks", run=self._slow_disks.run),
+            Part("probes of ports", run=self._port_probes.run),
+            Part("handover by an unfit leader", run=self._unfit.run),
             Part("consumer groups", self.groups.on_image_change, self.groups.run, self.groups.close),
             Part("commits beyond cuts", run=self.coordinators.cut_watch.run),
             Part("calls between brokers", self.calls.on_image_change, close=self.calls.close),
@@ -226,8 +227,9 @@ class Node:
 
     def _add_handovers(self) -> None:
         self.handover = LeadershipHandover(self, self._reconciler)
-        self._full_disks = FullDiskHandover(self, self.handover, self._reconciler)
-        self._slow_disks = SlowDiskHandover(self, self.handover, self._directories, self._in_sync_changes.consider)
+        self._slow_disks = SlowDisks(self, self._directories, self._in_sync_changes.consider)
+        self._unfit = UnfitHandover(self, self.handover, self._slow_disks)
+        self._port_probes = PortProbes(self, self._fetchers, self._send_heartbeat_soon)
 
     def _add_coordinators(self) -> None:
         self.coordinators = parts = Coordinators(self, self.authorizer)
@@ -330,12 +332,17 @@ class Node:
         self.coordinators.resign()
         await hand_quorum_over(self.quorum)
 
+    def _send_heartbeat_soon(self) -> None:
+        if self._heartbeats is not None:
+            self._heartbeats.send_soon()
+
     def _on_heartbeat_answer(self, answer: HeartbeatAnswer) -> None:
         self._session.timeout_ms = self.config.broker_session_timeout_ms or self.image.session_timeout_ms
         self.condition.on_answer(answer)
         self.clock_check.on_answer(answer)
-        self._full_disks.on_troubles(answer.troubles)
         self._slow_disks.on_troubles(answer.troubles)
+        self._unfit.on_troubles(answer.troubles)
+        self._port_probes.on_troubles(answer.troubles)
         if answer.may_hand_over:
             self.tasks.start(self.handover.relieve(), "overload handover")
 
@@ -398,6 +405,9 @@ class Node:
             disk_percent=self._directories.fullest_percent,
             set_aside=lambda: self._directories.set_aside,
             wrong_clock=self.clock_check.wrong_clock,
+            is_nearly_full=self._directories.space.is_nearly_full,
+            unreached_ports=lambda: self._port_probes.unreached_ports(),  # noqa: PLW0108 - it is built later
+            is_resting=lambda: self._unfit.is_resting(),  # noqa: PLW0108 - it is built later
             store=lambda: self.remote.report(),  # noqa: PLW0108 - it is built later
             refusal=lambda: None if self._registration is None else self._registration.refusal,
         )
@@ -444,6 +454,7 @@ class Node:
             confirm=LeaderConfirmations(self, self._link, self.calls).confirm,
             on_set_aside=self._directories.on_set_aside,
             disk_speeds=lambda: self._slow_disks.speeds,
+            may_report_port=partial(may_report_port, self),
             store=self.remote,
             unserved=self.unserved,
             counts=self.counts,

@@ -134,6 +134,11 @@ class LogDirectory:
     def free_bytes(self) -> int:
         return self._storage.free_bytes(self.path)
 
+    @property
+    def is_nearly_full(self) -> bool:
+        """Whether the last `shortage` has found so little space that the disk may refuse the next large write."""
+        return self._disk.is_nearly_full
+
     def shortage(self) -> Shortage | None:
         """Return a `Shortage` if the disk is full, and otherwise None. Raises OSError."""
         return self._disk.shortage()

@@ -174,6 +174,19 @@ class WrongClock(Struct, frozen=True):
     """
 
 
+class UnreachedPort(Struct, frozen=True, kw_only=True):
+    """A replication port that the broker `broker_id` does not reach, although its owner is in service (L7)."""
+
+    broker_id: bounds.BrokerIdField
+    owner_id: bounds.BrokerIdField
+    address: bounds.MessageField
+    """The port's host and number, as its owner advertises them."""
+    error: bounds.MessageField
+
+
+UnreachedPorts = Annotated[tuple[UnreachedPort, ...], Meta(max_length=NAMED_MAX)]
+
+
 class BrokerReport(Struct, frozen=True, kw_only=True):
     """One broker's report, sent with each heartbeat."""
 
@@ -197,6 +210,12 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     """How many percent of the broker's fullest disk are used. It is left out before metadata version 4."""
     disk_speeds: DiskSpeedList | UnsetType = UNSET
     """The sync times of the broker's log directories. Left out while no disk is slow, and before metadata version 5."""
+    is_nearly_full: bool | UnsetType = UNSET
+    """Whether a log directory has so little space that it may refuse the next large write. Left out if not."""
+    unreached_ports: UnreachedPorts | UnsetType = UNSET
+    """The field is left out if there are none, and before metadata version 6."""
+    is_resting: bool | UnsetType = UNSET
+    """Whether the broker has lately been unfit to lead, and wants no partitions back yet. Left out if not."""
 
 
 NO_REPORT: Final = BrokerReport()
@@ -229,6 +248,10 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     """Brokers whose directories are newer than the metadata, so that the cluster is held (`hold.py`)."""
     keeping: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
     """Notes on what the cluster moves by itself or waits for, and why (`keeper.py`). Left out if there are none."""
+    unreached_ports: UnreachedPorts | UnsetType = UNSET
+    nearly_full: Brokers | UnsetType = UNSET
+    reporting: Brokers | UnsetType = UNSET
+    """The brokers whose reports are in this summary. Others may be full too. Left out while no disk is full."""
 
 
 NO_TROUBLES: Final = ClusterTroubles()
@@ -253,6 +276,19 @@ def sum_hanging(parts: Iterable[HangingTransactions]) -> HangingByCause:
     return tuple(sums.values())[:NAMED_MAX]
 
 
+def handicaps_of(reports: Mapping[int, BrokerReport]) -> ClusterTroubles:
+    """Summarize only those parts of the brokers' reports that decide whether a broker is fit to lead."""
+    ordered = [reports[by] for by in sorted(reports)]
+    full_disks = tuple(disk for report in ordered for disk in full_disks_of(report))
+    return ClusterTroubles(
+        full_disks=full_disks[:NAMED_MAX] or UNSET,
+        disk_speeds=tuple(disk for report in ordered for disk in report.disk_speeds or ())[:NAMED_MAX] or UNSET,
+        unreached_ports=tuple(port for report in ordered for port in report.unreached_ports or ())[:NAMED_MAX] or UNSET,
+        nearly_full=tuple(by for by in sorted(reports) if reports[by].is_nearly_full)[:NAMED_MAX] or UNSET,
+        reporting=tuple(sorted(reports)[:NAMED_MAX]) if full_disks else UNSET,
+    )
+
+
 def troubles_of(
     reports: Mapping[int, BrokerReport], *, controller_id: int, silent: Collection[int], without_disk: Iterable[int]
 ) -> ClusterTroubles:
@@ -273,18 +309,19 @@ def troubles_of(
     }
     overwhelmed = (by for by, report in reports.items() if is_overwhelmed(report))
     moved_groups = tuple(group for by in sorted(reports) for group in reports[by].moved_groups or ())
-    disk_speeds = (disk for by in sorted(reports) for disk in reports[by].disk_speeds or ())
-    return ClusterTroubles(
+    handicaps = handicaps_of(reports)
+    ports = (port for port in handicaps.unreached_ports or () if port.broker_id in current and port.owner_id in running)
+    return structs.replace(
+        handicaps,
+        unreached_ports=tuple(ports) or UNSET,
         cut_links=tuple(sorted(cut)[:NAMED_MAX]),
         hanging=tuple(sorted({*silent} & {*linked})[:NAMED_MAX]),
         overwhelmed=tuple(sorted(overwhelmed)[:NAMED_MAX]),
         queues=tuple(one for by in sorted(reports) for one in reports[by].queues or ())[:QUEUES_NAMED_MAX] or UNSET,
         moved_groups=moved_groups[:MOVED_NAMED_MAX] or UNSET,
-        disk_speeds=tuple(disk_speeds)[:NAMED_MAX] or UNSET,
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
         set_aside=tuple(one for by in sorted(reports) for one in reports[by].set_aside)[:NAMED_MAX],
         stores=tuple(store for by in sorted(reports) if (store := reports[by].store))[:NAMED_MAX] or UNSET,
         unserved=tuple(part for by in sorted(reports) if (part := reports[by].unserved))[:NAMED_MAX] or UNSET,
         hanging_transactions=sum_hanging(one for by in sorted(reports) for one in reports[by].hanging_transactions),
-        full_disks=tuple(disk for by in sorted(reports) for disk in full_disks_of(reports[by]))[:NAMED_MAX] or UNSET,
     )

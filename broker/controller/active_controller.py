@@ -205,6 +205,7 @@ class ActiveController:
         self._clocks.note(heartbeat.broker_id, wall_ms=heartbeat.wall_ms, now_ms=now_ms)
         unfenced = (broker.broker_id for broker in self._node.image.brokers.values() if not broker.fenced)
         majority_ms, wrong_clocks = self._clocks.compare(unfenced, now_ms)
+        self._controller.wrong_clocks = wrong_clocks
         troubles = structs.replace(answer.troubles, wrong_clocks=wrong_clocks) if wrong_clocks else answer.troubles
         return structs.replace(answer, majority_ms=UNSET if majority_ms is None else majority_ms, troubles=troubles)
 

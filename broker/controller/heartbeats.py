@@ -119,6 +119,10 @@ class Heartbeats:
         if is_silent:
             self._on_silence()
 
+    def send_soon(self) -> None:
+        """Send the next heartbeat early, because the broker's report has changed."""
+        self._soon.set()
+
     def register_again(self) -> None:
         """Forget the broker epoch, so that `run` registers again and the controller confirms or replaces the epoch."""
         self.broker_epoch = None

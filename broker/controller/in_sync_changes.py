@@ -17,7 +17,7 @@ from uuid import UUID
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.node_context import NodeContext
-from broker.replication.leader import FOLLOWER_GONE_MS
+from broker.replication.leader import FOLLOWER_GONE_MS, LAST_FOLLOWER_GONE_MS
 from broker.replication.replica_context import LeadingReplica
 from metadata.answers import PartitionsChanged
 from metadata.requests import AlterPartitionRequest, InSyncReplicasChange
@@ -58,8 +58,9 @@ class InSyncReplicasChanges:
         self._soon.set()
 
     def consider_later(self, replica: LeadingReplica) -> None:
-        """Call `consider` after `FOLLOWER_GONE_MS`, when a follower that has just disconnected counts as gone."""
-        asyncio.get_running_loop().call_later(FOLLOWER_GONE_MS / 1000, self.consider, replica)
+        """Call `consider` at the times at which a follower that has just disconnected may count as gone."""
+        for gone_ms in (FOLLOWER_GONE_MS, LAST_FOLLOWER_GONE_MS):
+            asyncio.get_running_loop().call_later(gone_ms / 1000, self.consider, replica)
 
     async def run(self) -> None:
         """Request due changes until cancelled."""

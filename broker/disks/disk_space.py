@@ -64,6 +64,10 @@ class DiskSpace:
         """Return the directories that are full now. Log an event when a directory gets full or has space again."""
         return tuple(disk for directory in self._directories if (disk := self._full_disk(directory)) is not None)
 
+    def is_nearly_full(self) -> bool:
+        """Whether a directory had so little space at the last `full_disks` that it may refuse the next large write."""
+        return any(directory.is_nearly_full and not directory.is_offline for directory in self._directories)
+
     def _full_disk(self, directory: LogDirectory) -> FullDisk | None:
         try:
             shortage = None if directory.is_offline else directory.shortage()

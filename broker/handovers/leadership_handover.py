@@ -1,4 +1,4 @@
-"""Hands this broker's leaderships to other in-sync replicas: before it stops, when clients wait, or for a bad disk.
+"""Hands this broker's leaderships to other replicas: before it stops, when clients wait, or when it is unfit.
 
 First, partitions that another replica can lead refuse writes, and writes in progress are answered. Then the controller
 elects the others. So the next leader has all acknowledged records, also with acks=1, and no outcome is unknown. The
@@ -115,16 +115,20 @@ class LeadershipHandover:
         moved = await self.transfer({None: self._reconciler.hold_writes()})
         self._log.warning("requests wait: leaderships handed over", partitions=moved)
 
-    async def transfer(self, by_successor: Mapping[int | None, Sequence[Replica]]) -> int:
+    async def transfer(
+        self, by_successor: Mapping[int | None, Sequence[Replica]], *, awaits_followers: bool = True
+    ) -> int:
         """Hand these partitions to their successors, and return how many of them have moved.
 
         A key of None lets the controller choose the successor. The partitions refuse writes during the handover. A
-        partition that has not moved accepts them again, unless the broker is stopping.
+        partition that has not moved accepts them again, unless the broker is stopping. Without `awaits_followers` the
+        writes under way are not awaited, which is right if the followers can't fetch them anyway.
         """
         held = [replica for replicas in by_successor.values() for replica in replicas]
         for replica in held:
             replica.hold_writes()
-        await wait_until_replicated(held)
+        if awaits_followers:
+            await wait_until_replicated(held)
         try:
             for successor, replicas in by_successor.items():
                 for start in range(0, len(replicas), MAX_CHANGES_PER_COMMAND):

@@ -230,6 +230,7 @@ class _Survey:
 
     def _catching_up_hint(self) -> str:
         running, cut_off = self.behind - self.fenced, {node_id for link in self.troubles.cut_links for node_id in link}
+        cut_off |= {port.broker_id for port in self.troubles.unreached_ports or ()}
         causes = {
             "are catching up": running - self.full - self.slow - cut_off,
             "have a full disk": running & self.full,

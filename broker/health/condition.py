@@ -26,6 +26,7 @@ from metadata.broker_reports import (
     QueueTrouble,
     SetAsideRecords,
     StoreReport,
+    UnreachedPort,
     Unserved,
     WrongClock,
     full_disks_of,
@@ -54,6 +55,9 @@ class Condition:
         store: Callable[[], StoreReport | None] = lambda: None,
         refusal: Callable[[], str | None] = lambda: None,
         wrong_clock: Callable[[], WrongClock | None] = lambda: None,
+        is_nearly_full: Callable[[], bool] = bool,
+        unreached_ports: Callable[[], tuple[UnreachedPort, ...]] = tuple,
+        is_resting: Callable[[], bool] = bool,
     ) -> None:
         self.requests_wait_ms: Callable[[], float] = lambda: 0.0
         """Returns how long the oldest client request has waited to be handled. The owner of the listeners sets it."""
@@ -72,6 +76,9 @@ class Condition:
         self._store = store
         self._refusal = refusal
         self._wrong_clock = wrong_clock
+        self._is_nearly_full = is_nearly_full
+        self._unreached_ports = unreached_ports
+        self._is_resting = is_resting
         self._troubles = NO_TROUBLES
         self._links: dict[int, tuple[bool, float]] = {}
         """For each peer: whether it is connected, and since when."""
@@ -97,6 +104,9 @@ class Condition:
             set_aside=self._set_aside(),
             store=self._store() or UNSET,
             unserved=self._unserved() or UNSET,
+            is_nearly_full=self._is_nearly_full() or UNSET,
+            unreached_ports=self._unreached_ports() or UNSET,
+            is_resting=self._is_resting() or UNSET,
         )
 
     def on_answer(self, answer: HeartbeatAnswer) -> None:

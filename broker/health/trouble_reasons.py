@@ -4,7 +4,7 @@ The advice is never to start a node that other nodes still reach. Such a node is
 disconnected, hangs or has no disk.
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -16,6 +16,7 @@ from metadata.broker_reports import (
     HangingCause,
     SetAsideRecords,
     StoreReport,
+    UnreachedPort,
     Unserved,
     WrongClock,
     full_disks_of,
@@ -71,6 +72,7 @@ def running_brokers(troubles: ClusterTroubles) -> set[int]:
 def trouble_reasons(troubles: ClusterTroubles) -> Iterator[str]:
     for one, other in troubles.cut_links:
         yield _cut_reason(one, other)
+    yield from _port_reasons(troubles)
     for node_id in troubles.hanging:
         yield (
             f"node {node_id} runs and is not in service: its log shows whether it is still starting; "
@@ -91,6 +93,30 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[str]:
     for queue in troubles.queues or ():
         if queue.copy_failure:
             yield f"dead letters of share group {queue.group_id!r} wait in {queue.partition}: {queue.copy_failure}"
+
+
+def _port_reasons(troubles: ClusterTroubles) -> Iterator[str]:
+    """Yield one reason for each replication port that some nodes do not reach (L7).
+
+    A pair of nodes whose peer link is cut too is left out, because it has a reason already.
+    """
+    by_owner: dict[int, list[UnreachedPort]] = {}
+    for port in troubles.unreached_ports or ():
+        if (min(port.broker_id, port.owner_id), max(port.broker_id, port.owner_id)) not in troubles.cut_links:
+            by_owner.setdefault(port.owner_id, []).append(port)
+    for owner_id, ports in sorted(by_owner.items()):
+        errors = "; ".join(sorted({port.error for port in ports}))
+        yield (
+            f"node {owner_id} runs, but {name_nodes([port.broker_id for port in ports])} can't reach its replication "
+            f"port {ports[0].address} ({errors}): open that port between these nodes, or correct "
+            f"advertised.listeners of node {owner_id}. Meanwhile other replicas lead where that helps"
+        )
+
+
+def name_nodes(node_ids: Sequence[int]) -> str:
+    """Return "node 1", or "nodes 1, 2 and 3"."""
+    *most, last = map(str, node_ids)
+    return f"nodes {', '.join(most)} and {last}" if most else f"node {last}"
 
 
 def expiry_notices(troubles: ClusterTroubles) -> list[str]:

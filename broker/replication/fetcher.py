@@ -61,6 +61,8 @@ RECONNECT_S_MAX: Final = 1.0
 PRODUCERS_POLL_S: Final = 0.05
 STALE_POLL_S: Final = 0.05
 """A fetch that has been in flight for longer is taken for a long poll that has found no new records."""
+OVERDUE_S: Final = 1.0
+"""A fetch whose answer is this much later than its poll allows casts doubt on the way to the leader."""
 SESSION_ERRORS: Final = frozenset(
     (
         ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
@@ -127,6 +129,7 @@ class LeaderFetcher:
 
     def __init__(self, leader_id: int, settings: FetchSettings) -> None:
         self.leader_id = leader_id
+        self.answers_count = 0
         self._settings = settings
         self._endpoint: Endpoint | None = None
         self._followed: dict[Key, FollowedPartition] = {}
@@ -147,6 +150,7 @@ class LeaderFetcher:
         self._failures = 0
         self._reconnects_at_once = False
         self._poll_check: asyncio.TimerHandle | None = None
+        self._poll_s = 0.0
         self._was_answer_empty = False
         self._idle_poll_end: asyncio.TimerHandle | None = None
         self._is_known = False
@@ -157,6 +161,12 @@ class LeaderFetcher:
     @property
     def is_idle(self) -> bool:
         return not self._followed
+
+    @property
+    def is_unanswered(self) -> bool:
+        """Whether there is something to fetch, and the last attempt has failed or the answer is overdue."""
+        is_overdue = self._connection is not None and self._connection.waiting_s > self._poll_s + OVERDUE_S
+        return bool(self._followed) and (self._failures > 0 or is_overdue)
 
     def set_endpoint(self, endpoint: Endpoint | None) -> None:
         """Set the address at which the leader has registered, and connect to it without waiting for a backoff."""
@@ -239,13 +249,15 @@ class LeaderFetcher:
     async def _round(self, connection: LeaderConnection) -> None:
         """Send one fetch and make its records durable; raises OSError."""
         self._soon.clear()
+        self._poll_s = self._poll_ms() / 1000
         answer = await connection.ask(
             ApiKey.FETCH,
             FETCH_VERSION,
             self._request(self._session.next_request()),
-            timeout_s=(self._poll_ms() + self._settings.bounds.answer_timeout_ms) / 1000,
+            timeout_s=self._poll_s + self._settings.bounds.answer_timeout_ms / 1000,
         )
         assert isinstance(answer, FetchResponse), answer
+        self.answers_count += 1
         self._end_idling()
         if answer.error_code in SESSION_ERRORS:
             self._session.reset()

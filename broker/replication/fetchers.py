@@ -60,6 +60,18 @@ class Fetchers:
         known = self._followed.get(key)
         return None if known is None else known.core.leader_id
 
+    def follows(self, leader_id: int) -> bool:
+        """Whether some partition is copied from this broker."""
+        return leader_id in self._fetchers and not self._fetchers[leader_id].is_idle
+
+    def silent_leader_ids(self) -> list[int]:
+        """Return the leaders whose fetches fail or are overdue."""
+        return [leader_id for leader_id, fetcher in self._fetchers.items() if fetcher.is_unanswered]
+
+    def answers_count(self, leader_id: int) -> int:
+        """Return how many fetches this broker has answered."""
+        return self._fetchers[leader_id].answers_count if leader_id in self._fetchers else 0
+
     def on_image_change(self, image: Image, delta: Delta) -> None:
         """Update the leaders' endpoints and the throttle."""
         now_s = asyncio.get_running_loop().time()

@@ -41,6 +41,11 @@ FOLLOWER_GONE_MS: Final = 2_000
 
 `replica.lag.time.max.ms` applies to followers that are only slow.
 """
+LAST_FOLLOWER_GONE_MS: Final = 6_000
+"""Replaces `FOLLOWER_GONE_MS` for the last followers, if they still run and the leader could commit without them.
+
+They may be unable to reach this leader. It must then hand over while they still have all committed records (L7).
+"""
 FOLLOWER_SILENT_MS: Final = 6_500
 """A follower counts as silent after this long without a fetch.
 
@@ -57,6 +62,10 @@ def no_broker_in_service(_broker_id: int) -> None:
 
 def no_slow_disks() -> DiskSpeeds:
     return NO_SLOW_DISKS
+
+
+def no_broker_runs(_broker_id: int) -> bool:
+    return False
 
 
 @dataclass(slots=True, kw_only=True)  # not frozen, as `Acknowledged`: that takes four times as long, in each round
@@ -131,6 +140,7 @@ class PartitionLeader:
         "_epoch_start_offset",
         "_followers",
         "_lag_time_max_ms",
+        "_may_report_port",
         "_min_in_sync_replicas",
         "_own_durable_end_offset",
         "_state",
@@ -156,6 +166,7 @@ class PartitionLeader:
         now_ms: float,
         epoch_in_service: EpochInService = no_broker_in_service,
         disk_speeds: Callable[[], DiskSpeeds] = no_slow_disks,
+        may_report_port: Callable[[int], bool] = no_broker_runs,
     ) -> None:
         """Begin to lead. The offsets are the current offsets of the leader's log, and the epoch starts at its end."""
         assert broker_id == state.leader, (broker_id, state)
@@ -169,6 +180,7 @@ class PartitionLeader:
         self._lag_time_max_ms = lag_time_max_ms
         self._epoch_in_service = epoch_in_service
         self._disk_speeds = disk_speeds
+        self._may_report_port = may_report_port
         self._changes = UndecidedChanges()
         self._followers = {
             follower: FollowerProgress(follower, caught_up_ms=now_ms if follower in state.in_sync_replicas else None)
@@ -428,6 +440,8 @@ class PartitionLeader:
         wanted = tuple(
             broker_id for broker_id in able if broker_id == self.broker_id or not self._is_too_slow(broker_id, able)
         )
+        if len(wanted) == 1 and self._awaits_report(now_ms):
+            return None
         # While an unanswered request may still take effect, even the unchanged set is requested, because only a newer
         # partition epoch ends that doubt.
         if wanted == self._in_sync_order(self._state.in_sync_replicas) and not self._changes.has_unknown:
@@ -444,6 +458,19 @@ class PartitionLeader:
         self._changes.add(change)
         self._take_membership()
         return change
+
+    def _awaits_report(self, now_ms: float) -> bool:
+        """Whether the leader should not go on alone yet, because a running follower may be about to report its port.
+
+        If writes need several replicas, the followers that leave stay eligible, so there is nothing to wait for.
+        """
+        return self._state.in_sync_replicas_needed(self._min_in_sync_replicas) == 1 and any(
+            one.broker_id in self._state.in_sync_replicas
+            and one.is_disconnected
+            and not one.has_left_for(LAST_FOLLOWER_GONE_MS, now_ms=now_ms)
+            and self._may_report_port(one.broker_id)
+            for one in self._followers.values()
+        )
 
     def on_change_refused(self, code: ErrorCode, *, partition_epoch: int) -> None:
         """Stop waiting for the joining followers of a change that the controller refused. The high watermark may move.

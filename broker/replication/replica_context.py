@@ -15,7 +15,7 @@ from broker.async_purgatory import AsyncPurgatory
 from broker.clock import Clock
 from broker.errors import ExpectedOffsetError, OutcomeUnknownError
 from broker.metrics import BrokerCounts
-from broker.replication.leader import EpochInService, no_slow_disks
+from broker.replication.leader import EpochInService, no_broker_runs, no_slow_disks
 from broker.replication.stored_records import StoredRecords
 from broker.replication.unserved_clients import UnservedClients
 from logstore.log_answers import DamagedRangeError
@@ -96,6 +96,8 @@ class ReplicaContext:
     on_set_aside: Callable[[], None] = lambda: None
     """Called when a replica has moved records to `set-aside/`, where only an operator deletes them (S21)."""
     disk_speeds: Callable[[], DiskSpeeds] = no_slow_disks
+    may_report_port: Callable[[int], bool] = no_broker_runs
+    """Whether a broker is known to run, and would report this broker's port if it did not reach it (L7)."""
     store: StoredRecords | None = None
     """Gives the replicas of stored topics access to their records in the store."""
     counts: BrokerCounts = field(default_factory=BrokerCounts)

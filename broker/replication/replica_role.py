@@ -270,6 +270,7 @@ class ReplicaRole:
             now_ms=self._now_ms(),
             epoch_in_service=self._context.epoch_in_service,
             disk_speeds=self._context.disk_speeds,
+            may_report_port=self._context.may_report_port,
         )
         self._show_high_watermark(self._leader)
 

@@ -100,6 +100,11 @@ class Disk:
         self.proof = ProofFile(storage, path)
         self.reserved_bytes = reserved_bytes
         self.failure: OSError | None = None
+        self.is_nearly_full = False
+        """Whether the last `shortage` has found so little space that the disk may refuse the next large write.
+
+        A restart forgets the refused writes, so a disk that was full may then show only this sign.
+        """
         self.admitted_bytes = 0
         self.uptime_ms = 0
         """A monotonic clock that begins at 0 with each start. `ProducerExpiry.tick` advances it about once a second."""
@@ -155,6 +160,7 @@ class Disk:
         counts as full until the largest write that it has refused would fit.
         """
         free_bytes = self.storage.free_bytes(self.path)
+        self.is_nearly_full = free_bytes - SPACE_CHECK_BYTES < self.reserved_bytes
         if free_bytes - self._refused_bytes < self.reserved_bytes:
             self._out_of_space_until_ms = 0
             return Shortage(free_bytes, free_bytes - COORDINATOR_WRITE_BYTES < min(self.reserved_bytes, METADATA_BYTES))

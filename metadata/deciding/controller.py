@@ -22,7 +22,7 @@ from msgspec import structs
 from metadata.answers import AdminAnswer, DirectoriesJudged, HeartbeatAnswer, RegistrationAnswer
 from metadata.applying.broker_entries import unfenced_broker
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
-from metadata.broker_reports import BrokerReport, ClusterTroubles, full_disks_of, troubles_of
+from metadata.broker_reports import NO_REPORT, BrokerReport, ClusterTroubles, WrongClock, handicaps_of, troubles_of
 from metadata.broker_settings import topic_defaults
 from metadata.commands import (
     BeginControlledShutdown,
@@ -35,8 +35,8 @@ from metadata.commands import (
 )
 from metadata.deciding.decision_context import DecisionContext, TopicPolicy
 from metadata.deciding.decisions import decide
-from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.deciding.elections import Election, SettledTopics, elect
+from metadata.deciding.fitness import Fitness
 from metadata.deciding.hold import StaleMetadataHold
 from metadata.deciding.leader_balance import preferred_elections
 from metadata.deciding.overload_handover import OverloadHandover
@@ -131,6 +131,8 @@ class Controller:
         self._upgraded_ms: int | None = None
         self._summary: tuple[object, ClusterTroubles] = (None, ClusterTroubles())
         """The inputs and the result of the last summary in `troubles`, cached because every heartbeat needs it."""
+        self.wrong_clocks: tuple[WrongClock, ...] = ()
+        """The result of the last comparison of the brokers' clocks. The driver sets it."""
         self.voters_count: Callable[[], int] = lambda: 1
         """Returns how many voters the quorum has. The driver replaces this function."""
         self._session_timeout_ms = settings.session_timeout_ms or EARLIER_SESSION_TIMEOUT_MS
@@ -144,6 +146,7 @@ class Controller:
         """
         assert image.applied_index >= 0
         self._sessions.clear()
+        self.wrong_clocks = ()
         self.hold.clear()
         self._overload_handover = OverloadHandover()
         self._silent_since_ms = dict(silent_since_ms or {})
@@ -330,8 +333,7 @@ class Controller:
             usable_brokers=self.usable_brokers(image, now_ms),
             policy=self._settings.topics,
             new_id=new_id,
-            full_brokers=self._full_brokers(),
-            disk_speeds=self._disk_speeds(),
+            fitness=self._fitness(image),
             growing_factor=growing_factor(image, wanted_voters=wanted_voters, voters_count=self.voters_count()),
         )
 
@@ -360,17 +362,11 @@ class Controller:
             and now_ms - self._last_heartbeat_ms(broker, None) < FIRST_HEARTBEATS_MS
         )
 
-    def _full_brokers(self) -> set[int]:
-        """The brokers whose last heartbeat reported a full disk."""
-        return {b for b, session in self._sessions.items() if full_disks_of(session.report)}
-
-    def _disk_speeds(self) -> DiskSpeeds:
-        reports = (session.report for session in self._sessions.values() if session.report is not None)
-        return DiskSpeeds(disk for report in reports for disk in report.disk_speeds or ())
-
-    def _passed_over(self) -> set[int]:
-        """Return the brokers with a full or slow disk, which are elected only if no other broker can lead."""
-        return self._full_brokers() | self._disk_speeds().passed_over()
+    def _fitness(self, image: Image) -> Fitness:
+        """Return the brokers' handicaps, by their last reports and the last comparison of their clocks."""
+        reports = {b: one.report for b, one in self._sessions.items() if one.report is not None}
+        in_service = (broker.broker_id for broker in image.brokers.values() if broker.in_service)
+        return Fitness(structs.replace(handicaps_of(reports), wrong_clocks=self.wrong_clocks), in_service)
 
     def upgrade_new_cluster(self, image: Image, now_ms: int, new_id: Callable[[], UUID]) -> Proposal | None:
         """Return the proposal that raises a new cluster to the latest metadata version, or None if none is due.
@@ -426,8 +422,10 @@ class Controller:
         settings = self._settings
         if not settings.rebalances_leaders or now_ms - self._balanced_ms < settings.leader_imbalance_check_interval_ms:
             return
-        usable, reports = set(self.usable_brokers(image, now_ms)) - self._passed_over(), self._sessions
-        able = [b for b in usable if self._overload_handover.may_lead_more(b, reports[b].report, now_ms=now_ms)]
+        usable = set(self.usable_brokers(image, now_ms)) - self._fitness(image).left_out_of_balance
+        reports = {b: self._sessions[b].report or NO_REPORT for b in usable}
+        rested = (b for b, report in reports.items() if not report.is_resting)
+        able = [b for b in rested if self._overload_handover.may_lead_more(b, reports[b], now_ms=now_ms)]
         changes = preferred_elections(image, able, percentage=settings.leader_imbalance_per_broker_percentage)
         # After a full command more elections may be due, so the next tick goes on without waiting for the interval.
         if len(changes) < MAX_CHANGES_PER_COMMAND:
@@ -500,7 +498,7 @@ class Controller:
         self, image: Image, brokers: Mapping[int, Broker], settled: SettledTopics | None = None
     ) -> Election:
         defaults = topic_defaults(self._settings.topics.broker_defaults, image.broker_configs)
-        return elect(image, brokers, defaults, settled, full=self._passed_over())
+        return elect(image, brokers, defaults, settled, full=self._fitness(image).passed_over)
 
     def _is_due(self, command: Command, now_ms: int) -> bool:
         """Return True and note the time, unless the same command was proposed within `proposal_retry_ms`."""

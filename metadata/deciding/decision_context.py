@@ -7,8 +7,8 @@ from uuid import UUID
 
 from metadata.bounds import MAX_PARTITIONS_PER_TOPIC
 from metadata.broker_settings import topic_defaults
-from metadata.deciding.disk_speeds import NO_SLOW_DISKS, DiskSpeeds
 from metadata.deciding.elections import TopicRules
+from metadata.deciding.fitness import Fitness
 from metadata.image import Image, Topic
 from metadata.locations import Locations, location_of
 
@@ -40,9 +40,7 @@ class DecisionContext:
     """The ids of the brokers that are in service and have a live session, in ascending order."""
     policy: TopicPolicy
     new_id: UUID
-    full_brokers: Collection[int] = ()
-    """Brokers that have reported a full disk."""
-    disk_speeds: DiskSpeeds = NO_SLOW_DISKS
+    fitness: Fitness
     growing_factor: int = 1
     """The replication factor that a topic which grows with the cluster should have now."""
 
@@ -53,8 +51,13 @@ class DecisionContext:
 
     @cached_property
     def passed_over(self) -> Collection[int]:
-        """The brokers with a full or slow disk, which are elected only if no other broker can lead."""
-        return {*self.full_brokers, *self.disk_speeds.passed_over()}
+        """The brokers with a handicap, which are elected only if no other broker can lead."""
+        return self.fitness.passed_over
+
+    @property
+    def full_brokers(self) -> Collection[int]:
+        """The brokers that have reported a full disk."""
+        return self.fitness.full_ids
 
     @property
     def brokers_with_space(self) -> Sequence[int]:

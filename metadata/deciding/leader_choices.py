@@ -2,24 +2,37 @@
 
 An election is refused in these cases:
 
-- The new leader is not in service, or it is not in sync and the election is not unclean.
+- The new leader is not in service, or it is not in sync and the election is not unclean. An eligible replica may
+  replace a leader that its followers do not reach (L7).
 - The election is unclean, but the partition has a leader or can elect one without a loss of records (L2).
-- The new leader has a full disk and the current leader has space, or it has a slow disk and the current leader is much
-  faster. The new leader would only hand the partition back.
+- The new leader has a greater handicap than the current leader (`fitness.py`), such as a full disk. It would only hand
+  the partition back.
 """
 
 from collections.abc import Iterator
+from typing import Final
+
+from msgspec import structs
 
 from metadata.answers import PartitionRefusal, PartitionsChanged
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.commands import ChangePartitions, PartitionChange
 from metadata.deciding.decision_context import DecisionContext
-from metadata.deciding.elections import change_leader, first_with_space, last_resort
+from metadata.deciding.elections import change_leader, eligible_after, first_with_space, last_resort
+from metadata.deciding.fitness import Handicap
 from metadata.deciding.leader_balance import may_take_over
 from metadata.deciding.named_partitions import collect_changes, find_partition
 from metadata.image import Image, Partition, Topic
 from metadata.requests import ElectLeadersRequest, PartitionName
 from wire.errors import ErrorCode, RefusedError
+
+OBJECTIONS: Final = {
+    Handicap.FULL_DISK: "has a full disk and would refuse writes: free space there first",
+    Handicap.UNREACHED: "is not reached by the other replicas, which could not copy its records: see `kraft status`",
+    Handicap.CUT_LINKS: "has failing links to other brokers and would hand the partition back: see `kraft status`",
+    Handicap.SLOW_DISK: "has a slow disk and would delay clients: see `kraft status`",
+    Handicap.WRONG_CLOCK: "has a wrong clock and would hand the partition back: set its clock first",
+}
 
 
 def elect_leaders(request: ElectLeadersRequest, context: DecisionContext) -> ChangePartitions | PartitionsChanged:
@@ -89,7 +102,18 @@ def _leader_change(
 ) -> PartitionChange:
     partition = topic.partitions[index]
     unclean = request.election == "UNCLEAN"
-    return change_leader(topic.topic_id, index, partition, leader, context.image.brokers, unclean=unclean)
+    brokers = context.image.brokers
+    if unclean or leader in partition.in_sync_replicas:
+        return change_leader(topic.topic_id, index, partition, leader, brokers, unclean=unclean)
+    # An eligible replica joins the in-sync replicas as their leader. The former leader stays in sync, so that writes go
+    # on as soon as it fetches.
+    in_sync = tuple(r for r in partition.replicas if r == leader or r in partition.in_sync_replicas)
+    joined = structs.replace(partition, in_sync_replicas=in_sync)
+    return structs.replace(
+        change_leader(topic.topic_id, index, joined, leader, brokers, unclean=False),
+        eligible_leader_replicas=eligible_after(partition, in_sync, brokers, context.rules_of(topic)),
+        joining_broker_epochs=((leader, brokers[leader].epoch),),
+    )
 
 
 def _choose_leader(
@@ -97,16 +121,16 @@ def _choose_leader(
 ) -> int:
     match request.election:
         case "PREFERRED":
-            return _preferred_leader(partition, context)
+            return _preferred_leader(topic, partition, context)
         case "DESIGNATED":
-            return _designated_leader(partition, request.leader, context)
+            return _designated_leader(topic, partition, request.leader, context)
         case "UNCLEAN":
             if context.image.leader_of(topic, index) is not None:
                 raise RefusedError(ErrorCode.ELECTION_NOT_NEEDED, f"broker {partition.leader} leads already")
             return _unclean_leader(partition, request.leader, context)
 
 
-def _preferred_leader(partition: Partition, context: DecisionContext) -> int:
+def _preferred_leader(topic: Topic, partition: Partition, context: DecisionContext) -> int:
     first = partition.replicas[0]
     if partition.leader == first:
         raise RefusedError(ErrorCode.ELECTION_NOT_NEEDED, f"the preferred replica {first} leads already")
@@ -116,20 +140,23 @@ def _preferred_leader(partition: Partition, context: DecisionContext) -> int:
             f"the preferred replica {first} is not in service and in sync; in sync are "
             f"{list(partition.in_sync_replicas)}",
         )
-    _check_disk(partition, first, context, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE)
+    _check_fitness(topic, partition, first, context, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE)
     return first
 
 
-def _check_disk(partition: Partition, leader: int, context: DecisionContext, code: ErrorCode) -> None:
-    """Raise RefusedError with `code` if the new `leader` would hand the partition back for a full or slow disk."""
-    if leader in context.full_brokers and partition.leader not in context.full_brokers:
-        raise RefusedError(code, f"broker {leader} has a full disk and would refuse writes: free space there first")
-    if partition.leader not in context.full_brokers and context.disk_speeds.must_wait(leader, behind=partition.leader):
-        raise RefusedError(code, f"broker {leader} has a slow disk and would delay clients: see `kraft status`")
+def _check_fitness(topic: Topic, partition: Partition, leader: int, context: DecisionContext, code: ErrorCode) -> None:
+    """Raise RefusedError with `code` if the new `leader` is so unfit that it would hand the partition back."""
+    if handicap := context.fitness.objection(leader, partition, _needed_count(topic, partition, context)):
+        raise RefusedError(code, f"broker {leader} {OBJECTIONS[handicap]}")
 
 
-def _designated_leader(partition: Partition, leader: int | None, context: DecisionContext) -> int:
-    able = [r for r in partition.replicas if r in context.usable_brokers and may_take_over(partition, r)]
+def _needed_count(topic: Topic, partition: Partition, context: DecisionContext) -> int:
+    return partition.in_sync_replicas_needed(context.rules_of(topic).min_in_sync_replicas)
+
+
+def _designated_leader(topic: Topic, partition: Partition, leader: int | None, context: DecisionContext) -> int:
+    candidates = context.fitness.candidates(partition, _needed_count(topic, partition, context))
+    able = [r for r in partition.replicas if r in context.usable_brokers and r in candidates and partition.leader != -1]
     if leader is None:
         if not able:
             raise RefusedError(
@@ -148,7 +175,7 @@ def _designated_leader(partition: Partition, leader: int | None, context: Decisi
             ErrorCode.INELIGIBLE_REPLICA,
             f"broker {leader} is not in service and in sync: it could lack acknowledged records; choose one of {able}",
         )
-    _check_disk(partition, leader, context, ErrorCode.INELIGIBLE_REPLICA)
+    _check_fitness(topic, partition, leader, context, ErrorCode.INELIGIBLE_REPLICA)
     return leader
 
 

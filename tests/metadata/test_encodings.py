@@ -27,7 +27,7 @@ ENCODINGS = [(kind, ast.literal_eval(f"b'{data}'")) for kind, data in (line.spli
 def shortest(kind: str, data: bytes) -> bytes:
     """A struct of more than 15 fields gets a longer header from msgspec, however many of them it leaves out."""
     if kind != "snapshot":
-        return data
+        return data[:1] + msgpack.packb(msgpack.unpackb(data[1:], strict_map_key=False))
     *version, _length = codec.SNAPSHOT_HEADER.unpack_from(data)
     return msgpack.packb([version, msgpack.unpackb(data[codec.SNAPSHOT_HEADER.size :], strict_map_key=False)])
 

@@ -1,11 +1,14 @@
 """Runs in which only wall clocks are wrong (S20), so that every decision by wall clock becomes visible.
 
-Retention keeps a day. The clocks of a minority jump by up to a month in either direction, and all clocks jump back
-together. Neither may delete a record.
+Retention keeps a day. First a leader's clock falls a month behind, and the leader must hand over once. Then the clocks
+of a minority jump by up to a month in either direction, and all clocks jump back together. None of this may delete or
+backdate a record.
 """
 
 from typing import TYPE_CHECKING, Final
 
+from tests.broker.replication.model_checkers import ViolationError
+from tests.simulation.course import ReplicationCourse
 from tests.simulation.nemesis import Nemesis
 
 if TYPE_CHECKING:
@@ -16,6 +19,31 @@ DAY_MS: Final = 24 * 60 * MINUTE_MS
 JUMPS_MS: Final = (0, 3_000, 10_000, 60 * MINUTE_MS, 120 * MINUTE_MS, 30 * DAY_MS)
 TOGETHER_BACK_MS: Final = (0, 0, 120 * MINUTE_MS, 120 * MINUTE_MS, 30 * DAY_MS)
 TOGETHER_SHARE: Final = 0.3
+HANDED_OVER_WITHIN_S: Final = 5.0
+STAYS_S: Final = 6.0
+"""Longer than the interval at which the controller elects preferred leaders."""
+
+
+class ClockCourse(ReplicationCourse):
+    async def _before_faults(self) -> None:
+        cluster = self._cluster
+        await cluster.until(cluster.is_fully_replicated, "all replicas in sync", 20)
+        if any(machine.clock.wall_error_ms for machine in cluster.machines.values()):
+            return  # a second wrong clock could make a majority
+        victim = cluster.states()[0].leader
+        cluster.machines[victim].clock.wall_error_ms = -30 * DAY_MS
+        self._nemesis.note(f"behind {victim}", "clock behind", f"node {victim}")
+
+        def has_left() -> bool:
+            return all(state.leader != victim for state in cluster.states())
+
+        await cluster.until(has_left, f"node {victim} replaced as a leader", HANDED_OVER_WITHIN_S, promise="S20")
+        states = cluster.states()
+        await cluster.run_for(STAYS_S)
+        if cluster.states() != states:
+            raise ViolationError("S20", f"the clock is as wrong as before, and {states} became {cluster.states()}")
+        cluster.machines[victim].clock.wall_error_ms = 0
+        cluster.watch.wrong_clock_ids.add(victim)
 
 
 class OnlyClocks(Nemesis):
@@ -30,6 +58,7 @@ class OnlyClocks(Nemesis):
         self._minority = self.rng.sample(cluster.node_ids, (len(cluster.node_ids) - 1) // 2)
         # Retention begins with the oldest segments, so it matters most by which clock the first files are dated.
         cluster.machines[self._minority[0]].clock.wall_error_ms = self.rng.choice([0, -30 * DAY_MS])
+        cluster.watch.wrong_clock_ids.add(self._minority[0])
         cluster.retention_ms = DAY_MS
 
     def begin(self) -> None:
@@ -46,4 +75,5 @@ class OnlyClocks(Nemesis):
             return f"all nodes to {error_ms} ms"
         machine = self.cluster.machines[self.rng.choice(self._minority)]
         machine.clock.wall_error_ms = self.rng.choice(JUMPS_MS) * self.rng.choice([1, -1])
+        self.cluster.watch.wrong_clock_ids.add(machine.address)
         return f"node {machine.address} to {machine.clock.wall_error_ms} ms"

@@ -3,7 +3,7 @@
 from typing import Final, NamedTuple
 
 from tests.simulation.backups.course import BackupCourse, BackupNemesis
-from tests.simulation.clock_faults import OnlyClocks
+from tests.simulation.clock_faults import ClockCourse, OnlyClocks
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.course import Course, ReplicationCourse
 from tests.simulation.everything.cluster import WholeCluster
@@ -54,7 +54,7 @@ class Kind(NamedTuple):
 
 KINDS: Final = {
     REPLICATION: Kind(ReplicationCourse, Nemesis),
-    CLOCKS: Kind(ReplicationCourse, OnlyClocks),
+    CLOCKS: Kind(ClockCourse, OnlyClocks),
     SLOW_DISKS: Kind(SlowDiskCourse, Nemesis),
     LATE_JOINS: Kind(LateJoinCourse, Nemesis),
     FLAPPING: Kind(ReplicationCourse, FlappingLinks),

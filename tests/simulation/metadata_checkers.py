@@ -1,6 +1,7 @@
 """The checkers of the metadata log, called with the images before and after each entry."""
 
 from collections import Counter
+from collections.abc import Collection
 
 from metadata.commands import ChangePartitions
 from metadata.image import Image, Partition
@@ -30,8 +31,11 @@ def compared_and_set(before: Image, after: Image, command: object) -> None:
                 raise ViolationError("S9", f"{joiner} joins with broker epoch {expected}, its epoch is {epoch}")
 
 
-def stays_calm(before: Image, after: Image) -> None:
-    """S20: if only wall clocks jump, no broker is fenced, no leader elected, and no replica joins or leaves."""
+def stays_calm(before: Image, after: Image, wrong_clock_ids: Collection[int]) -> None:
+    """S20: if only wall clocks jump, no broker is fenced, and no replica joins or leaves.
+
+    A leadership only leaves a node whose clock has been wrong, or returns to its preferred replica.
+    """
     for broker_id, broker in after.brokers.items():
         known = before.brokers.get(broker_id)
         if known is not None and (known.epoch, known.fenced) != (broker.epoch, broker.fenced):
@@ -39,10 +43,12 @@ def stays_calm(before: Image, after: Image) -> None:
     for topic_id, topic in after.topics.items():
         for index, state in enumerate(topic.partitions):
             old = before.partition(topic_id, index)
-            if old is not None and _decided(old) != _decided(state):
+            if old is None:
+                continue
+            may_move = old.leader in wrong_clock_ids or state.leader == state.replicas[0] != old.leader
+            if _members(old) != _members(state) or (old.leader_epoch != state.leader_epoch and not may_move):
                 raise ViolationError("S20", f"only clocks jumped, and {old} became {state}")
 
 
-def _decided(state: Partition) -> tuple[object, ...]:
-    """The parts of the state that timers can change."""
-    return state.leader, state.leader_epoch, {*state.in_sync_replicas}, {*state.eligible_leader_replicas}
+def _members(state: Partition) -> tuple[set[int], set[int]]:
+    return {*state.in_sync_replicas}, {*state.eligible_leader_replicas}

@@ -115,6 +115,21 @@ async def test_if_all_are_full_the_leader_stays_and_a_full_replica_is_elected_af
 
 
 @scenario
+async def test_a_full_node_that_restarts_and_has_refused_nothing_yet_gets_no_leadership(one: Partition):
+    """Writes stop just above the reserve, and only a refused write shows that such a disk is full."""
+    one.fill(one.first, one.second)
+    one.fill(one.third, free=one.replica(one.third).log.disk.reserved_bytes + 100_000)
+    one.cluster.kill(one.third)
+    await one.cluster.run_for(1)
+    one.cluster.start(one.third)
+    await one.cluster.until(one.cluster.is_fully_replicated, "in sync", 10)
+    await one.cluster.run_for(7)
+    assert one.third not in {state.leader for state in one.cluster.states()}
+    one.fill(one.third, free=None)
+    await one.led_by(one.third)
+
+
+@scenario
 async def test_full_replicas_free_what_was_trimmed_and_health_names_what_does_not_fit(one: Partition):
     one.trim(20)
     await one.cluster.run_for(1)

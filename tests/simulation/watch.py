@@ -58,6 +58,8 @@ class Watch:
         """Whether the image of this node has a topic."""
         self.on_point: Callable[[str, Collection[int]], None] = lambda _point, _node_ids: None
         """Called when an outcome is in doubt: the kind of moment, and the nodes involved."""
+        self.wrong_clock_ids: set[int] = set()
+        """The nodes whose clocks have been far from the majority's, in runs in which only clocks jump."""
         self.majority_errors_ms = {0}
         """By how much the clocks of a majority have been wrong together, in runs in which only clocks jump."""
         self._clocks_ms = Counter[int]()
@@ -90,7 +92,7 @@ class Watch:
         self.image = applied.image
         self.check(metadata_checkers.compared_and_set, before, self.image, proposal.command)
         if self.only_clocks_jump:
-            self.check(metadata_checkers.stays_calm, before, self.image)
+            self.check(metadata_checkers.stays_calm, before, self.image, self.wrong_clock_ids)
         if applied.image.topics is before.topics:
             return
         for topic_id in before.topics.keys() - applied.image.topics.keys():
@@ -209,6 +211,8 @@ class Watch:
             self._clocks_ms[current_process().address] = max(
                 self._clocks_ms[current_process().address], kwargs["now_ms"]
             )
+            if self.only_clocks_jump:
+                self.check(self._is_not_backdated, log, kwargs["now_ms"])
             end_offset = log.log_end_offset
             appended: AppendResult = real(log, *args, **kwargs)
             if (known := self._shadow(log)) is not None and log.log_end_offset > end_offset:
@@ -218,6 +222,12 @@ class Watch:
             return appended
 
         return append
+
+    def _is_not_backdated(self, log: PartitionLog, now_ms: int) -> None:
+        """S20: a leader never appends by a time that is behind every time which the majority has had."""
+        error_ms = now_ms - Clock(asyncio.get_running_loop()).wall_ms()
+        if error_ms < min(self.majority_errors_ms) - APART_MS_MAX:
+            raise ViolationError("S20", f"node {current_process().address} appends to {log} {-error_ms} ms behind")
 
     def _append_replicated(self, real: Any) -> Any:
         def append_replicated(log: PartitionLog, buffer: Any, **kwargs: Any) -> AppendResult | None:

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from broker.disks import log_directories, sync_times
-from broker.handovers import slow_disk_handover
+from broker.handovers import slow_disks, unfit_handover
 from broker.health.slow_disk_reasons import recovering_disk_notices, slow_disk_reasons
 from broker.machine import Machine
 from broker.node import Node
@@ -155,18 +155,18 @@ def test_health_names_the_disk_and_says_what_follows(disks, version, ending):
 
 def test_a_new_controller_that_knows_no_disk_yet_does_not_bring_the_slow_one_back():
     clock = SimpleNamespace(monotonic_ms=lambda: 0)
-    handover = slow_disk_handover.SlowDiskHandover(SimpleNamespace(clock=clock), None, SimpleNamespace(), None)
+    handover = slow_disks.SlowDisks(SimpleNamespace(clock=clock), SimpleNamespace(), None)
     handover.on_troubles(ClusterTroubles(disk_speeds=disks_of(2, 2, 1500)))
     handover.on_troubles(ClusterTroubles())
     assert handover.speeds.must_wait(3, behind=1)
-    clock.monotonic_ms = lambda: slow_disk_handover.REMEMBERED_MS
+    clock.monotonic_ms = lambda: slow_disks.REMEMBERED_MS
     handover.on_troubles(ClusterTroubles())
     assert not handover.speeds
 
 
 def test_a_node_that_is_well_again_says_so_for_as_long_as_others_remember_that_it_was_slow():
     clock, directories = SimpleNamespace(monotonic_ms=lambda: 0), SimpleNamespace()
-    handover = slow_disk_handover.SlowDiskHandover(SimpleNamespace(clock=clock), None, directories, None)
+    handover = slow_disks.SlowDisks(SimpleNamespace(clock=clock), directories, None)
     for disks in (disks_of(2, 2, 1500), disks_of(2, 2, 2)):
         handover.on_troubles(ClusterTroubles(disk_speeds=disks))
     assert (False, True) == (bool(handover.speeds), directories.are_compared)
@@ -195,9 +195,9 @@ async def test_a_controller_with_one_hanging_directory_gives_up_everything_and_r
     storage = HangingStorage()
     monkeypatch.setattr(clusters, "Node", lambda *parts: Node(*parts, Machine(storage=lambda: storage)))
     monkeypatch.setattr(log_directories, "TICK_S", 0.03)
-    monkeypatch.setattr(slow_disk_handover, "PAUSE_S", 0.03)
-    monkeypatch.setattr(slow_disk_handover, "RESIGNS_EVERY_MS", 200)
-    monkeypatch.setattr(slow_disk_handover, "REMEMBERED_MS", 500)
+    monkeypatch.setattr(unfit_handover, "PAUSE_S", 0.03)
+    monkeypatch.setattr(slow_disks, "RESIGNS_EVERY_MS", 200)
+    monkeypatch.setattr(slow_disks, "REMEMBERED_MS", 500)
     monkeypatch.setattr(sync_times, "FIRST_WAIT_MS", 100)
     cluster = RealCluster(tmp_path, 3, ["broker.heartbeat.interval.ms=50"])
     new_node = cluster.directories.node

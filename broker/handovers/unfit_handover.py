@@ -1,0 +1,154 @@
+"""Hands this broker's partitions to fitter replicas while it is unfit to lead them (S19, S20, L4, L7).
+
+`metadata/deciding/fitness.py` has the rules. The broker applies them to the summary in the answers to its heartbeats,
+because from then on the controller knows the handicap too, and does not give the partitions back. The leader acts, and
+not the controller, so that it can first answer the writes under way.
+
+Links and clocks can seem wrong for a moment, so these handicaps must last. An overloaded broker is slow to answer
+probes, although its port is open. So reports about its links count only while its own heartbeats go at their usual
+pace.
+"""
+
+import asyncio
+import math
+from typing import Final
+
+from broker.disks.disk_space import reported_path
+from broker.event_log import logger
+from broker.handovers.leadership_handover import LeadershipHandover
+from broker.handovers.slow_disks import SlowDisks
+from broker.node_context import NodeContext
+from broker.replication.replica import Replica
+from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, full_disks_of
+from metadata.deciding.fitness import Fitness, Handicap
+from metadata.image import PROGRESS_METADATA_VERSION
+from metadata.topic_configs import min_in_sync_replicas
+from metadata.topic_names import INTERNAL_TOPICS
+
+PAUSE_S: Final = 1.0
+LATE_MS: Final = 750
+"""If the answer to a heartbeat comes this much later than the interval suggests, the node may be overloaded."""
+LASTING_MS: Final = {Handicap.UNREACHED: 1_000, Handicap.CUT_LINKS: 4_000}
+"""For how long the reports must show a handicap of links before the broker acts on it.
+
+Which broker is to blame for cut links is known only when all brokers have probed them, which takes a few seconds.
+"""
+REST_MS: Final = 60_000
+"""After a handover for its links or its clock, the broker must be fit for this long before it gets partitions back.
+
+Otherwise a fault that comes and goes would move the leaderships each time.
+"""
+EVENTS: Final = {
+    Handicap.FULL_DISK: "disk full: leaderships handed over",
+    Handicap.UNREACHED: "not reached by followers: leaderships handed over",
+    Handicap.CUT_LINKS: "links to other brokers fail: leaderships handed over",
+    Handicap.SLOW_DISK: "disk slow: leaderships handed over",
+    Handicap.WRONG_CLOCK: "clock wrong: leaderships handed over",
+}
+"""The log's event for each reason of a handover, the most urgent reason first."""
+
+Successors = dict[int | None, list[Replica]]
+
+
+class UnfitHandover:
+    """The task that moves leaderships away from this broker while it has a handicap."""
+
+    def __init__(self, node: NodeContext, handover: LeadershipHandover, slow_disks: SlowDisks) -> None:
+        self._node = node
+        self._handover = handover
+        self._slow_disks = slow_disks
+        self._troubles = NO_TROUBLES
+        self._answered_ms = self._rests_until_ms = -math.inf
+        self._shown_since_ms: dict[Handicap, float] = {}
+        """For each handicap of this broker's links, since when all answers have shown it and have come in time."""
+        self._is_due = asyncio.Event()
+
+    def is_resting(self) -> bool:
+        """Whether the controller should not give this broker its preferred partitions back yet (`REST_MS`)."""
+        return self._answered_ms < self._rests_until_ms
+
+    def on_troubles(self, troubles: ClusterTroubles) -> None:
+        """Learn the brokers' handicaps from a heartbeat's answer, and wake `run` if there may be something to do."""
+        node, now_ms = self._node, self._node.clock.monotonic_ms()
+        is_in_time = now_ms - self._answered_ms <= node.config.broker_heartbeat_interval_ms + LATE_MS
+        before = self._shown_since_ms if is_in_time else {}
+        self._troubles, self._answered_ms, self._shown_since_ms = troubles, now_ms, {}
+        if troubles.unreached_ports:
+            fitness = self._fitness(troubles)
+            shown = {Handicap.UNREACHED: fitness.unreached_ids, Handicap.CUT_LINKS: fitness.cut_ids}
+            self._shown_since_ms = {one: before.get(one, now_ms) for one in shown if node.broker_id in shown[one]}
+        is_troubled = bool(self._shown_since_ms) or node.clock_check.is_surely_wrong
+        if is_troubled and now_ms < self._rests_until_ms:
+            self._rests_until_ms = now_ms + REST_MS
+        is_full = troubles.full_disks and any(disk.broker_id == node.broker_id for disk in troubles.full_disks)
+        if is_troubled or is_full or self._slow_disks.speeds:
+            self._is_due.set()
+
+    async def run(self) -> None:
+        """Hand partitions over until cancelled."""
+        while True:
+            await self._is_due.wait()
+            self._is_due.clear()
+            await self._slow_disks.give_quorum_up()  # first, since the elections would wait for the slow journal
+            plan = self._plan()
+            for reason in EVENTS:
+                if reason in plan:
+                    await self._hand_over(plan[reason], reason)
+            # A review visits all replicas, so it is repeated sooner only while a handicap is about to count.
+            if plan or all(map(self._has_lasted, self._shown_since_ms)):
+                await asyncio.sleep(PAUSE_S)
+
+    async def _hand_over(self, successors: Successors, reason: Handicap) -> None:
+        if reason in LASTING_MS or reason is Handicap.WRONG_CLOCK:
+            self._rests_until_ms = self._node.clock.monotonic_ms() + REST_MS
+        moved = await self._handover.transfer(successors, awaits_followers=reason is not Handicap.UNREACHED)
+        logger().warning(EVENTS[reason], partitions=moved)
+
+    def _plan(self) -> dict[Handicap, Successors]:
+        """Return the partitions to hand over now, by reason and successor.
+
+        The leaders that stay are made to go on without their slow and blocked followers.
+        """
+        node, image, fitness = self._node, self._node.image, self._fitness(self._troubles)
+        own_disks = {disk.path: disk for disk in full_disks_of(self._troubles) if disk.broker_id == node.broker_id}
+        unconfirmed = self._unconfirmed()
+        ports = (self._troubles.unreached_ports or ()) if Handicap.UNREACHED not in unconfirmed else ()
+        blocked_ids = {port.broker_id for port in ports if port.owner_id == node.broker_id}
+        plan: dict[Handicap, Successors] = {}
+        for replica in node.replicas():
+            state = image.partition(*replica.key) if replica.is_leader else None
+            if state is None or state.leader != node.broker_id:
+                continue
+            minimum = min_in_sync_replicas(image.topics[replica.key[0]].configs, node.topic_defaults)
+            handover = fitness.handover(
+                state,
+                state.in_sync_replicas_needed(minimum),
+                full_disk=own_disks.get(reported_path(replica.log.disk.path)),
+                is_coordinated=replica.topic in INTERNAL_TOPICS,
+                unconfirmed=unconfirmed,
+            )
+            if handover is not None:
+                plan.setdefault(handover.reason, {}).setdefault(handover.successor, []).append(replica)
+                continue
+            self._slow_disks.review(replica, state)
+            # A follower that has never connected in this leader epoch would hold up the writes until it counts as
+            # lagging. Its report shows that it is as good as disconnected.
+            for follower_id in blocked_ids.intersection(state.in_sync_replicas):
+                replica.on_follower_left(follower_id, is_disconnected=True)
+        return plan
+
+    def _unconfirmed(self) -> list[Handicap]:
+        """Return the handicaps of links and the clock that this broker does not have, or has not had for long."""
+        unconfirmed = [handicap for handicap in LASTING_MS if not self._has_lasted(handicap)]
+        # Before this version a controller of an older release could give the partitions back.
+        has_version = self._node.image.cluster_metadata_version >= PROGRESS_METADATA_VERSION
+        if not (has_version and self._node.clock_check.is_surely_wrong):
+            unconfirmed.append(Handicap.WRONG_CLOCK)
+        return unconfirmed
+
+    def _has_lasted(self, handicap: Handicap) -> bool:
+        return self._answered_ms - self._shown_since_ms.get(handicap, math.inf) >= LASTING_MS[handicap]
+
+    def _fitness(self, troubles: ClusterTroubles) -> Fitness:
+        in_service = (broker.broker_id for broker in self._node.image.brokers.values() if broker.in_service)
+        return Fitness(troubles, in_service, self._slow_disks.speeds)

@@ -1,0 +1,183 @@
+"""L7 on whole nodes with usual timeouts: who hands over, how soon, and that nothing moves back and forth."""
+
+import pytest
+
+from broker.errors import OutcomeUnknownError
+from broker.handovers.unfit_handover import REST_MS
+from broker.replication.replica import ACKS_ALL
+from metadata.requests import AlterConfigsRequest, ConfigChange
+from tests.broker.replication.brokers import batch
+from tests.simulation.cluster import SimulatedCluster, simulated_cluster
+from tests.simulation.partial_cuts import BlockedPort, CutLinks
+from tests.simulation.process import port_of
+from wire.errors import RefusedError
+
+DEFAULTS = (
+    "broker.session.timeout.ms=6000",
+    "broker.heartbeat.interval.ms=500",
+    "replica.lag.time.max.ms=30000",
+    "replica.fetch.wait.max.ms=500",
+)
+BALANCED_S = 6.0
+
+
+class Story:
+    """Partition 0 of a running cluster; `first`, `second` and `third` are its replicas."""
+
+    def __init__(self, cluster: SimulatedCluster) -> None:
+        self.cluster = cluster
+        self.key = (cluster.topic.topic_id, 0)
+        self.first, self.second, self.third = self.state.replicas
+
+    @property
+    def state(self):
+        return self.cluster.states()[0]
+
+    def reasons(self) -> str:
+        return "\n".join(self.cluster.processes[self.second].node.health().reasons)
+
+    async def write(self) -> bool:
+        """Return whether the leader acknowledges a write with acks=all within half a second."""
+        process = self.cluster.processes[self.state.leader]
+        sent = self.cluster.watch.of(self.key).sent
+        sent.add(value := len(sent))
+
+        async def write() -> bool:
+            try:
+                await process.node.replica(*self.key).append(batch(b"%d" % value), acks=ACKS_ALL, timeout_ms=500)
+            except (RefusedError, OutcomeUnknownError):
+                return False
+            return True
+
+        return await self.cluster.loop.create_task(write(), context=process.os_process.context)
+
+    async def keeps_leaders(self, for_s: float) -> bool:
+        elections_count = self.cluster.watch.elections
+        await self.cluster.run_for(for_s)
+        return elections_count == self.cluster.watch.elections
+
+
+def play(story, *, minimum: int = 2) -> None:
+    async def live(cluster: SimulatedCluster) -> None:
+        cluster.settings += DEFAULTS
+        await cluster.begin()
+        change = ConfigChange(name="min.insync.replicas", value=str(minimum))
+        cluster.ask(1, AlterConfigsRequest(name=cluster.topic.name, changes=(change,)))
+        await cluster.run_for(3)
+        one = Story(cluster)
+        assert await one.write()
+        await story(one)
+        cluster.heal()
+        await cluster.until(cluster.is_settled, "all in sync again", 30)
+
+    with simulated_cluster(1, min_in_sync_replicas=minimum) as cluster:
+        cluster.loop.run_until_complete(live(cluster))
+
+
+@pytest.mark.parametrize("minimum", [1, 2, 3])
+@pytest.mark.parametrize(("rejects", "idle_s"), [(True, 0), (False, 0), (False, 2)])
+def test_a_leader_whose_port_is_blocked_hands_over_once_within_ten_seconds(rejects, idle_s, minimum):
+    async def story(one: Story) -> None:
+        cluster = one.cluster
+        await cluster.run_for(idle_s)
+        BlockedPort(one.first, "kafka", is_inbound=True, rejects=rejects).begin(cluster)
+        deadline_s = cluster.loop.time() + 10
+        while not await one.write() or one.state.leader == one.first:
+            assert cluster.loop.time() < deadline_s, one.state
+            await cluster.run_for(0.1)
+        assert await one.keeps_leaders(2 * BALANCED_S)
+        assert 3 == len(one.state.in_sync_replicas)
+        followers = " and ".join(map(str, sorted((one.second, one.third))))
+        assert one.reasons().startswith(
+            f"node {one.first} runs, but nodes {followers} can't reach its replication port "
+        )
+        assert f":{port_of(one.first)} ({'no answer' if not rejects else 'connection refused'})" in one.reasons()
+        assert "\n" not in one.reasons()
+
+    play(story, minimum=minimum)
+
+
+def test_a_port_that_fails_again_and_again_moves_its_leaderships_once_and_they_return_after_a_rest():
+    async def story(one: Story) -> None:
+        block = BlockedPort(one.first, "kafka", is_inbound=True, rejects=True)
+        block.begin(one.cluster)
+        await one.cluster.until(lambda: one.state.leader != one.first, "handed over", 5)
+        for _ in range(2):
+            block.end(one.cluster)
+            assert await one.keeps_leaders(BALANCED_S)
+            assert "" == one.reasons()
+            block.begin(one.cluster)
+            assert await one.keeps_leaders(3)
+        block.end(one.cluster)
+        await one.cluster.until(lambda: one.state.leader == one.first, "back", REST_MS / 1000 + 2 * BALANCED_S)
+
+    play(story)
+
+
+def test_restarts_do_not_bring_a_blocked_leader_back():
+    async def story(one: Story) -> None:
+        cluster = one.cluster
+        BlockedPort(one.first, "kafka", is_inbound=True, rejects=True).begin(cluster)
+        await cluster.until(lambda: one.state.leader != one.first, "handed over", 5)
+        for node_id in (one.first, one.third, one.first):
+            cluster.kill(node_id)
+            await cluster.run_for(1)
+            cluster.start(node_id)
+            await cluster.until(cluster.is_fully_replicated, "in sync", 20)
+            assert one.first != one.state.leader
+            epoch = one.state.leader_epoch
+            await cluster.run_for(BALANCED_S)
+            assert epoch == one.state.leader_epoch
+
+    play(story)
+
+
+@pytest.mark.parametrize("rejects", [True, False])
+def test_a_node_that_reaches_no_port_gives_up_its_leaderships_and_the_others_keep_theirs(rejects):
+    async def story(one: Story) -> None:
+        cluster, others = (
+            one.cluster,
+            [state.leader_epoch for state in one.cluster.states() if state.leader != one.first],
+        )
+        assert others
+        kept = [index for index, state in enumerate(cluster.states()) if state.leader != one.first]
+        BlockedPort(one.first, "kafka", is_inbound=False, rejects=rejects).begin(cluster)
+        await cluster.until(lambda: one.state.leader != one.first, "handed over", 13)
+        assert await one.keeps_leaders(2 * BALANCED_S)
+        assert others == [cluster.states()[index].leader_epoch for index in kept]
+        assert await one.write()
+        assert "catching up" not in one.reasons()
+
+    play(story)
+
+
+def test_of_two_nodes_with_a_cut_link_one_gives_up_its_leaderships():
+    async def story(one: Story) -> None:
+        cluster = one.cluster
+        lower, higher = sorted({*cluster.node_ids} - {cluster.controller_id})
+        CutLinks(lower, (higher,), rejects=False).begin(cluster)
+        await cluster.run_for(15)
+        assert higher not in {state.leader for state in cluster.states()}
+        assert await one.keeps_leaders(2 * BALANCED_S)
+
+    play(story)
+
+
+@pytest.mark.parametrize("fault", ["a moment without the port", "the leader stalls", "the followers stall"])
+def test_short_faults_and_stalls_move_no_leader(fault):
+    async def story(one: Story) -> None:
+        cluster, elections_count = one.cluster, one.cluster.watch.elections
+        block = BlockedPort(one.first, "kafka", is_inbound=True, rejects=True)
+        stalled = {"the leader stalls": [one.first], "the followers stall": [one.second, one.third]}.get(fault, [])
+        for _ in range(4):
+            assert await one.write()
+            if not stalled:
+                block.begin(cluster)
+            for node_id in stalled:
+                cluster.processes[node_id].os_process.stop()
+            await cluster.run_for(4.5 if stalled else 0.7)
+            cluster.heal()
+            await cluster.run_for(2.2)
+        assert elections_count == cluster.watch.elections
+
+    play(story)
