@@ -190,6 +190,7 @@ def _wait_for_generation(client: HttpClient, generation: int) -> None:
 
 
 def _next_steps(report: RecoveryData) -> Iterator[str]:
+    yield "Restart idempotent Kafka producers: librdkafka stops for good if a log lacks records that it has written."
     if report["generation"] is not None and (lost := report["silent_node_ids"]):
         drain = f"kraft broker drain {' '.join(map(str, lost))} -r {len(report['node_ids'])}"
         yield "Writes that need more replicas than are left wait until you add nodes, or the lost ones return."

@@ -53,6 +53,8 @@ class FirstSequences:
             if accepts_any and sequence > 0:
                 raise _overtaking_error(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, sequence, 0)
             return
+        # A log without batches of the producer lets it begin with any batch that it repeats (`ProducerState.invite`).
+        accepts_any = accepts_any or state.lacks_batches_of(*producer)
         now_ms, key = self._clock.monotonic_ms(), (*replica.key, producer.producer_id)
         self._forget_old(now_ms)
         is_due = not accepts_any and state.expects(*producer, sequence)

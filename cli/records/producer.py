@@ -38,8 +38,8 @@ TOO_LARGE: Final = http.client.REQUEST_ENTITY_TOO_LARGE
 ABOVE_QUOTA: Final = http.client.TOO_MANY_REQUESTS
 UNAVAILABLE: Final = http.client.SERVICE_UNAVAILABLE
 NO_ROUTE: Final = 404
-WRITTEN_BEFORE: Final = 40902  # the body's error_code
-UNKNOWN_PRODUCER: Final = 40903
+OUT_OF_ORDER: Final = 40901  # the body's error_code
+WRITTEN_BEFORE: Final = 40902
 ATTEMPT_S: Final = 10.0
 """How long a node may take to answer before a batch with a producer id is sent to the next one."""
 _SEQUENCES: Final = 2**31
@@ -258,10 +258,11 @@ class Producer:
         except RequestFailure as failure:
             if failure.error_code == WRITTEN_BEFORE:
                 return None
-            if failure.error_code != UNKNOWN_PRODUCER or failure.outcome_is_unknown:
+            is_first_batch = identity.stamp(partition)["base_sequence"] == 0
+            if failure.error_code != OUT_OF_ORDER or failure.outcome_is_unknown or is_first_batch:
                 raise
-            # The producer was idle for longer than producer.id.expiration.ms. The batch was not written, so it is safe
-            # to send it again with a new producer id.
+            # The log lacks the earlier batches, as after its topic was restored or created again. This batch was not
+            # written, so it is safe to send it again with a new producer id.
             self._identity = self._get_identity()
             return self._post(partition, lines, wait_for_leader=wait_for_leader)
 

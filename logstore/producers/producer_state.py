@@ -14,6 +14,10 @@ flight and write the second. The first batch would then be refused for ever, or 
 Kafka's clients treat DUPLICATE_SEQUENCE_NUMBER as a success without an offset, so that answer is given only for
 sequences that were certainly written (`ProducerEntry.run`).
 
+A producer also arrives with a higher sequence if its topic was restored, or deleted and created again. One batch does
+not tell that case from a batch that overtakes another, but a retry does: Kafka's clients repeat their oldest
+unanswered batch first. So such a producer may begin with the lowest sequence that it was asked to repeat (`invite`).
+
 A producer expires `producer.id.expiration.ms` after its last append. Kafka compares the timestamp of the producer's
 newest record with the wall clock. Kraft uses a monotonic clock (S20), so that neither a clock jump nor an old timestamp
 turns a retry into a second record. The time starts again with each restart. A producer with an open transaction is
@@ -151,6 +155,8 @@ class RefusedBatch(NamedTuple):
     base_sequence: int
     behind_count: int
     """How many more batches may still be in flight behind this batch."""
+    is_invited: bool = False
+    """Whether the producer may begin with this batch, although the log has none of its earlier sequences."""
 
 
 class ProducerState:
@@ -192,6 +198,11 @@ class ProducerState:
             return producer_id <= self.forgotten_up_to
         return known.epoch == epoch and known.run == UNKNOWN_RUN
 
+    def lacks_batches_of(self, producer_id: int, epoch: int) -> bool:
+        """Return whether the log knows no batch of the producer, or only markers of its present epoch."""
+        known = self.entries.get(producer_id)
+        return known is None or (known.epoch == epoch and not known.batches)
+
     # ---- before an append
 
     def check(self, batches: Sequence[RecordBatch]) -> list[ProducedBatch] | None:
@@ -232,17 +243,48 @@ class ProducerState:
         if sequence < 0:
             return
         known = self._refused.get(producer_id)
-        if self.accepts_any_sequence(producer_id, epoch):
-            is_first = (
-                known is None or epoch > known.epoch or (epoch == known.epoch and sequence <= known.base_sequence)
-            )
-        else:
-            is_first = self.expects(producer_id, epoch, sequence)
-        if not is_first:
-            return
-        if known is None and len(self._refused) >= PRODUCERS_MAX:
+        if known is not None and known.is_invited and known.epoch == epoch:
+            self.invite(batch)
+        elif self.accepts_any_sequence(producer_id, epoch):
+            if self._is_lowest_refused(batch):
+                self._remember_refused(batch, is_invited=False)
+        elif self.expects(producer_id, epoch, sequence):
+            self._remember_refused(batch, is_invited=False)
+
+    def invite(self, batch: RecordBatch) -> bool:
+        """Let a producer without batches in this log begin with a refused batch when it sends that batch again.
+
+        Return False, and change nothing, if the log has batches of the producer or has refused an earlier batch.
+
+        Call this only for a client that repeats its batches in order, and call it for each refused batch that will
+        come again. A batch with a lower sequence then takes the invitation over, so that no batch overtakes it (S1).
+        """
+        producer_id, epoch = batch.producer_id, batch.producer_epoch
+        if batch.base_sequence < 0 or self.accepts_any_sequence(producer_id, epoch):
+            return False
+        if not self.lacks_batches_of(producer_id, epoch) or not self._is_lowest_refused(batch):
+            return False
+        self._remember_refused(batch, is_invited=True)
+        return True
+
+    def _is_lowest_refused(self, batch: RecordBatch) -> bool:
+        known = self._refused.get(batch.producer_id)
+        if known is None or batch.producer_epoch > known.epoch:
+            return True
+        return batch.producer_epoch == known.epoch and batch.base_sequence <= known.base_sequence
+
+    def _remember_refused(self, batch: RecordBatch, *, is_invited: bool) -> None:
+        if batch.producer_id not in self._refused and len(self._refused) >= PRODUCERS_MAX:
             del self._refused[next(iter(self._refused))]
-        self._refused[producer_id] = RefusedBatch(epoch, sequence, behind_count=BATCHES_REMEMBERED - 1)
+        self._refused[batch.producer_id] = RefusedBatch(
+            batch.producer_epoch, batch.base_sequence, BATCHES_REMEMBERED - 1, is_invited
+        )
+
+    def _is_invited(self, batch: RecordBatch) -> bool:
+        known = self._refused.get(batch.producer_id)
+        if known is None or not known.is_invited:
+            return False
+        return known.epoch == batch.producer_epoch and known.base_sequence == batch.base_sequence
 
     def _check_overtakes_none(self, batch: RecordBatch) -> None:
         refused = self._refused.get(batch.producer_id)
@@ -264,7 +306,9 @@ class ProducerState:
         refused = self._refused.get(batch.producer_id)
         if refused is None or batch.producer_epoch != refused.epoch or refused.behind_count == 0:
             return
-        self._refused[batch.producer_id] = RefusedBatch(refused.epoch, refused.base_sequence, refused.behind_count - 1)
+        self._refused[batch.producer_id] = RefusedBatch(
+            refused.epoch, refused.base_sequence, refused.behind_count - 1, refused.is_invited
+        )
         raise RefusedError(
             ErrorCode.NOT_ENOUGH_REPLICAS,
             f"{_producer_name(batch)} was not written, because the batch with base_sequence {refused.base_sequence} was"
@@ -328,7 +372,7 @@ class ProducerState:
         if batch.producer_id < 0:
             return None
         if known is None:
-            if batch.base_sequence > 0 and batch.producer_id > self.forgotten_up_to:
+            if batch.base_sequence > 0 and batch.producer_id > self.forgotten_up_to and not self._is_invited(batch):
                 raise _out_of_order(f"{_producer_name(batch)} is not known here: its first sequence must be 0")
             self._check_overtakes_none(batch)
             return None
@@ -338,6 +382,8 @@ class ProducerState:
         if known.run == UNKNOWN_RUN:
             self._check_overtakes_none(batch)
         if batch.base_sequence == known.next_sequence or batch.base_sequence < 0 or known.run == UNKNOWN_RUN:
+            return None
+        if not known.batches and self._is_invited(batch):
             return None
         duplicate = known.duplicate_of(batch)
         if duplicate is None:

@@ -152,12 +152,13 @@ def test_an_unknown_outcome_is_reported(kraft, cluster):
     assert "lines 1 to 2: the leader is gone; they may or may not have been written" in ended.err
 
 
-def test_a_producer_with_an_expired_id_gets_another_one(kraft, cluster):
+def test_a_producer_whose_topic_was_restored_gets_another_id(kraft, cluster):
     cluster.add_topic("a", 1)
-    forgotten = {"error_code": 40903, "message": "unknown producer", "outcome": "not_written"}
-    left = [(409, forgotten)]
+    unknown = {"error_code": 40901, "message": "its first sequence must be 0", "outcome": "not_written"}
+    too_large = {"error_code": 41301, "message": "too large", "outcome": "not_written"}
+    left = [(409, unknown), None, (413, too_large)]  # the two halves are two batches
     cluster.rules.append(lambda _, target: left.pop() if "/records" in target and left else None)
-    assert 0 == kraft("produce", "a", stdin=b"x\n").code
+    assert "Wrote 2 records" in kraft("produce", "a", stdin=b"x\ny\n").out
     assert 2 == sum(target.endswith("/producers") for _, target in cluster.requests)
 
 

@@ -20,6 +20,7 @@ from api.kafka.context import Caller, is_librdkafka
 from api.kafka.flow.record_checks import Steps
 from api.kafka.leaders import NO_LEADER, NOT_LEADING, code_by_name, current_leader, node_endpoints
 from api.kafka.records.produced_transaction import ProducedTransaction
+from api.kafka.records.returning_producers import invite_retry
 from api.kafka.settings import KafkaSettings
 from broker.async_purgatory import AsyncPurgatory
 from broker.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES, check_in_thread, weight_of_batch
@@ -152,8 +153,9 @@ class _Produce:
                     is_verified = transaction is not None and transaction.admits(replica, records)
                     appended = replica.append_now(records, acks=acks, checked=checked, in_transaction=is_verified)
                 except (RefusedError, OutcomeUnknownError) as error:
-                    answers.append(self._refusal(data, error, topic.topic))
-                    self._confirm_refusal(error, replica, topic.topic, data, answers)
+                    told = error if replica is None else invite_retry(error, replica, data.records, self._version)
+                    answers.append(self._refusal(data, told, topic.topic))
+                    self._confirm_refusal(told, replica, topic.topic, data, answers)
                 else:
                     answers.append(
                         PartitionProduceResponse(

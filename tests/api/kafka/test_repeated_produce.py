@@ -305,7 +305,7 @@ async def test_a_refused_series_does_not_hide_an_unreadable_one_of_the_first_bat
     numbers = {"attributes": 0, "base_timestamp": NOW_MS, "max_timestamp": NOW_MS, "record_count": 1}
     unreadable = produce(topic.topic_id, records=bytes(rebuild_batch(header, b"no record", **numbers)))
     found = await outcomes(client, [good, early, good, good, good, unreadable, good])
-    assert [3, "OUT_OF_ORDER_SEQUENCE_NUMBER", 4, 5, 6, "INVALID_RECORD", 7] == found
+    assert [3, "NOT_ENOUGH_REPLICAS", 4, 5, 6, "INVALID_RECORD", 7] == found
 
 
 async def test_t1_a_series_takes_no_transactional_batch_without_a_transactional_id(cluster, client):

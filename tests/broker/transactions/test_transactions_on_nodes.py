@@ -242,6 +242,7 @@ def fail_one_verification(writer, monkeypatch):
     ("is_compacted", "version", "first", "refusal"),
     [
         (False, 10, 0, ErrorCode.NOT_ENOUGH_REPLICAS),
+        (False, 10, 7, ErrorCode.NOT_ENOUGH_REPLICAS),  # as after a restore
         (True, 10, 7, ErrorCode.NOT_ENOUGH_REPLICAS),
         (True, 12, 0, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER),
     ],
@@ -257,6 +258,12 @@ async def test_no_batch_overtakes_one_that_was_not_verified(writer, monkeypatch,
     assert [ErrorCode.NOT_ENOUGH_REPLICAS, refusal, 0, 0] == codes
     await writer.end(commits=True, raises_epoch=version == 12)
     assert [b"a", b"b"] == writer.visible()
+
+
+async def test_t1_a_transaction_with_its_own_epoch_is_not_continued_in_a_log_that_lacks_its_start(writer):
+    with closing(await RawClient.connect(writer.cluster.nodes[0].clients.port)) as client:
+        codes = [await produce(client, writer.request(b"a", 7), 12) for _ in range(2)]
+    assert [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] * 2 == codes
 
 
 async def test_a_producer_that_was_forgotten_between_its_transactions_goes_on_with_its_sequence(writer):
