@@ -6,12 +6,14 @@ deletes groups, because a group lasts as long as its offsets. Error codes are Ka
   offsets. A move back to a cut takes effect before it is written, because a new coordinator would make it too (G4).
 - A commit of a former member or generation has no effect (fencing), so it can't move an offset back.
 - The offsets of a transaction are pending until the transaction's marker is below the high watermark (T5).
+- An offset is stored with its topic's id, so it is never loaded for a later topic of the same name (S17).
 - A group without members, offsets and records is removed, so that clients can't fill the memory with group ids.
 """
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
+from uuid import UUID
 
 from broker.coordination.effects import Call, LogRecord, Now, Write
 from broker.groups.context import GroupContext
@@ -31,6 +33,7 @@ from broker.groups.pending_records import PendingRecords
 from broker.groups.records import OffsetRecord, offset_record
 from broker.groups.topic_offsets import TopicOffsets
 from broker.producer import Producer
+from metadata.image import PROGRESS_METADATA_VERSION
 from wire.errors import ErrorCode
 
 NO_OFFSETS: Final = GroupOffsets()
@@ -89,11 +92,13 @@ class OffsetStore:
         codes = dict.fromkeys(commit.offsets, ErrorCode.NONE)
         accepted = {}
         expires_at_ms = None if commit.retention_ms is None else now.wall_ms + commit.retention_ms
+        topic_ids = self._storable_topic_ids()
         for partition, offset in commit.offsets.items():
             if len(offset.metadata.encode()) > limit:
                 codes[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
             else:
-                new = CommittedOffset(offset.offset, offset.leader_epoch, offset.metadata, now.wall_ms, expires_at_ms)
+                position, topic_id = offset[:3], topic_ids.get(partition.topic)
+                new = CommittedOffset(*position, now.wall_ms, expires_at_ms, topic_id=topic_id)
                 if not commit.is_copy and marks_own_offsets(self._image(), partition.topic):
                     new = new._replace(is_own=True)
                 accepted[partition] = self.cuts.dated(group.group_id, partition, new, group.offsets.get(partition), now)
@@ -102,6 +107,11 @@ class OffsetStore:
             self.remove_if_unused(group)
             return
         self._write_offsets(group, accepted, answer=self._answer_once(call, codes), producer=producer)
+
+    def _storable_topic_ids(self) -> Mapping[str, UUID]:
+        """Return the ids that offsets are stored with, by topic name. There are none before metadata version 6."""
+        image = self._image()
+        return image.topic_ids if image.cluster_metadata_version >= PROGRESS_METADATA_VERSION else {}
 
     def _answer_once(self, call: Call[ChangeResult], codes: Codes) -> Callable[[ErrorCode], None]:
         """Return a function that takes the outcome of a write and answers `call`, at most once.
@@ -375,18 +385,36 @@ class OffsetStore:
             mirrors = {name for name in group.offsets.by_topic if is_mirror(self._image(), name)}
             self._delete_unused(group, [key for key in expired if key not in under_way and key.topic not in mirrors])
             self._renew(group, [key for key in group.offsets.of_topics(mirrors) if key not in under_way], now)
+            if not expired and group.state is not GroupState.DEAD:  # else the write could undo the deletion above
+                self._add_topic_ids(group, but=mirrors)
         self._effects.merge_writes()
 
     def _renew(self, group: Group, partitions: Iterable[TopicPartition], now: Now) -> None:
         """Store old offsets of mirrored topics again with the current time, so that they outlast a promotion."""
         due_ms = now.wall_ms - self._settings.offsets_retention_ms // RENEWALS_PER_RETENTION
+        topic_ids = self._storable_topic_ids()
         renewed = {
-            partition: committed._replace(commit_timestamp_ms=now.wall_ms)
+            partition: committed._replace(commit_timestamp_ms=now.wall_ms, topic_id=topic_ids.get(partition.topic))
             for partition in partitions
             if (committed := group.offsets.get(partition)) is not None and committed.commit_timestamp_ms <= due_ms
         }
         if renewed:
             self._write_offsets(group, renewed, answer=lambda _: None)
+
+    def _add_topic_ids(self, group: Group, *, but: Collection[str]) -> None:
+        """Store the offsets that were committed before metadata version 6 again, with their topics' ids (S17).
+
+        The topics in `but` are left to `_renew`.
+        """
+        topic_ids, under_way = self._storable_topic_ids(), self.changing_partitions(group.group_id)
+        identified = {
+            partition: committed._replace(topic_id=topic_ids[partition.topic])
+            for partition, committed in (group.offsets if topic_ids else ())
+            if committed.topic_id is None and partition.topic in topic_ids
+            if partition.topic not in but and partition not in under_way
+        }
+        if identified and group.group_id not in self._deleting:
+            self._write_offsets(group, identified, answer=lambda _: None)
 
     def forget_topics(self, names: Iterable[str]) -> None:
         """Note that these topics were deleted, so that new topics with the same names don't get their offsets (S17).
@@ -452,15 +480,30 @@ class OffsetStore:
 
     def load(self, record: OffsetRecord, now: Now) -> None:
         """Load one committed offset, before any request."""
+        if self._is_of_deleted_topic(record):
+            self.owed_tombstones.setdefault(record.group_id, []).append(record.partition)
+            return
         group = self._find_or_add(record.group_id, now)
         self._set_offsets(group, {record.partition: record.committed})
         self.remove_if_unused(group)
 
     def load_pending(self, record: OffsetRecord, producer_id: int, now: Now) -> None:
         """Load an offset of a transaction that is open at the end of the log."""
+        if self._is_of_deleted_topic(record):
+            return  # if its transaction commits, the next load finds the offset and deletes it
+        if record.group_id in self.owed_tombstones:
+            self._settle_owed(record.group_id, [record.partition])  # a tombstone would delete this offset too
         self._find_or_add(record.group_id, now)
         self._topic_offsets.add(record.partition.topic, record.group_id)
         self._hold(record.group_id, producer_id, {record.partition: record.committed})
+
+    def _is_of_deleted_topic(self, record: OffsetRecord) -> bool:
+        """Return whether the offset belongs to a deleted topic whose name another topic has by now (S17).
+
+        The log has such an offset if no coordinator could write between the deletion and the creation.
+        """
+        topic_id = record.committed and record.committed.topic_id
+        return topic_id is not None and topic_id != self._image().topic_ids.get(record.partition.topic, topic_id)
 
     def on_loaded(self, *, topics: Mapping[str, object]) -> None:
         """Mark the offsets of all topics that are not in `topics` for deletion. Call this after loading the log."""

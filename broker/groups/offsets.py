@@ -11,6 +11,7 @@ that never had members, retention counts from the commit.
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
+from uuid import UUID
 
 from wire.errors import ErrorCode
 
@@ -35,6 +36,8 @@ class CommittedOffset(NamedTuple):
     is_own: bool = False
     """Whether the offset was set here in a mirrored topic, so that the mirror leaves it alone
     (`mirrored_offsets.py`)."""
+    topic_id: UUID | None = None
+    """The id of the topic in which the offset was committed (S17). It is None before metadata version 6."""
 
 
 class OffsetsToCommit(NamedTuple):

@@ -6,19 +6,21 @@ by the fields of that version. A key of version 0 or 1 names an offset (group, t
 names a group. Other keys belong to the newer kinds of groups, which `kinds.py` decodes. A value of None is a tombstone.
 Invalid bytes raise DecodeError.
 
-Values are read up to version 4, and written as Kafka 4 writes them: in version 3, or in version 1 for a commit that has
-its own expiry. Two kinds of offsets are written in version 4, with tagged fields that Kafka's tools skip: an offset of
-a partition whose log was cut (G4), and a group's own offset in a mirrored topic (M4).
+Values are read up to version 4. An offset is written in version 4, with Kafka's tagged field for its topic's id (S17).
+Further tagged fields, which Kafka's tools skip, mark an offset of a partition whose log was cut (G4), and a group's own
+offset in a mirrored topic (M4). An offset that needs no tagged field is written in version 3, or in version 1 if it has
+its own expiry.
 """
 
 import struct
 from typing import Annotated, ClassVar, Final, NamedTuple
+from uuid import UUID
 
 from broker.coordination.effects import LogRecord
 from broker.coordination.versioned import decode_versioned, encode_versioned, version_of
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from wire.codec import DecodeError
-from wire.schema import NEVER, Int32, Int64, Message, Versions, between, empty, since, tag
+from wire.schema import NEVER, NO_UUID, Int32, Int64, Message, Versions, between, empty, since, tag
 
 OFFSET_KEY_VERSION: Final = 1
 GROUP_KEY_VERSION: Final = 2
@@ -31,6 +33,10 @@ _LENGTH: Final = struct.Struct(">h")
 _PARTITION: Final = struct.Struct(">i")
 _VALUE_START: Final = struct.Struct(">hqih")
 _TIMESTAMP: Final = struct.Struct(">q")
+_TAGGED_VALUE_START: Final = struct.Struct(">hqiB")
+_TAGGED_VALUE_END: Final = struct.Struct(">qBBB16s")  # the timestamp, one tagged field, its tag, its size, the topic id
+_SHORT_TEXT_BYTES_MAX: Final = 126
+"""The longest string whose length takes one byte in a flexible version."""
 
 
 class OffsetCommitKey(Message, frozen=True):
@@ -49,6 +55,7 @@ class OffsetCommitValue(Message, frozen=True):
     metadata: str = ""
     commit_timestamp: Int64 = 0
     expire_timestamp: Annotated[Int64, between(1, 1)] = -1
+    topic_id: Annotated[UUID, since(4), tag(0)] = NO_UUID
     cut_epoch: Annotated[Int32, since(4), tag(100)] = -1
     tagged_expire_timestamp: Annotated[Int64, since(4), tag(101)] = -1
     """The expiry time of a commit in version 4, which lacks the field `expire_timestamp`."""
@@ -103,7 +110,7 @@ class GroupRecord(NamedTuple):
 def offset_record(group_id: str, partition: TopicPartition, committed: CommittedOffset | None) -> LogRecord:
     """Return the log record for a committed offset, or its tombstone if `committed` is None.
 
-    The usual version is packed directly instead of with the codec, which is slower. That matters because a commit of
+    The usual values are packed directly instead of with the codec, which is slower. That matters because a commit of
     10,000 offsets is encoded without a pause.
     """
     group, topic = group_id.encode(), partition.topic.encode()
@@ -111,17 +118,26 @@ def offset_record(group_id: str, partition: TopicPartition, committed: Committed
     key = b"".join((start, group, _LENGTH.pack(len(topic)), topic, _PARTITION.pack(partition.partition)))
     if committed is None:
         return LogRecord(key, None)
-    offset, leader_epoch, metadata, committed_at_ms, expires_at_ms, cut_epoch, is_own = committed
-    if cut_epoch >= 0 or is_own:
-        expiry = -1 if expires_at_ms is None else expires_at_ms
-        value = OffsetCommitValue(offset, leader_epoch, metadata, committed_at_ms, -1, cut_epoch, expiry, is_own)
-        return LogRecord(key, encode_versioned(value, OFFSET_VALUE_VERSION_WITH_TAGS))
-    if expires_at_ms is not None:
-        value = OffsetCommitValue(offset, leader_epoch, metadata, committed_at_ms, expires_at_ms)
-        return LogRecord(key, encode_versioned(value, OFFSET_VALUE_VERSION_WITH_EXPIRY))
+    offset, leader_epoch, metadata, committed_at_ms, expires_at_ms, cut_epoch, is_own, topic_id = committed
     text = metadata.encode()
-    start = _VALUE_START.pack(OFFSET_VALUE_VERSION, offset, leader_epoch, len(text))
-    return LogRecord(key, start + text + _TIMESTAMP.pack(committed_at_ms))
+    if cut_epoch >= 0 or is_own or expires_at_ms is not None or len(text) > _SHORT_TEXT_BYTES_MAX:
+        return LogRecord(key, _encode_offset(committed))
+    if topic_id is None:
+        start = _VALUE_START.pack(OFFSET_VALUE_VERSION, offset, leader_epoch, len(text))
+        return LogRecord(key, start + text + _TIMESTAMP.pack(committed_at_ms))
+    start = _TAGGED_VALUE_START.pack(OFFSET_VALUE_VERSION_WITH_TAGS, offset, leader_epoch, len(text) + 1)
+    return LogRecord(key, start + text + _TAGGED_VALUE_END.pack(committed_at_ms, 1, 0, 16, topic_id.bytes))
+
+
+def _encode_offset(committed: CommittedOffset) -> bytes:
+    offset, leader_epoch, metadata, committed_at_ms, expires_at_ms, cut_epoch, is_own, topic_id = committed
+    expiry = -1 if expires_at_ms is None else expires_at_ms
+    if cut_epoch >= 0 or is_own or topic_id is not None:
+        tagged = topic_id or NO_UUID, cut_epoch, expiry, is_own
+        value = OffsetCommitValue(offset, leader_epoch, metadata, committed_at_ms, -1, *tagged)
+        return encode_versioned(value, OFFSET_VALUE_VERSION_WITH_TAGS)
+    version = OFFSET_VALUE_VERSION if expires_at_ms is None else OFFSET_VALUE_VERSION_WITH_EXPIRY
+    return encode_versioned(OffsetCommitValue(offset, leader_epoch, metadata, committed_at_ms, expiry), version)
 
 
 def group_record(group_id: str, value: GroupMetadataValue | None) -> LogRecord:
@@ -155,4 +171,5 @@ def _committed(value: OffsetCommitValue) -> CommittedOffset:
         expire_timestamp_ms=None if expires_at_ms < 0 else expires_at_ms,
         cut_epoch=value.cut_epoch,
         is_own=value.is_own,
+        topic_id=None if value.topic_id == NO_UUID else value.topic_id,
     )

@@ -1,10 +1,12 @@
 """Committed offsets: when they take effect, how long they are kept, and which deletions remove them."""
 
 import time
+from uuid import UUID
 
 import pytest
 
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
+from broker.groups.records import OffsetRecord
 from tests.broker.groups.conversation import SUBSCRIBED_TO_T, Conversation
 from wire.errors import ErrorCode
 
@@ -313,3 +315,15 @@ def test_deleting_offsets_needs_a_known_group_but_no_offset():
     assert ErrorCode.GROUP_ID_NOT_FOUND is group.code(group.delete_offsets(T0))
     group.commit(3)
     assert NONE is group.code(group.delete_offsets(U0))
+
+
+@pytest.mark.parametrize(("pending_id", "offset"), [(UUID(int=1), None), (UUID(int=ord("t")), 7)])
+def test_s17_an_open_transaction_commits_only_an_offset_of_the_present_topic(pending_id, offset):
+    group = Conversation()
+    store = group.core.offsets
+    store.load(OffsetRecord("g", T0, CommittedOffset(5, topic_id=UUID(int=1))), group.now)
+    store.load_pending(OffsetRecord("g", T0, CommittedOffset(7, topic_id=pending_id)), 9, group.now)
+    store.repeat_tombstones(["g"], group.now)
+    group.carry_out()
+    store.end_transaction(9, commits=True)
+    assert offset == group.offset()

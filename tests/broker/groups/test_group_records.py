@@ -1,5 +1,7 @@
 """Records in the offsets topic have the bytes of Kafka's schemas, so Kafka's tools can read them."""
 
+from uuid import UUID
+
 import pytest
 
 from broker.groups.offsets import CommittedOffset, TopicPartition
@@ -32,6 +34,15 @@ GROUP = GroupMetadataValue(
 def test_offsets_are_written_in_version_3():
     assert (OFFSET_KEY, OFFSET_VALUE_3) == offset_record("g", T3, COMMITTED)
     assert OffsetRecord("g", T3, COMMITTED) == read_record(OFFSET_KEY, OFFSET_VALUE_3)
+
+
+def test_the_id_of_the_topic_is_in_the_tagged_field_that_kafka_has_for_it():
+    value = bytes.fromhex("0004 000000000000002a 00000007 05 6e6f7465 00000000000003e8 01 00 10" + "00" * 15 + "09")
+    committed = COMMITTED._replace(topic_id=UUID(int=9))
+    assert (OFFSET_KEY, value) == offset_record("g", T3, committed)
+    for change in ({}, {"metadata": "x" * 126}, {"metadata": "x" * 127}, {"expire_timestamp_ms": 2000}):
+        other = committed._replace(**change)
+        assert OffsetRecord("g", T3, other) == read_record(*offset_record("g", T3, other))
 
 
 def test_lengths_of_names_and_metadata_are_in_bytes():

@@ -7,6 +7,7 @@ from unittest.mock import patch
 from uuid import UUID
 
 import pytest
+from msgspec import structs
 
 from broker.async_purgatory import AsyncPurgatory
 from broker.configuration.part_settings import GroupSettings
@@ -18,6 +19,7 @@ from broker.groups.records import offset_record
 from broker.groups.shard import FORGETTING_AT_ONCE, GroupShard
 from logstore.log_answers import AppendResult, LogSlice
 from logstore.log_config import LogConfig
+from metadata.image import PROGRESS_METADATA_VERSION
 from tests.broker.groups.conversation import image_with
 from tests.broker.stand_in_node import stand_in_node
 from tests.waiting import until
@@ -296,3 +298,33 @@ async def test_shards_read_their_logs_in_turns(driven):
 
     await asyncio.gather(load("a"), load("b"))
     assert [*"aaabbb"] == turns
+
+
+def with_topic_ids(image):
+    return structs.replace(image, cluster_metadata_version=PROGRESS_METADATA_VERSION)
+
+
+@pytest.mark.parametrize("is_committed_before_upgrade", [False, True])
+async def test_s17_the_next_coordinator_drops_the_offsets_of_a_topic_that_was_created_again(
+    driven, is_committed_before_upgrade
+):
+    if not is_committed_before_upgrade:
+        driven.context.image = with_topic_ids(driven.context.image)
+    driven.commit(5)
+    driven.log.commit()
+    if is_committed_before_upgrade:
+        driven.context.image = with_topic_ids(driven.context.image)
+        driven.shard.execute(lambda core, now: core.offsets.expire(["g"], now))
+        driven.log.commit()
+    driven.shard = driven.new_shard()
+    assert 5 == (await driven.load()).offset
+
+    old_image, driven.context.image = driven.context.image, with_topic_ids(image_with(T=1))
+    driven.shard = driven.new_shard()
+    assert (await driven.load()).offset is None
+    forgetting = asyncio.ensure_future(driven.shard.forget_deleted())
+    await until(lambda: driven.log.high_watermark < driven.log.log.log_end_offset)
+    driven.log.commit()
+    await forgetting
+    driven.context.image, driven.shard = old_image, driven.new_shard()
+    assert (await driven.load()).offset is None, "the log has a tombstone"
