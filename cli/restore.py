@@ -34,13 +34,14 @@ from cli.copying.checkpoint_texts import (
 )
 from cli.copying.cluster_state import read_cluster_state
 from cli.copying.earlier_backups import note_how_backups_go_on
+from cli.copying.left_groups import groups_behind, left_by_earlier_run, running_groups
+from cli.copying.restore_outcome import RestoreOutcome
 from cli.copying.schema_restore import schemas_to_restore, with_only_highest_id, with_schemas_of, without_schemas
 from cli.copying.take_over import take_back, take_over
 from cli.copying.topic_restore import TopicChoices, TopicRestore
 from cli.schemas.registry_copies import import_copy
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
-from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count, print_document, print_rows, size
 from cli.terminal.setting_units import parse_setting
 from metadata.remote.topic_rules import DAMAGED_SOURCE
@@ -134,7 +135,8 @@ def restore(
     """Restore the backup at URL: records at their offsets, the groups' offsets, schemas, settings, users and ACLs.
 
     A restore changes no existing topic or user, and nothing at URL. Restored topics are read-only until they are
-    complete. After a failure, run the same command again to continue.
+    complete. After a failure, run the same command again to continue. That also sets the offsets of groups that were
+    in use.
 
     With --take-over, this cluster replaces a lost cluster that used tiered storage. URL is the lost cluster's store,
     and must also be this cluster's remote.storage.url. The records of uncompacted topics stay in the store, and from
@@ -226,19 +228,21 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
         checkpoint = with_schemas_of(checkpoint, {topic.name for topic in checkpoint.topics})
     run = partial(take_over, newest_number=max(newest_number, checkpoint.number)) if takes_over else _copy
     async with explaining_deletion(store, checkpoint):
-        problems = await run(client, store, checkpoint, choices)
-    facts = checkpoint_facts(checkpoint) | {"topics": [choices.prefix + topic.name for topic in checkpoint.topics]}
-    text = f"Restored {contents_text(checkpoint)} from {_name(checkpoint)}: {size(size_of(checkpoint))}."
+        outcome = await run(client, store, checkpoint, choices)
+    restored = outcome.restored(client)
+    facts = checkpoint_facts(restored) | {"topics": [choices.prefix + topic.name for topic in restored.topics]}
+    text = f"Restored {contents_text(restored)} from {_name(checkpoint)}: {size(size_of(restored))}."
+    if outcome.has_only_groups:
+        text = f"Restored the offsets of {count(len(restored.groups), 'group')} from {_name(checkpoint)}."
     print_document(invocation, facts, [text + (f" This cluster owns {store.url} now." if takes_over else "")])
     await note_how_backups_go_on(client, store, checkpoint)
-    problems += [
+    outcome.problems += [
         f"the rest of topic {topic.name}: the checkpoint was made while that topic was being restored"
         for topic in checkpoint.topics
         if is_half_restored(topic)
     ]
-    if problems:
-        were = "was" if len(problems) == 1 else "were"
-        raise Failure(lines_text(f"{count(len(problems), 'item')} {were} not restored", problems))
+    if (failure := outcome.failure_text(can_repeat=not takes_over)) is not None:
+        raise Failure(failure)
 
 
 async def _take_back(source: _Source) -> None:
@@ -249,40 +253,44 @@ async def _take_back(source: _Source) -> None:
     print_document(invocation, {"url": store.url, "former_cluster_id": checkpoint.cluster_id}, [text])
 
 
-async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> list[str]:
-    """Restore the checkpoint by copying it into the cluster. Return a line for each item that was not restored."""
+async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> RestoreOutcome:
+    """Restore the checkpoint by copying it into the cluster, or set the offsets that an earlier run has left."""
+    if (left := await left_by_earlier_run(client, store, checkpoint)) is not None:
+        refused = await state_restore.restore_groups(client, left)
+        return RestoreOutcome(left, refused_groups=refused, has_only_groups=True)
     note_empty_topics(checkpoint)
     present = None if checkpoint.access is None else read_cluster_state(client, is_whole=True)
     await check_files(store, checkpoint, reads_objects=False)
     topics = TopicRestore(client, store, checkpoint, choices)
     await topics.check()
-    schemas, problems = schemas_to_restore(client, checkpoint), []
-    if not topics.is_opening and (running := state_restore.running_groups(client, checkpoint)):
+    schemas, outcome = schemas_to_restore(client, checkpoint), RestoreOutcome(checkpoint)
+    if not topics.is_opening and (running := await running_groups(client, checkpoint)):
         current().confirm(
-            f"These groups have members, so their offsets can't be restored: {printable(names_text(running))}. "
+            f"These groups have members or workers, so their offsets can't be restored: {names_text(running)}. "
             "Stop them first. Or go on, and let them start by their auto.offset.reset?"
         )
     if present is not None and present.access is not None and checkpoint.access is not None:
-        problems += await state_restore.restore_access(client, checkpoint.access, present.access)
-        problems += await state_restore.restore_settings(client, checkpoint, present)
+        outcome.problems += await state_restore.restore_access(client, checkpoint.access, present.access)
+        outcome.problems += await state_restore.restore_settings(client, checkpoint, present)
     import_copy(client, schemas)
-    return problems + await _write(client, topics, checkpoint, present)
+    await _write(client, topics, outcome, present)
+    return outcome
 
 
-async def _write(
-    client: HttpClient, topics: TopicRestore, checkpoint: Checkpoint, present: Checkpoint | None
-) -> list[str]:
+async def _write(client: HttpClient, topics: TopicRestore, outcome: RestoreOutcome, present: Checkpoint | None) -> None:
     """Restore the records, then the groups' offsets and the quotas, and finally make the topics writable.
 
-    Return a line for each item that the cluster refused.
+    Each item that the cluster refuses is noted in `outcome`.
     """
-    problems = []
+    checkpoint = groups = outcome.attempted
     try:
-        if not topics.is_opening:
-            problems += await topics.write_records()
-            problems += await state_restore.restore_groups(client, checkpoint)
+        if topics.is_opening:  # the groups may have gone on in the topics that are writable already
+            groups = groups_behind(checkpoint, read_cluster_state(client, is_whole=False))
+        else:
+            outcome.problems += await topics.write_records()
+        outcome.refused_groups = await state_restore.restore_groups(client, groups)
         if present is not None and present.access is not None and checkpoint.access is not None:
-            problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
+            outcome.problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
         topics.open()
     except MissingFileError:
         # Do not promise that the same command will continue, because it can't if `kraft backup --keep` has deleted the
@@ -292,4 +300,3 @@ async def _write(
     except (Failure, StoreError):
         current().notice("The restore is not complete, and its topics are read-only: the same command goes on with it.")
         raise
-    return problems

@@ -25,6 +25,7 @@ from cli.copying.group_requests import (
     offsets_at_once,
     queue_restore_call,
 )
+from cli.copying.left_groups import partition_ends
 from cli.copying.topic_restore import STORE_SETTINGS
 from cli.copying.workers import in_threads
 from cli.terminal.failure import ExitCode, Failure
@@ -202,37 +203,26 @@ def restore_quotas(client: HttpClient, access: AccessCopy, present: AccessCopy) 
     )
 
 
-def running_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str]:
-    """Return the names of the checkpoint's groups that have members in the cluster, so their offsets can't be set."""
-    rows = client.api.list_consumer_groups()["data"] if checkpoint.groups else []
-    return [
-        group_text(row["consumer_group_id"])
-        for row in rows
-        if row["members_count"] and row["consumer_group_id"] in checkpoint.groups
-    ]
-
-
-async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> list[str]:
+async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> dict[str, str]:
     """Commit the groups' offsets, without leader epochs and capped at the ends of the restored partitions (R5).
 
-    Returns a message for each group whose offsets the cluster has refused.
+    Returns a message for each group whose offsets the cluster has refused, by group id.
     """
-    ends = {
-        (topic.name, index): copy.end_offset
-        for topic in checkpoint.topics
-        for index, copy in enumerate(topic.partitions)
-    }
-    problems: list[str] = []
+    ends = partition_ends(checkpoint)
+    refused: dict[str, str] = {}
 
     def commit(own: HttpClient, group: tuple[str, tuple[GroupOffset, ...]]) -> None:
         group_id, committed = group
         kept = [(one, end) for one in committed if (end := ends.get((one.topic, one.partition))) is not None]
-        with _noting_refusal(problems, f"the offsets of group {group_text(group_id)} (`kraft group seek` sets them)"):
+        problems: list[str] = []
+        with _noting_refusal(problems, f"the offsets of group {group_text(group_id)}"):
             for call in (*_commits(group_id, kept), *_queue_restores(group_id, kept)):
                 own.ask(call, patient=True)
+        if problems:
+            refused[group_id] = problems[0]
 
     await in_threads(client, checkpoint.groups.items(), commit)
-    return sorted(problems)
+    return refused
 
 
 def _commits(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Iterator[Call[object]]:

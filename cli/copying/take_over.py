@@ -23,6 +23,8 @@ from cli.copying import state_restore
 from cli.copying.checkpoint_texts import lines_text, names_text, note_empty_topics, time_text
 from cli.copying.cluster_state import keep_topics, read_cluster_state
 from cli.copying.damaged_topics import DamagedTopics, find_damaged_topics, find_lost_objects
+from cli.copying.left_groups import running_groups
+from cli.copying.restore_outcome import RestoreOutcome
 from cli.copying.schema_restore import schemas_to_restore
 from cli.copying.store_checkpoint import write_checkpoint
 from cli.copying.topic_restore import TopicChoices, TopicRestore, end_of
@@ -42,11 +44,11 @@ ADOPTION_S = 600.0
 
 async def take_over(
     client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices, *, newest_number: int
-) -> list[str]:
+) -> RestoreOutcome:
     """Restore a checkpoint of a cluster's store, and make this cluster the store's owner.
 
-    Returns a message for each item that was not restored. `newest_number` is the number of the store's newest
-    checkpoint, which is higher than that of `checkpoint` if the operator has chosen an earlier checkpoint.
+    `newest_number` is the number of the store's newest checkpoint, which is higher than that of `checkpoint` if the
+    operator has chosen an earlier checkpoint.
     """
     plan = _plan(store, checkpoint, newest_number)
     adoption = cast("Adoption", plan) | {"replication_factor": choices.replication_factor, "configs": choices.configs}
@@ -58,9 +60,7 @@ async def take_over(
     known_names = [topic.name for topic in checkpoint.topics if topic.topic_id in known and not is_adoptable(topic)]
     is_owner = _adopt(client, adoption | {"validate_only": True})
     if is_owner:
-        current().notice("An earlier run has made this cluster the owner of the store, and this one finishes its work.")
-        _finish(client)
-        return [f"topic {name}: it is a damaged copy" for name in sorted(sources) if sources[name] == DAMAGED_SOURCE]
+        return await _finish_earlier_run(client, checkpoint, present, sources)
     present_ids = {topic.topic_id for topic in present.topics} - known
     own = _own_topics(checkpoint, present, present_ids, sources)
     _check_abandoned(checkpoint, sources, {topic.name for topic in checkpoint.topics})
@@ -80,14 +80,15 @@ async def take_over(
     if lost:
         heading = "The store has lost files. Unless a disk has their records, readers will wait there"
         current().notice(lines_text(heading, sorted(line for lines in lost.values() for line in lines)))
-    _confirm(client, store, groups, damaged, is_newest=newest_number == checkpoint.number)
+    running = await running_groups(client, groups)
+    _confirm(store, checkpoint, damaged, running, is_newest=newest_number == checkpoint.number)
     # Up to here this run has only checked, and has changed nothing.
     problems = await state_restore.restore_access(client, checkpoint.access, present.access)
     problems += await state_restore.restore_settings(client, checkpoint, present, has_store=True)
     import_copy(client, schemas)
     _adopt(client, adoption)
     problems += await topics.write_records()
-    problems += await state_restore.restore_groups(client, groups)
+    refused_groups = await state_restore.restore_groups(client, groups)
     problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
     _send(client, CALLS.take_over_store(plan))
     topics.open()
@@ -95,7 +96,19 @@ async def take_over(
     # The leaders of the cluster's own topics may have the records on their disks, and then upload them again.
     lacking = sorted(line for name, lines in lost.items() if name not in own for line in lines)
     advice = "Put it back, or let `kraft status` name the command that gives up the records"
-    return [*(f"{line}. {advice}" for line in lacking), *damaged.problems(store.url), *problems]
+    problems = [*(f"{line}. {advice}" for line in lacking), *damaged.problems(store.url), *problems]
+    return RestoreOutcome(replace(damaged.without_damage(checkpoint), groups=groups.groups), problems, refused_groups)
+
+
+async def _finish_earlier_run(
+    client: HttpClient, checkpoint: Checkpoint, present: Checkpoint, sources: dict[str, str]
+) -> RestoreOutcome:
+    current().notice("An earlier run has made this cluster the owner of the store, and this one finishes its work.")
+    damaged = sorted(name for name, source in sources.items() if source == DAMAGED_SOURCE)
+    intact = keep_topics(checkpoint, lambda topic: topic.name not in damaged)
+    refused_groups = await state_restore.restore_groups(client, _without_present_offsets(intact, present))
+    _finish(client)
+    return RestoreOutcome(intact, [f"topic {name}: it is a damaged copy" for name in damaged], refused_groups)
 
 
 def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> None:
@@ -272,7 +285,7 @@ def _describe(store: Store, checkpoint: Checkpoint, *, is_newest: bool) -> str:
 
 
 def _confirm(
-    client: HttpClient, store: Store, checkpoint: Checkpoint, damaged: DamagedTopics, *, is_newest: bool
+    store: Store, checkpoint: Checkpoint, damaged: DamagedTopics, running: list[str], *, is_newest: bool
 ) -> None:
     sentences = [_describe(store, checkpoint, is_newest=is_newest)]
     if not is_newest:
@@ -282,6 +295,7 @@ def _confirm(
         sentences.append(f"These topics are damaged, and come from the checkpoint before: {names_text(replaced)}.")
     if unusable := sorted(damaged.reasons.keys() - damaged.earlier_topics.keys()):
         sentences.append(f"These topics are damaged, and will be read-only: {names_text(unusable)}.")
-    if running := state_restore.running_groups(client, checkpoint):
-        sentences.append(f"These groups have members, so their offsets can't be restored: {names_text(running)}.")
+    if running:
+        names = names_text(running)
+        sentences.append(f"These groups have members or workers, so their offsets can't be restored: {names}.")
     current().confirm(printable(" ".join([*sentences, "Take the store over?"])))

@@ -254,9 +254,13 @@ class ShareGroup(Group):
     # ---- states
 
     def copies(self) -> Iterator[GroupOffset]:
-        """Yield the state of each started partition in the form for a checkpoint, which has no locks or epochs."""
+        """Yield the state of each started partition in the form for a checkpoint, which has no locks or epochs.
+
+        A checkpoint names topics, so the states of a deleted topic must be left out before they are removed (S17).
+        """
+        topics = self._context.image().topics
         for partition, state in self.partitions():
-            if state.next_offset != NOT_STARTED:
+            if state.next_offset != NOT_STARTED and partition.topic_id in topics:
                 waiting = tuple((part.first_number, part.count, part.lowest_offset) for part in state.waiting_letters)
                 queue = QueueCopy(
                     next_offset=state.next_offset,

@@ -224,7 +224,7 @@ async def test_a_group_with_members_is_named_before_any_change(kraft, source, fo
     assert "groups have members" in (await kraft(source, "restore", folder, "--topics", "t", code=1)).err
     assert ["other"] == source.topic_names
     assert (
-        "not restored\nkraft: the offsets of group g "
+        "not restored\nkraft: the offsets of group g: "
         in (await kraft(source, "restore", folder, "--topics", "t", "-y", code=1)).err
     )
     assert {} == source.node.image.topic("t").configs

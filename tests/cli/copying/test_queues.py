@@ -55,3 +55,56 @@ async def test_a_state_that_no_leader_could_have_is_refused(target):
         body = {"partitions": [{"topic_name": "t", "partition_id": 0, "next_offset": 5, "unfinished": unfinished}]}
         await target.http("POST", f"{Q}/offsets:restore", json=body, status=400)
     await target.http("GET", Q, status=404)
+
+
+async def finish_jobs_and_lose_topic(site, kraft, folder):
+    """The queue has finished four jobs of `t`, and still has a worker on the topic `other` when `t` is deleted."""
+    for name in ("t", "other"):
+        await site.create(name)
+    await site.write(records(*[b"job"] * 5))
+    await acknowledge(site, accept=list((await acquire(site)).values()))
+    await kraft(site, "backup", folder)
+    await site.http("DELETE", "/topics/t")
+    await acquire(site, topics=["other"])
+
+
+async def test_a_repeat_restores_the_queue_that_had_a_worker(source, kraft, folder, monkeypatch):
+    await finish_jobs_and_lose_topic(source, kraft, folder)
+    command = "restore", folder, "--topics", "t"
+    assert "or workers, so their offsets can't be restored: q." in (await kraft(source, *command, code=1)).err
+    assert "t" not in source.topic_names
+
+    first = await kraft(source, *command, "-y", code=1)
+    assert first.out.startswith("Restored 1 topic from")
+    assert first.err.endswith("\n  kraft group seek q -t t:0 --to 4 --queue\n")
+    assert (await kraft(source, *command, code=1)).out.startswith("Restored the offsets of 0 groups")
+
+    await source.write(records(b"new job"))
+    monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
+    assert (await kraft(source, *command)).out.startswith("Restored the offsets of 1 group")
+    assert "exists already" in (await kraft(source, *command, code=4)).err
+    assert [(4, 1), (5, 1)] == list(await acquire(source))
+
+
+async def test_a_repeat_sets_no_offset_in_another_topic_of_the_same_name(source, kraft, folder, monkeypatch):
+    await finish_jobs_and_lose_topic(source, kraft, folder)
+    monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
+    await source.create("t")
+    await source.write(records(*[b"another job"] * 5))
+    assert "exists already" in (await kraft(source, "restore", folder, "--topics", "t", "-y", code=4)).err
+    assert (0, 1) in await acquire(source)
+
+
+async def test_a_repeat_asks_before_it_moves_a_group_forward(source, target, kraft, folder):
+    await source.create("t")
+    await source.write(records(b"a", b"b", b"c"))
+    await source.commit("g", 2)
+    await kraft(source, "backup", folder)
+    await kraft(target, "restore", folder)
+    restored = await target.offsets()
+    await target.commit("g", 1)
+    assert "Move them forward?" in (await kraft(target, "restore", folder, code=1)).err
+    await kraft(target, "restore", folder, "-y")
+    assert restored == await target.offsets()
+    await source.commit("g", 1)
+    await kraft(source, "restore", folder, "-y", code=4)  # the original topic was never restored
