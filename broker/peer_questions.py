@@ -76,6 +76,8 @@ class LeaderBatch(Struct, frozen=True, kw_only=True, tag=True):
     batch: BatchIdentity | None
     uncommitted_offsets: tuple[int, ...] = ()
     """The first offset of each transaction that was open at the given offset, and is aborted or still open now."""
+    open_offsets: tuple[int, ...] = ()
+    """Those of `uncommitted_offsets` whose transactions are still open, and so may yet commit."""
     basis_end_offset: int = 0
     """The offset below which lie the records on whose account the leader's log was compacted (S25)."""
 

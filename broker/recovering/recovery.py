@@ -164,14 +164,16 @@ class Recovery:
         if not replica.is_leader:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"broker {self._broker_id} does not lead this log")
         log, offset = replica.log, question.offset
-        first_offsets: list[int] = []
+        aborted: list[int] = []
+        still_open: list[int] = []
         if question.with_transactions:
-            first_offsets += [first_offset for _, first_offset in log.aborted_transactions(offset, offset + 1)]
-            first_offsets += [transaction.first_offset for transaction in log.open_transactions()]
+            aborted = [first for _, first in log.aborted_transactions(offset, offset + 1) if first < offset]
+            still_open = [one.first_offset for one in log.open_transactions() if one.first_offset < offset]
         return LeaderBatch(
             log_start_offset=log.log_start_offset,
             batch=batch_at(log, offset),
-            uncommitted_offsets=tuple(first_offset for first_offset in first_offsets if first_offset < offset),
+            uncommitted_offsets=(*aborted, *still_open),
+            open_offsets=tuple(still_open),
             basis_end_offset=log.basis.end_offset,
         )
 

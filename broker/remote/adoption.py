@@ -174,26 +174,38 @@ async def _has_other_outcome(context: RemoteContext, files: PartitionFiles, lead
 
     The store knows the outcome of such a transaction, although it does not have the marker. If a log with another
     outcome continued the copy, records would appear or vanish for readers as soon as they left the disks (R2).
+
+    Raise StoreConflictError if the store has aborted a transaction that is still open in the log. It may yet commit,
+    and giving the log up for that would set records aside that both histories share.
     """
     end_offset = manifest.end_offset
     answer = await _ask_leader(context, files, leader_id, end_offset, with_transactions=True)
     start_offset = max(manifest.start_offset, answer.log_start_offset)
     if start_offset >= end_offset or (aborted := await _stored_aborts(files, manifest, end_offset)) is None:
         return False
-    disputed = aborted.symmetric_difference(answer.uncommitted_offsets)
+    disputed = aborted.keys() ^ answer.uncommitted_offsets
     # A side that lacks a transaction's first record may not know that transaction, so such a difference proves nothing.
-    return bool(disputed) and min(disputed) >= start_offset
+    if disputed and min(disputed) >= start_offset:
+        return True
+    if undecided := aborted.keys() & answer.open_offsets:
+        name, producer_id = f"{context.image.topics[files.topic_id].name}-{files.partition}", aborted[min(undecided)]
+        raise StoreConflictError(
+            f"the transaction of producer {producer_id} is still open in {name}, but the store has it as aborted. Run "
+            "this again when it has ended. Its timeout ends it, and so does kraft transaction abort with the id that "
+            "kraft transaction list shows. If no coordinator knows it, kraft status names the command that ends it"
+        )
+    return False
 
 
-async def _stored_aborts(files: PartitionFiles, manifest: Manifest, offset: int) -> set[int] | None:
-    """Return the first offset of each transaction that is open at `offset` and that the store has as aborted.
+async def _stored_aborts(files: PartitionFiles, manifest: Manifest, offset: int) -> dict[int, int] | None:
+    """Return the producer id of each transaction that is open at `offset` and aborted in the store, by first offset.
 
     The result is None if the object at that offset is missing or damaged.
     """
     with suppress(MissingFileError, DamagedFileError):
         if (entry := await _object_before(files, manifest, min(offset + 1, manifest.end_offset))) is not None:
             aborts = (await files.read_head(entry)).aborts
-            return {abort.first_offset for abort in aborts if abort.first_offset < offset <= abort.marker_offset}
+            return {one.first_offset: one.producer_id for one in aborts if one.first_offset < offset <= one.marker_offset}
     return None
 
 
@@ -208,7 +220,7 @@ async def _before_transactions(
     """
     answer = await _ask_leader(context, files, leader_id, fork_offset, with_transactions=True)
     if first_offsets := set(answer.uncommitted_offsets):
-        first_offsets -= await _stored_aborts(files, manifest, fork_offset) or set()
+        first_offsets.difference_update(await _stored_aborts(files, manifest, fork_offset) or ())
     # A commit below the partition's start would be out of range, and a consumer might then jump to the end.
     start_offset = max(manifest.start_offset, context.stored((files.topic_id, files.partition)).start_offset)
     return min([fork_offset, *(max(first_offset, start_offset) for first_offset in first_offsets)])

@@ -71,7 +71,7 @@ async def test_g4_readers_go_back_to_a_transaction_that_only_the_store_has_commi
 
 @pytest.mark.parametrize(
     ("in_store", "on_disks"),
-    [("commit", "abort"), ("commit", "open"), ("abort", "commit"), ("commit", "commit"), ("abort", "abort")],
+    [(in_store, on_disks) for in_store in ("commit", "abort") for on_disks in ("commit", "abort", "open")],
 )
 async def test_r2_a_transaction_at_the_end_of_the_store_has_one_outcome(
     site, tmp_path, kraft, monkeypatch, in_store, on_disks
@@ -90,6 +90,10 @@ async def test_r2_a_transaction_at_the_end_of_the_store_has_one_outcome(
     await site.checkpoint()
     await put_back(site, copy)
     await site.end(8, commits=True)
+    if (in_store, on_disks) == ("abort", "open"):  # it may still commit, and then does
+        refusal = await kraft(site, "restore", site.node.config.remote.url, "--take-over", "-y", code=4)
+        assert "producer 7 is still open in t-0, but the store has it as aborted" in refusal.err
+        on_disks = "commit"
     if on_disks != "open":
         await site.end(7, commits=on_disks == "commit")
     await site.commit("g", 5)
