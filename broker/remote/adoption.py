@@ -205,7 +205,9 @@ async def _stored_aborts(files: PartitionFiles, manifest: Manifest, offset: int)
     with suppress(MissingFileError, DamagedFileError):
         if (entry := await _object_before(files, manifest, min(offset + 1, manifest.end_offset))) is not None:
             aborts = (await files.read_head(entry)).aborts
-            return {one.first_offset: one.producer_id for one in aborts if one.first_offset < offset <= one.marker_offset}
+            return {
+                one.first_offset: one.producer_id for one in aborts if one.first_offset < offset <= one.marker_offset
+            }
     return None
 
 
