@@ -86,7 +86,7 @@ async def left_by_earlier_run(client: HttpClient, store: Store, checkpoint: Chec
     """Return the checkpoint with only the offsets that an earlier, finished run has not set.
 
     Return None if there are no such offsets, or if the cluster's topics are not restored from this checkpoint. Ask the
-    operator before a group skips records, because somebody may have moved the group back on purpose.
+    operator before a group skips records, because the group may have been moved back on purpose.
     """
     rows = {row["topic_name"]: row for row in list_topics(client, internal=False)} if checkpoint.groups else {}
     if not rows or any(topic.name not in rows or "mirror_source" in rows[topic.name] for topic in checkpoint.topics):
@@ -99,7 +99,7 @@ async def left_by_earlier_run(client: HttpClient, store: Store, checkpoint: Chec
         topic = topics.get(copy.name)
         if topic is None or topic.topic_id == copy.topic_id or len(topic.partitions) < len(copy.partitions):
             return None
-        if not await _has_records_of(client, store, copy, rows[copy.name]["topic_id"]):
+        if not await _has_records_of(client, store, copy, str(rows[copy.name]["topic_id"])):
             return None
     current().notice("An earlier run has restored the topics, and this one sets the offsets that it has left.")
     moved = [

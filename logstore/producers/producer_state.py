@@ -15,7 +15,7 @@ Kafka's clients treat DUPLICATE_SEQUENCE_NUMBER as a success without an offset, 
 sequences that were certainly written (`ProducerEntry.run`).
 
 A producer also arrives with a higher sequence if its topic was restored, or deleted and created again. One batch does
-not tell that case from a batch that overtakes another, but a retry does: Kafka's clients repeat their oldest
+not distinguish that case from a batch that overtakes another, but a retry does: Kafka's clients repeat their oldest
 unanswered batch first. So such a producer may begin with the lowest sequence that it was asked to repeat (`invite`).
 
 A producer expires `producer.id.expiration.ms` after its last append. Kafka compares the timestamp of the producer's

@@ -153,9 +153,9 @@ class _Produce:
                     is_verified = transaction is not None and transaction.admits(replica, records)
                     appended = replica.append_now(records, acks=acks, checked=checked, in_transaction=is_verified)
                 except (RefusedError, OutcomeUnknownError) as error:
-                    told = error if replica is None else invite_retry(error, replica, data.records, self._version)
-                    answers.append(self._refusal(data, told, topic.topic))
-                    self._confirm_refusal(told, replica, topic.topic, data, answers)
+                    reply = error if replica is None else invite_retry(error, replica, data.records, self._version)
+                    answers.append(self._refusal(data, reply, topic.topic))
+                    self._confirm_refusal(reply, replica, topic.topic, data, answers)
                 else:
                     answers.append(
                         PartitionProduceResponse(
