@@ -27,6 +27,7 @@ from broker.configuration.dynamic_config import DynamicConfig
 from broker.configuration.meta_properties import Formation, MetaProperties, forget_formation
 from broker.configuration.node_config import NodeConfig
 from broker.controller.active_controller import ActiveController
+from broker.controller.automatic_elections import AutomaticElections
 from broker.controller.controller_link import ControllerLink
 from broker.controller.controller_session import ControllerSession
 from broker.controller.controller_settings import controller_settings_of
@@ -190,6 +191,7 @@ class Node:
             machine=self.machine,
             clock_check=self.clock_check,
         )
+        elections = AutomaticElections(self)
         preferred = PreferredHandover(self, self.handover, self._reconciler)
         parts = [
             Part("settings", self.dynamic_config.on_image_change),
@@ -217,6 +219,7 @@ class Node:
             Part("schemas", schemas.on_image_change, close=schemas.close),
             Part("tiered storage", self.remote.on_image_change, close=self.remote.close),
             Part("controller", self._controller.on_image_change),  # it runs from `start_quorum` on
+            Part("unclean elections", elections.on_image_change, elections.run),
             Part("failover", self.failover.on_image_change),
             Part("catching up", self._catching_up.on_image_change),
             Part("traffic history", run=self.traffic.run),

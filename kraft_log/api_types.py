@@ -688,6 +688,14 @@ class Election(TypedDict):
     """The broker that is to become the leader. It is not allowed in a PREFERRED election."""
     accept_data_loss: NotRequired[bool]
     """Must be true for an UNCLEAN election, which may lose acknowledged records."""
+    dry_run: NotRequired[bool]
+    """Whether an UNCLEAN election only says which leaders it would elect, and what that would give up."""
+
+
+class ReplicaLogEnd(TypedDict):
+    broker_id: int
+    end_offset: int | None
+    """The offset after the last record of the broker's log, or null if the broker does not answer."""
 
 
 class ElectedLeader(TypedDict):
@@ -697,6 +705,10 @@ class ElectedLeader(TypedDict):
     changed: bool
     message: NotRequired[str]
     """Why the leader has not changed. Only present if `changed` is false."""
+    loss: NotRequired[str]
+    """Which records an UNCLEAN election gives up, in sentences for an operator."""
+    logs: NotRequired[list[ReplicaLogEnd]]
+    """Where the log of each replica ended before an UNCLEAN election. Only present together with `loss`."""
 
 
 class PartitionFailure(TypedDict):

@@ -254,17 +254,15 @@ def _names(partitions: list[NamedPartition]) -> str:
 def _lost_reason(partitions: list[NamedPartition]) -> str:
     """Return the reason for partitions in which no replica has all committed records.
 
-    It advises an unclean election, because only an operator may accept the loss (L2). The metadata does not say how
-    long each replica's log is, so the operator must choose the longest.
+    It advises an unclean election, because only an operator may accept the loss (L2).
     """
     topics = {topic for topic, _ in partitions}
     name = _names(partitions) if len(partitions) == 1 else topics.pop() if len(topics) == 1 else ""
     return (
         f"{len(partitions)} of them ({_names(partitions)}) lost the last replica that had all records: that "
         "replica's directory is gone, or was replaced by an older copy. Put the newest directory back, or accept "
-        "that records may be lost and elect a leader from the replicas that are left. The election does not compare "
-        "logs. So if a partition has several replicas, look up their END-OFFSET with `kraft log dirs` on each node, "
-        "and name the node with the longest log by adding --to NODE to this command: "
+        "that records may be lost and elect a leader from the replicas that are left. Start them all first, "
+        "because the election chooses the running replica with the best log: "
         f"`kraft partition transfer-leader {name}{' ' if name else ''}--unclean`"
     )
 

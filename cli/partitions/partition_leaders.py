@@ -4,6 +4,7 @@ Only an in-sync replica can become leader, unless the operator accepts that it m
 """
 
 from collections.abc import Sequence
+from http import HTTPStatus
 from typing import Final
 
 import click
@@ -21,7 +22,7 @@ from cli.client.cluster_partitions import (
     partitions_of,
 )
 from cli.client.completion import complete_partitions
-from cli.client.http_client import HttpClient
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_rows
@@ -29,6 +30,7 @@ from kraft_log.api_types import ElectedLeader, Election, NamedPartition, Partiti
 
 PARTITIONS_A_REQUEST: Final = 1_000
 NAMED_MAX: Final = 5
+LOSSES_SHOWN_MAX: Final = 20
 
 
 class _Elected(ElectedLeader):
@@ -60,11 +62,11 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
     --preferred makes the first replica the leader of each partition. Without names it covers all partitions, and skips
     and lists the partitions whose first replica is down, is out of sync or has a full disk.
 
-    --unclean elects a replica that is not in sync for partitions that have no leader. It covers the partitions or
+    --unclean elects a replica that is not in sync for partitions that have no leader. Without --to, it chooses the
+    running replica with the best log: the latest leader epoch, and then the most records. It covers the partitions or
     topics that you name, or else all partitions. Records that the new leader lacks are no longer served, even if
     consumers have read them. A replica that returns with such records sets them aside, and kraft log can read them
-    there. The election does not compare logs, so name the broker with the longest log with --to. On each node, kraft
-    log dirs shows the END-OFFSET of its logs.
+    there. The command says what is given up before it asks, and again afterwards.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     if preferred and (leader_id is not None or unclean):
@@ -80,7 +82,9 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
         if not rows:
             _report([], rows, f"Every partition{' of ' + ', '.join(names) if names else ''} has a leader.")
             return
-        invocation.confirm(_question(rows, has_choice=leader_id is None))
+        if not invocation.assume_yes:
+            _show_losses(client, request, rows)
+        invocation.confirm(_question(rows))
         request["accept_data_loss"] = True
     else:
         has_topics = preferred and names
@@ -145,18 +149,33 @@ def _unclean_partitions(client: HttpClient, names: Sequence[str]) -> list[Partit
     return [row for row in partitions_of(client, selections) if row["leader_id"] is None or key_of(row) in named]
 
 
-def _question(rows: Sequence[PartitionData], *, has_choice: bool) -> str:
-    """Return the question before an unclean election. With `has_choice`, the cluster chooses among the replicas."""
+def _show_losses(client: HttpClient, request: Election, rows: Sequence[PartitionData]) -> None:
+    """Print which leader an unclean election would give to the first partitions, and what that would give up."""
+    try:
+        planned, failures = _elect(client, request | {"dry_run": True}, rows[:LOSSES_SHOWN_MAX])
+    except RequestFailure as failure:
+        if failure.status != HTTPStatus.BAD_REQUEST:
+            raise
+        current().notice(
+            "This node runs a release before 0.4.0, which may elect a shorter log. To lose the fewest records, name "
+            "the broker with the partition's highest END-OFFSET in kraft log dirs with --to."
+        )
+        return
+    for row in planned:
+        current().notice(f"{name_of(row)}: broker {row['leader_id']} would lead. {row['loss']}")
+    for refused in failures:
+        current().notice(f"{name_of(refused)}: {refused['message']}")
+    if len(rows) > LOSSES_SHOWN_MAX:
+        current().notice(f"... and {count(len(rows) - LOSSES_SHOWN_MAX, 'more partition')}.")
+
+
+def _question(rows: Sequence[PartitionData]) -> str:
+    """Return the question before an unclean election."""
     named = ", ".join(map(name_of, rows[:NAMED_MAX])) + (", ..." if len(rows) > NAMED_MAX else "")
     question = (
         f"Elect a leader for {named if len(rows) == 1 else f'{len(rows):,} partitions ({named})'} that may lack "
         "acknowledged records, which other replicas then set aside?"
     )
-    if has_choice and any(len(row["replica_ids"]) > 1 for row in rows):
-        question = (
-            "Without --to, a replica with a shorter log may be elected. To lose the fewest records, name the broker "
-            f"that has the partition's highest END-OFFSET in kraft log dirs. {question}"
-        )
     waiting = [row for row in rows if row["leader_id"] is None and _complete_replicas(row)]
     if not waiting:
         return question
@@ -207,4 +226,5 @@ def _outcome_text(row: _Elected) -> str:
     if not row["changed"]:
         return str(row["message"])
     before = row["leader_id_before"]
-    return f"broker {row['leader_id']} leads" + ("" if before is None else f", broker {before} did")
+    text = f"broker {row['leader_id']} leads" + ("" if before is None else f", broker {before} did")
+    return f"{text}. {row['loss']}" if "loss" in row else text

@@ -2,8 +2,9 @@
 
 These are pure functions from an image to partition changes. The candidates for leader are the in-sync replicas, and
 then the eligible leader replicas. Within each set the partition's replica order decides, but brokers with a full or
-slow disk come last (S19). Other replicas lead only if the topic allows unclean elections, and then the last known
-leader comes first. A stopping broker keeps a leadership only if no in-sync replica is in service.
+slow disk come last (S19). Other replicas lead only after an unclean election, which compares their logs
+(`broker/controller/unclean_elections.py`). A stopping broker keeps a leadership only if no in-sync replica is in
+service.
 
 Invariants:
 
@@ -35,14 +36,12 @@ class TopicRules:
     """A topic's settings that elections depend on."""
 
     min_in_sync_replicas: int
-    allows_unclean_election: bool
     counts_unsynced_offsets: bool
 
     @classmethod
     def of(cls, topic: Topic, broker_defaults: Mapping[str, str]) -> "TopicRules":
         return cls(
             min_in_sync_replicas=topic_configs.min_in_sync_replicas(topic.configs, broker_defaults),
-            allows_unclean_election=topic_configs.allows_unclean_election(topic.configs, broker_defaults),
             counts_unsynced_offsets=topic_configs.counts_unsynced_offsets(topic.configs, broker_defaults),
         )
 
@@ -159,17 +158,13 @@ def next_state(
         leaving = state.leader
     eligible = _eligible(state, in_sync, brokers, rules, lost)
     leader = _leader(state, in_sync, eligible, brokers, leaving=leaving, full=full)
-    unclean = False
-    if leader == -1 and not in_sync and rules.allows_unclean_election:
-        leader = last_resort(state, [r for r in state.replicas if _in_service(brokers, r) and r not in lost])
-        unclean = leader != -1
-    # A leader that was only eligible, or was elected uncleanly, starts as the only in-sync replica.
+    # A leader that was only eligible starts as the only in-sync replica.
     if leader != -1 and leader not in in_sync:
         in_sync = (leader,)
-        eligible = () if unclean else _eligible(state, in_sync, brokers, rules, lost)
+        eligible = _eligible(state, in_sync, brokers, rules, lost)
     change = _change(topic_id, index, partition, state, leader=leader, in_sync=in_sync, brokers=brokers)
     change = structs.replace(
-        change, eligible_leader_replicas=eligible, last_known_leader=_last_known(state, leader, lost), unclean=unclean
+        change, eligible_leader_replicas=eligible, last_known_leader=_last_known(state, leader, lost)
     )
     return change if _differs(partition, change) else None
 
@@ -218,7 +213,8 @@ def next_leader(partition: Partition, brokers: Mapping[int, Broker]) -> Broker |
 def last_resort(partition: Partition, candidates: Collection[int]) -> int:
     """Choose the leader of an unclean election among `candidates`, or return -1 if there is no candidate.
 
-    The last known leader is preferred, because it has the most records.
+    This serves the nodes of releases before 0.4.0, which request such an election without comparing the logs. The last
+    known leader is preferred, because it probably has the most records.
     """
     if partition.last_known_leader in candidates:
         return partition.last_known_leader

@@ -192,7 +192,7 @@ def _unclean_leader(partition: Partition, leader: int | None, context: DecisionC
         raise RefusedError(
             ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
             f"of the replicas {list(partition.replicas)} only {there} are in service"
-            if leader is not None
+            if there
             else f"none of the replicas {list(partition.replicas)} is in service: start one",
         )
     return chosen

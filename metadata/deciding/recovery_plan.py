@@ -62,6 +62,15 @@ class LogEnd(Struct, frozen=True, kw_only=True, array_like=True):
     size_bytes: bounds.BytesField
 
 
+def log_rank(log: LogEnd | None) -> tuple[bool, int, int]:
+    """Return a key that is highest for the log that loses the fewest records as the leader. None means no log.
+
+    An intact log comes first, because a damaged log takes no writes. Then the later leader epoch counts, because the
+    end of a longer log of an earlier epoch has been replaced.
+    """
+    return (False, -2, 0) if log is None else (log.is_intact, log.last_epoch, log.end_offset)
+
+
 class NodeLogs(Struct, frozen=True, kw_only=True, tag="node_logs"):
     """What a running node has in its log directories."""
 
@@ -211,8 +220,7 @@ def _replicas_and_eligible(
         return replicas, tuple(one for one in replicas if one in complete and one not in running)
 
     def length(broker_id: int) -> tuple[bool, int, int]:
-        log = logs.get(broker_id)
-        return (False, -2, 0) if log is None else (log.is_intact, log.last_epoch, log.end_offset)
+        return log_rank(logs.get(broker_id))
 
     longest = max((one for one in (*replicas, *sorted(logs)) if one in logs), key=length)
     if longest not in replicas:

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from api.http.settings import HttpSettings
 from broker.errors import OutcomeUnknownError
 from broker.node import Node
 from broker.replication.replica import ACKS_ALL, Replica
@@ -67,8 +68,8 @@ def set_aside(directory: Path) -> list[bytes]:
 class Three:
     """Three nodes, each of which can stop and restart. In a setting `$` stands for the broker's id."""
 
-    def __init__(self, folder: Path, *settings: str) -> None:
-        self.cluster = RealCluster(folder, 3, FAST)
+    def __init__(self, folder: Path, *settings: str, http: HttpSettings | None = None) -> None:
+        self.cluster = RealCluster(folder, 3, FAST, http=http)
         self.settings = settings
         self.nodes: dict[int, Node] = {}
 
@@ -136,8 +137,8 @@ def one(value: bytes) -> bytearray:
 
 
 @asynccontextmanager
-async def three_nodes(folder: Path, *settings: str) -> AsyncIterator[Three]:
-    three = Three(folder, *settings)
+async def three_nodes(folder: Path, *settings: str, http: HttpSettings | None = None) -> AsyncIterator[Three]:
+    three = Three(folder, *settings, http=http)
     try:
         await three.start(1, 2, 3)
         yield three

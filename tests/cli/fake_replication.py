@@ -196,6 +196,9 @@ class FakeReplication:
         return moving
 
     def _elect(self, document: Any) -> Answer:
+        if document.get("dry_run"):
+            planned = {"leader_id": 1, "changed": False, "loss": "Any records from offset 6 on are given up."}
+            return 207, {"successes": [named | planned for named in document["partitions"]], "failures": []}
         self.elections.append(document)
         successes, failures = [], []
         for named in document.get("partitions") or ():

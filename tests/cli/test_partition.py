@@ -268,10 +268,12 @@ def test_an_unclean_election_needs_a_confirmation(kraft, replication):
     assert (True, "UNCLEAN") == (replication.elections[0]["accept_data_loss"], replication.elections[0]["election"])
 
 
-def test_an_unclean_election_warns_that_it_may_choose_the_shorter_log(kraft, replication):
-    replication.place("a", (1, 2), (1,), in_sync_replica_ids=[])
-    for arguments, warns in ((["a-0"], True), (["a-0", "--to", "2"], False), (["a-1"], False)):
-        assert warns == ("a shorter log" in kraft("partition", "transfer-leader", *arguments, "--unclean").err)
+def test_an_unclean_election_says_what_it_would_give_up_before_it_asks(kraft, replication):
+    replication.place("a", *[(1, 2)] * 21, in_sync_replica_ids=[])
+    lines = kraft("partition", "transfer-leader", "a", "--unclean").err.splitlines()
+    assert "a-0: broker 1 would lead. Any records from offset 6 on are given up." == lines[0]
+    assert "... and 1 more partition." == lines[20]
+    assert [] == replication.elections
 
 
 def elected(replication):

@@ -249,14 +249,6 @@ def test_a_broker_that_lost_its_only_directory_leads_nothing_that_it_held(world)
     assert () == world.partition("t").eligible_leader_replicas
 
 
-def test_where_the_topic_says_so_an_empty_log_is_served_rather_than_none(world):
-    unclean = (ConfigChange(name="unclean.leader.election.enable", value="true"),)
-    world.ask(CreateTopicRequest(name="t", replicas_assignments=((1,),), configs=unclean))
-    world.pass_time(SESSION_MS + 500, alive=(2, 3))
-    world.start(1, incarnation=2, directory=555)
-    assert [1] == world.leaders("t")
-
-
 def test_a_broker_that_lost_a_directory_reports_its_replicas_before_it_serves(world):
     world.start(4, directories=(41, 42))
     world.ask(CreateTopicRequest(name="t", replicas_assignments=((4,), (4,))))

@@ -152,16 +152,6 @@ def test_s3_a_topic_that_loses_its_own_minimum_gets_that_of_all_brokers(world):
     assert (2, 3) == world.partition("t").eligible_leader_replicas
 
 
-def test_a_partition_without_a_leader_gets_one_when_all_topics_allow_unclean_elections(world):
-    upgrade(world)
-    world.in_sync("t", 1)
-    world.die(1)
-    assert [-1] == world.leaders("t")
-    alter_brokers(world, CLUSTER_WIDE, ("unclean.leader.election.enable", "true", "SET"))
-    world.settle()
-    assert [2] == world.leaders("t")
-
-
 @pytest.mark.parametrize(("messages", "leader"), [("1", 2), ("1000", -1)])
 def test_s10_with_a_relaxed_default_of_syncs_a_crashed_replica_is_not_eligible(world, messages, leader):
     upgrade(world)

@@ -312,26 +312,14 @@ def test_a_wiped_follower_counts_for_nothing_until_it_has_caught_up():
     assert 1 == world.partition("t").leader
 
 
-def test_an_unclean_leader_needs_the_topics_permission():
-    for allowed, leader in (("false", -1), ("true", 1)):
+def test_l2_the_controller_elects_no_unclean_leader_without_a_comparison_of_the_logs():
+    for allowed in ("false", "true"):
         world = three_replicas(min_in_sync=1, unclean_leader_election_enable=allowed)
         world.die(1)
         world.die(1, 2)
         world.die(1, 2, 3)
         world.start(1, incarnation=2)
-        assert leader == world.partition("t").leader
-
-
-def test_a_topic_that_comes_to_allow_it_gets_its_unclean_leader():
-    world = three_replicas(min_in_sync=1)
-    world.die(1)
-    world.die(1, 2)
-    world.die(1, 2, 3)
-    world.start(1, incarnation=2)
-    allow = (ConfigChange(name="unclean.leader.election.enable", value="true"),)
-    world.ask(AlterConfigsRequest(name="t", changes=allow))
-    world.settle()
-    assert (1, (1,), ()) == state(world)
+        assert -1 == world.partition("t").leader
 
 
 @pytest.mark.parametrize(

@@ -1,13 +1,14 @@
 """The route `POST /partitions:elect-leaders`, which elects leaders at an operator's request (KIP-460).
 
-An unclean election may lose acknowledged records, so it is refused unless the request accepts that loss. A partition
-that already has the wanted leader counts as a success.
+An unclean election may lose acknowledged records, so it is refused unless the request accepts that loss. It elects the
+running replica with the best log, and the answer says what is given up. A partition that already has the wanted leader
+counts as a success.
 """
 
 from typing import Annotated, Literal
 
 from aiohttp import web
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
 from api.http.cluster.partition_outcomes import (
     PARTITIONS_MAX,
@@ -24,6 +25,13 @@ from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import parse_json_body
 from api.http.routing.paths import check_cluster
 from broker.controller.partition_admin import change_partitions, elect_all
+from broker.controller.unclean_elections import (
+    Choice,
+    choose_leaders,
+    elect_uncleanly,
+    lacks_answers,
+    unanswered_refusal,
+)
 from metadata.answers import AdminAnswer
 from metadata.integers import MAX_INT32
 from metadata.requests import ElectLeadersRequest, PartitionName
@@ -41,6 +49,14 @@ class Election(Struct, forbid_unknown_fields=True):
     """The broker that is to become the leader. It is not allowed in a PREFERRED election."""
     accept_data_loss: bool = False
     """Must be true for an UNCLEAN election, which may lose acknowledged records."""
+    dry_run: bool = False
+    """Whether an UNCLEAN election only says which leaders it would elect, and what that would give up."""
+
+
+class ReplicaLogEnd(Answer):
+    broker_id: int
+    end_offset: int | None
+    """The offset after the last record of the broker's log, or null if the broker does not answer."""
 
 
 class ElectedLeader(Answer):
@@ -50,6 +66,10 @@ class ElectedLeader(Answer):
     changed: bool
     message: str | UnsetType = UNSET
     """Why the leader has not changed. Only present if `changed` is false."""
+    loss: str | UnsetType = UNSET
+    """Which records an UNCLEAN election gives up, in sentences for an operator."""
+    logs: list[ReplicaLogEnd] | UnsetType = UNSET
+    """Where the log of each replica ended before an UNCLEAN election. Only present together with `loss`."""
 
 
 class ElectionOutcomes(Answer):
@@ -67,20 +87,48 @@ async def post_elect_leaders(request: web.Request) -> web.Response:
     keys = [(one.topic_name, one.partition_id) for one in wanted.partitions]
     check_no_duplicates(keys)
 
+    names = [PartitionName(name=name, partition=index) for name, index in keys]
+    if wanted.dry_run:
+        return await _try_unclean(context, names, wanted.leader_id)
+    choices: dict[PartitionName, Choice] = {}
+
     async def elect(partitions: tuple[PartitionName, ...]) -> AdminAnswer:
         election = ElectLeadersRequest(partitions=partitions, election=wanted.election, leader=wanted.leader_id)
-        return await context.admin(election)
+        if wanted.election != "UNCLEAN":
+            return await context.admin(election)
+        answer, chosen = await elect_uncleanly(context.node, context.admin, election)
+        choices.update(chosen)
+        return answer
 
-    refusals = await change_partitions([PartitionName(name=name, partition=index) for name, index in keys], elect)
+    refusals = await change_partitions(names, elect)
     not_needed = {key: r.message for key, r in refusals.items() if r.code is ErrorCode.ELECTION_NOT_NEEDED}
     failed = {key: refusal for key, refusal in refusals.items() if key not in not_needed}
-    successes = [_result(context, *key, not_needed.get(key)) for key in keys if key not in failed]
+    successes = [
+        _result(context, *key, not_needed.get(key), None if key in not_needed else choices.get(name))
+        for key, name in zip(keys, names, strict=True)
+        if key not in failed
+    ]
     failures = failures_of(context.node.image, failed)
     return json_reply(ElectionOutcomes(successes=successes, failures=failures), status=207)
 
 
+async def _try_unclean(context: Context, names: list[PartitionName], leader_id: int | None) -> web.Response:
+    """Answer with the leaders that an unclean election would choose. Leave out the partitions that would get none."""
+    successes, refusals = [], {}
+    for name, choice in (await choose_leaders(context.node, names, leader=leader_id)).items():
+        key = name.name or "", name.partition
+        if leader_id is None and lacks_answers(choice):
+            refusals[key] = unanswered_refusal(name, choice)
+        else:
+            successes.append(structs.replace(_result(context, *key, "a dry run", choice), leader_id=choice.leader))
+    failures = failures_of(context.node.image, refusals)
+    return json_reply(ElectionOutcomes(successes=successes, failures=failures), status=207)
+
+
 def _check(wanted: Election) -> None:
-    if wanted.election == "UNCLEAN" and not wanted.accept_data_loss:
+    if wanted.election != "UNCLEAN" and wanted.dry_run:
+        raise bad_request(f"dry_run belongs to an UNCLEAN election, not to a {wanted.election} one: leave it out")
+    if wanted.election == "UNCLEAN" and not (wanted.accept_data_loss or wanted.dry_run):
         raise bad_request(
             "an UNCLEAN election may lose acknowledged records: add accept_data_loss=true to go on without them"
         )
@@ -109,7 +157,9 @@ async def _elect_all_preferred(context: Context) -> web.Response:
     return json_reply(ElectionOutcomes(successes=successes, failures=[]), status=207)
 
 
-def _result(context: Context, topic_name: str, partition: int, unchanged_because: str | None) -> ElectedLeader:
+def _result(
+    context: Context, topic_name: str, partition: int, unchanged_because: str | None, choice: Choice | None = None
+) -> ElectedLeader:
     topic = context.node.image.topic(topic_name)
     state = None if topic is None else context.node.image.partition(topic.topic_id, partition)
     leader_id = None if state is None or state.leader < 0 else state.leader
@@ -119,4 +169,11 @@ def _result(context: Context, topic_name: str, partition: int, unchanged_because
         leader_id=leader_id,
         changed=unchanged_because is None,
         message=UNSET if unchanged_because is None else unchanged_because,
+        loss=UNSET if choice is None else choice.describe_loss(),
+        logs=UNSET if choice is None else _log_ends(choice),
     )
+
+
+def _log_ends(choice: Choice) -> list[ReplicaLogEnd]:
+    broker_ids = sorted((*choice.logs, *choice.silent_ids, *choice.absent_ids))
+    return [ReplicaLogEnd(broker_id=one, end_offset=choice.end_offset_of(one)) for one in broker_ids]

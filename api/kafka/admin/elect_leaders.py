@@ -1,8 +1,9 @@
 """ElectLeaders (versions 0-2) elects preferred leaders, or unclean leaders where no other replica can lead (KIP-460).
 
-An unclean election may lose acknowledged records, which the operator accepts by asking for it. A null list selects all
-partitions that need an election, and the answer then lists only the partitions that have changed. Version 1 adds the
-type of election and an error for the whole request, and version 2 is flexible.
+An unclean election may lose acknowledged records, which the operator accepts by asking for it. It elects the replica
+with the best log, and the node's log says what is given up. A null list selects all partitions that need an election,
+and the answer then lists only the partitions that have changed. Version 1 adds the type of election and an error for
+the whole request, and version 2 is flexible.
 """
 
 import asyncio
@@ -14,9 +15,11 @@ from api.kafka.admin.admin_calls import AdminCall, Failure, attempt
 from api.kafka.admin.partition_outcomes import Name, Outcomes, outcomes_of
 from api.kafka.context import Caller
 from broker.controller.partition_admin import elect_all
+from broker.controller.unclean_elections import elect_uncleanly
 from broker.now_or_later import NowOrLater
+from metadata.answers import AdminAnswer
+from metadata.requests import AdminRequest, PartitionName
 from metadata.requests import ElectLeadersRequest as LeadersRequest
-from metadata.requests import PartitionName
 from wire.errors import ErrorCode
 from wire.messages.elect_leaders import (
     PREFERRED,
@@ -33,11 +36,19 @@ Election = Literal["PREFERRED", "UNCLEAN"]
 _ELECTIONS: Final[dict[int, Election]] = {PREFERRED: "PREFERRED", UNCLEAN: "UNCLEAN"}
 
 
+class _UncleanCall(AdminCall):
+    """The calls of an unclean election, each of which first compares the replicas' logs."""
+
+    async def ask(self, request: AdminRequest) -> AdminAnswer:
+        assert isinstance(request, LeadersRequest), request
+        return (await elect_uncleanly(self.node, super().ask, request))[0]
+
+
 def handle(caller: Caller, _: RequestHeader, request: ElectLeadersRequest) -> NowOrLater[ElectLeadersResponse]:
     election = _ELECTIONS.get(request.election_type)
     if election is None:
         return ElectLeadersResponse(error_code=ErrorCode.INVALID_REQUEST)
-    call = AdminCall(caller, timeout_ms=request.timeout_ms)
+    call = (_UncleanCall if election == "UNCLEAN" else AdminCall)(caller, timeout_ms=request.timeout_ms)
     if request.topic_partitions is None:
         return asyncio.ensure_future(_elect_all(call, election))
     return asyncio.ensure_future(_elect_named(call, election, request.topic_partitions))

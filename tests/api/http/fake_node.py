@@ -40,6 +40,7 @@ from broker.schemas.worker_process import WorkerProcess
 from broker.traffic_history import TrafficHistory
 from kraft.background.backoff import Alarm
 from kraft.background.tasks import Tasks
+from kraft.errors import PeerUnavailable
 from kraft.status import QuorumStatus, VoterStatus
 from logstore.append_rules import check_append
 from logstore.log_answers import (
@@ -227,6 +228,9 @@ class FakeQuorum:
     def status(self) -> QuorumStatus:
         voter = VoterStatus(1, "127.0.0.1", 9093, 7, 0, 0, directory_ok=True)
         return QuorumStatus(1, 3, 1, 7, 7, 1, 7, 0, (voter,))
+
+    async def request(self, node_id: int, payload: bytes, *, timeout_s: float) -> bytes:
+        raise PeerUnavailable(f"no link to node {node_id}")
 
 
 class FakeNode:

@@ -106,7 +106,7 @@ def test_a_partition_that_lost_its_last_replica_needs_an_unclean_election():
     reasons = health(world).reasons
     assert "1 partition (pay-0) has no leader" == reasons[0]
     assert "kraft partition transfer-leader pay-0 --unclean" in reasons[1]
-    assert "the longest log by adding --to" in reasons[1]
+    assert "the running replica with the best log" in reasons[1]
 
 
 @pytest.mark.parametrize(("topics", "command"), [(["pay"], "pay --unclean`"), (["pay", "log"], "--unclean`")])

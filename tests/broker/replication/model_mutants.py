@@ -283,17 +283,17 @@ def no_fence_on_restart() -> Iterator[Cores]:
 
 @mutant
 def unclean_elections() -> Iterator[Cores]:
-    rules = elections.TopicRules.of
+    next_state = elections.next_state
 
-    def unclean(*arguments: object) -> elections.TopicRules:
-        strict = rules(*arguments)
-        return elections.TopicRules(
-            min_in_sync_replicas=strict.min_in_sync_replicas,
-            allows_unclean_election=True,
-            counts_unsynced_offsets=strict.counts_unsynced_offsets,
-        )
+    def unclean(topic_id, index: int, state: Partition, brokers, *arguments, **options) -> PartitionChange | None:
+        change = next_state(topic_id, index, state, brokers, *arguments, **options)
+        running = [one for one in state.replicas if one in brokers and brokers[one].in_service]
+        if (change or state).leader != -1 or (change or state).in_sync_replicas or not running:
+            return change
+        leader = elections.last_resort(state, running)
+        return elections.change_leader(topic_id, index, state, leader, brokers, unclean=True)
 
-    with patch.object(elections.TopicRules, "of", unclean):
+    with patch.object(elections, "next_state", unclean):
         yield Cores()
 
 
