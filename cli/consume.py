@@ -11,7 +11,6 @@ import click
 from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient
 from cli.records.consumer import ISOLATIONS, READ_COMMITTED, TopicConsumer
-from cli.records.group_consumer import GroupConsumer
 from cli.records.record_format import PLAIN, WIDE, ConsumedRecords, Formatter, json_documents, template
 from cli.terminal.failure import ExitCode, Failure, NoRecordFailure
 from cli.terminal.invocation import FORMATS, Invocation, command, current
@@ -19,6 +18,7 @@ from cli.terminal.offsets import END, START, Span, parse_span
 from cli.terminal.output import check_reader
 
 if TYPE_CHECKING:
+    from cli.records.command_member import CommandMember
     from cli.records.decoded_records import DecodedRecords
     from cli.records.table_output import CsvTable
 
@@ -49,6 +49,13 @@ UNREADABLE_PATIENCE_S: Final = 30.0
     metavar="GROUP",
     shell_complete=complete_groups,
     help='Read as a member of this consumer group. See "Groups" above.',
+)
+@click.option(
+    "--rebalance-timeout",
+    "rebalance_timeout_s",
+    type=click.IntRange(1, 3600),
+    metavar="SECONDS",
+    help="With -g, how long a rebalance waits for this member while its output is blocked.  [default: 300]",
 )
 @click.option(
     "--isolation",
@@ -84,6 +91,7 @@ def consume(
     follow: bool,
     partitions_text: str | None,
     group_id: str | None,
+    rebalance_timeout_s: int | None,
     isolation: str,
     decode: bool,
     json_values: bool,
@@ -110,7 +118,8 @@ def consume(
     Groups: -g GROUP
       Starts at the group's committed offsets (if it has none: at new records, or
       with --from-beginning at the start). Shares the partitions with the other
-      members, commits printed records, and leaves the group on Ctrl-C.
+      members, commits printed records, and leaves the group on Ctrl-C. A partition
+      goes to another member only after its printed records are committed.
 
     \b
     Files for pandas, DuckDB and spreadsheets
@@ -120,15 +129,27 @@ def consume(
 
     On a terminal, control characters of records appear as escapes such as \\x1b.
     """  # noqa: D301 - click's mark for "keep these lines"
-    invocation, decoded = current(), _decoded_records() if decode else None
+    invocation = current()
+    decoded = _decoded_records(invocation) if decode else None
     printer = Printer(invocation, template_text, json_values=json_values, exact_cells=exact_cells)
     if group_id is not None:
-        reset = _reset(span_text, partitions_text, from_beginning=from_beginning)
+        from cli.records.command_member import CommandMember  # noqa: PLC0415 - a read without a group starts sooner
+
+        start = _reset(span_text, partitions_text, from_beginning=from_beginning)
+        member = CommandMember(
+            invocation,
+            group_id,
+            topics,
+            start=start,
+            isolation=isolation,
+            rebalance_timeout_s=rebalance_timeout_s,
+            decoded=decoded,
+        )
         with printer:
-            _print_group(
-                invocation, group_id, topics, printer, limit=limit, reset=reset, isolation=isolation, decoded=decoded
-            )
+            _print_group(invocation, member, printer, limit)
         return
+    if rebalance_timeout_s is not None:
+        raise click.UsageError("--rebalance-timeout is for a member of a group: add -g GROUP.")
     span = _span(span_text, from_beginning=from_beginning)
     ends = span is not None and not follow and limit is None
     if span is None:
@@ -149,10 +170,10 @@ def consume(
         raise Failure(f"{', '.join(skipped)}; the rest was printed")
 
 
-def _decoded_records() -> "DecodedRecords":
+def _decoded_records(invocation: Invocation) -> "DecodedRecords":
     from cli.records.decoded_records import DecodedRecords  # noqa: PLC0415 - other records are printed sooner without it
 
-    return DecodedRecords()
+    return DecodedRecords(invocation.notice)
 
 
 def _print_all(
@@ -198,39 +219,20 @@ def _reset(span_text: str | None, partitions_text: str | None, *, from_beginning
     return "earliest" if span == Span(START) else "latest"
 
 
-def _print_group(
-    invocation: Invocation,
-    group_id: str,
-    topics: Sequence[str],
-    printer: "Printer",
-    *,
-    limit: int | None,
-    reset: str,
-    isolation: str,
-    decoded: "DecodedRecords | None",
-) -> None:
+def _print_group(invocation: Invocation, member: "CommandMember", printer: "Printer", limit: int | None) -> None:
     printed = 0
-    last_record_s = time.monotonic()
     # Treat SIGTERM like Ctrl-C, so that the consumer leaves its group in both cases.
     signal.signal(signal.SIGTERM, _interrupt)
-    client = HttpClient.of(invocation)
-    notice = invocation.notice
-    with GroupConsumer(
-        client, group_id, list(dict.fromkeys(topics)), reset=reset, isolation=isolation, notice=notice, decoded=decoded
-    ) as consumer:
+    with member:
         while limit is None or printed < limit:
-            wait_ms = WAIT_MS if invocation.timeout_s is None else min(WAIT_MS, int(invocation.timeout_s * 1000))
-            pulled = consumer.pull(wait_ms=wait_ms, max_records=None if limit is None else limit - printed)
-            if pulled:
-                for records in pulled:
-                    printer.write(records)
-                    printed += len(records)
-                consumer.mark_printed()
-                consumer.commit()
-                last_record_s = time.monotonic()
-            elif invocation.timeout_s is not None and time.monotonic() - last_record_s >= invocation.timeout_s:
+            taken = member.take(None if limit is None else limit - printed, invocation.timeout_s)
+            if not taken:
                 raise NoRecordFailure(f"no record came for {invocation.timeout_s:g} s", ExitCode.UNAVAILABLE)
-    if skipped := consumer.skipped.summaries():
+            for records in taken:
+                printer.write(records)
+                printed += len(records)
+            member.mark_printed()
+    if skipped := member.skipped.summaries():
         raise Failure(f"{', '.join(skipped)}; the rest was printed")
 
 

@@ -561,6 +561,7 @@ NewInstance = TypedDict(
         "consumer.request.timeout.ms": NotRequired[int | str],
         "consumer.instance.timeout.ms": NotRequired[int | str],
         "isolation.level": NotRequired[str],
+        "rebalance.timeout.ms": NotRequired[int | str | None],
     },
 )
 
@@ -1186,6 +1187,8 @@ class AssignedPartition(TypedDict):
 
 class Assignment(TypedDict):
     partitions: list[AssignedPartition]
+    must_release: NotRequired[bool]
+    """Whether a rebalance waits until the client calls `release`. Only with the setting `rebalance.timeout.ms`."""
 
 
 class InstanceCommit(TypedDict):

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import os
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 from kraft_log.api import AsyncApi
 from kraft_log.core.async_runtime import AsyncRuntime
 from kraft_log.core.batch import OpenBatch
-from kraft_log.core.member import Member
+from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
+from kraft_log.core.member import Member, check_batch_limits, check_timeout
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.reader import Reader
 from kraft_log.core.settings import BaseClient
@@ -17,7 +18,16 @@ from kraft_log.core.worker import Worker
 from kraft_log.records import Message
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+    from collections.abc import (
+        AsyncIterable,
+        AsyncIterator,
+        Awaitable,
+        Callable,
+        Coroutine,
+        Iterable,
+        Mapping,
+        Sequence,
+    )
 
     from kraft_log.core.reader import Start
     from kraft_log.core.worker import Stop
@@ -116,13 +126,27 @@ class AsyncClient(BaseClient):
         """
         return _Records(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
 
-    def consume(self, topics: str | Sequence[str], *, group: str, schema: bool = False) -> AsyncConsumer:
+    def consume(
+        self,
+        topics: str | Sequence[str],
+        *,
+        group: str,
+        start: Literal["earliest", "latest"] = "earliest",
+        auto_commit: bool = True,
+        rebalance_timeout_s: float = REBALANCE_TIMEOUT_S,
+        isolation: Literal["read_committed", "read_uncommitted"] = "read_committed",
+        skip_damaged: bool = False,
+        schema: bool = False,
+    ) -> AsyncConsumer:
         """Return a consumer that reads topics as a member of a consumer group. See `Client.consume`.
 
         Enter the consumer with `async with`, and read its records with `async for`.
         """
         parts = self._parts
-        return AsyncConsumer(Member(parts.session, parts.writers, topic_names(topics), group, schema=schema))
+        reading = Reading(topic_names(topics), group, start, isolation, rebalance_timeout_s, schema)
+        return AsyncConsumer(
+            Member(parts.session, reading, writers=parts.writers, auto_commit=auto_commit, skip_damaged=skip_damaged)
+        )
 
     def atomic(self, *, commit: AsyncConsumer | None = None) -> AsyncBatch:
         """Return a batch whose records are written all together or not at all, for `async with`.
@@ -192,20 +216,107 @@ class AsyncConsumer:
 
     def __aiter__(self) -> Self:
         """Return the consumer itself, so a second loop goes on where the first has stopped."""
+        self._member.warn_of_unconfirmed()
         return self
 
-    async def __anext__(self) -> Record:
-        """Mark the previous record as finished, and wait for the next record. A cancelled wait loses no record."""
-        if (record := await self._member.next_record()) is None:
+    def __anext__(self) -> Coroutine[Any, Any, Record]:
+        """Mark the previous record as finished, and wait for the next record. A cancelled wait loses no record.
+
+        The previous record is not finished, but comes again, if the task that asked for it was cancelled or has failed.
+        """
+        return self._next(_Holder.current())
+
+    async def _next(self, holder: _Holder | None) -> Record:
+        if not (records := await self._member.take(holder=holder)):
             raise StopAsyncIteration
-        return record
+        return records[0]
+
+    def batches(self, max_records: int = 500, wait_s: float = 1.0) -> AsyncIterator[list[Record]]:
+        """Return an async iterator over lists of records, each finished as a whole. See `Consumer.batches`."""
+        check_batch_limits(max_records, wait_s)
+        return _Batches(self._member, max_records, wait_s)
+
+    def poll(self, timeout_s: float) -> Coroutine[Any, Any, Record | None]:
+        """Await this for the next record, or None if none comes within `timeout_s`. See `Consumer.poll`."""
+        check_timeout("timeout_s", timeout_s)
+        return self._poll(timeout_s, _Holder.current())
+
+    async def _poll(self, timeout_s: float, holder: _Holder | None) -> Record | None:
+        records = await self._member.take(timeout_s=timeout_s, holder=holder)
+        return records[0] if records else None
+
+    async def commit(self) -> bool:
+        """Commit all records that you have taken. Returns False if some will come again. See `Consumer.commit`."""
+        return await self._member.commit()
 
     def stop(self) -> None:
         """Make the `async for` loop end after its current record, or within a second if it is waiting.
 
         Any task or signal handler may call this method.
         """
-        self._member.is_stopped = True
+        self._member.stop()
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether `stop` was called, or the `async with` block has ended."""
+        return self._member.is_stopped
+
+
+class _Batches:
+    """The iterator that `batches` returns. An async generator would end for good if a wait in it were cancelled."""
+
+    def __init__(self, member: Member, max_records: int, wait_s: float) -> None:
+        self._member = member
+        self._max_records = max_records
+        self._wait_s = wait_s
+
+    def __aiter__(self) -> Self:
+        self._member.warn_of_unconfirmed()
+        return self
+
+    def __anext__(self) -> Coroutine[Any, Any, list[Record]]:
+        return self._next(_Holder.current())
+
+    async def _next(self, holder: _Holder | None) -> list[Record]:
+        if not (records := await self._member.take(self._max_records, fill_s=self._wait_s, holder=holder)):
+            raise StopAsyncIteration
+        return list(records)
+
+
+class _Holder:
+    """The task that has asked a consumer for records, as `member.Holder` describes it."""
+
+    __slots__ = ("_cancellations_count", "_task")
+
+    def __init__(self, task: asyncio.Task[Any]) -> None:
+        self._task = task
+        self._cancellations_count = task.cancelling()
+
+    @classmethod
+    def current(cls) -> Self | None:
+        """Return the calling task, or None outside of a task.
+
+        Call it before the coroutine is awaited, because `asyncio.wait_for` may run the coroutine in another task.
+        """
+        try:
+            task = asyncio.current_task()
+        except RuntimeError:  # another thread prepares the coroutine for `run_coroutine_threadsafe`
+            return None
+        return None if task is None else cls(task)
+
+    def has_failed(self) -> bool:
+        task = self._task
+        return task.done() and (task.cancelled() or self._was_cancelled() or task.exception() is not None)
+
+    def is_interrupted(self) -> bool:
+        return self._was_cancelled() or not (self._task.done() or self._task is asyncio.current_task())
+
+    def error(self) -> BaseException | None:
+        return None if self._task.cancelled() else self._task.exception()
+
+    def _was_cancelled(self) -> bool:
+        """Whether the task was cancelled since it asked, even if it has caught the `CancelledError`."""
+        return self._task.cancelling() > self._cancellations_count
 
 
 class AsyncBatch(OpenBatch):

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 import socket
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Literal, Self
 
 from kraft_log.api import Api
 from kraft_log.core.batch import OpenBatch
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
-from kraft_log.core.member import Member
+from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
+from kraft_log.core.member import Member, check_batch_limits, check_timeout
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.reader import Reader
 from kraft_log.core.settings import BaseClient
@@ -126,19 +127,43 @@ class Client(BaseClient):
         """
         return _Records(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
 
-    def consume(self, topics: str | Sequence[str], *, group: str, schema: bool = False) -> Consumer:
+    def consume(
+        self,
+        topics: str | Sequence[str],
+        *,
+        group: str,
+        start: Literal["earliest", "latest"] = "earliest",
+        auto_commit: bool = True,
+        rebalance_timeout_s: float = REBALANCE_TIMEOUT_S,
+        isolation: Literal["read_committed", "read_uncommitted"] = "read_committed",
+        skip_damaged: bool = False,
+        schema: bool = False,
+    ) -> Consumer:
         """Return a consumer that shares the partitions of `topics` with the other members of a consumer group.
 
             with kraft.consume("orders", group="billing") as records:
                 for record in records:
                     charge(record.json())
 
-        The consumer continues at the group's committed offsets, and a new group begins with the oldest records. A
-        record is finished when the loop asks for the next record, or when the block ends without an exception. Only
-        finished records are committed, so after a failure an unfinished record is delivered again.
+        The consumer continues at the group's committed offsets. A new group begins with the oldest records, or with
+        `start="latest"` with those that are written after the block has begun.
+
+        A record is finished when the loop asks for the next record, or when the block ends without an exception. Only
+        finished records are committed. So a record is delivered again if an exception leaves the `with` block, but not
+        if you catch the exception inside the block. With `auto_commit=False`, only your call of `commit` commits.
+
+        When a member joins or leaves, the group waits until this consumer has finished its current record. If that
+        takes longer than `rebalance_timeout_s`, the record goes to another member.
+
+        With `isolation="read_uncommitted"` you also get the records of open and aborted transactions. Damaged records
+        raise `Refused`, unless `skip_damaged` lets the consumer log a warning and go on after them. With `schema`, a
+        key or value that was encoded with a schema arrives as JSON.
         """
         parts = self._parts
-        return Consumer(Member(parts.session, parts.writers, topic_names(topics), group, schema=schema))
+        reading = Reading(topic_names(topics), group, start, isolation, rebalance_timeout_s, schema)
+        return Consumer(
+            Member(parts.session, reading, writers=parts.writers, auto_commit=auto_commit, skip_damaged=skip_damaged)
+        )
 
     def atomic(self, *, commit: Consumer | None = None) -> Batch:
         """Return a batch for a `with` block, whose records are written all together or not at all, and only once.
@@ -231,20 +256,69 @@ class Consumer:
 
     def __iter__(self) -> Self:
         """Return the consumer itself, so a second loop goes on where the first has stopped."""
+        self._member.warn_of_unconfirmed()
         return self
 
     def __next__(self) -> Record:
         """Mark the previous record as finished, and wait for the next record."""
-        if (record := run(self._member.next_record())) is None:
+        if not (records := run(self._member.take())):
             raise StopIteration
-        return record
+        return records[0]
+
+    def batches(self, max_records: int = 500, wait_s: float = 1.0) -> Iterator[list[Record]]:
+        """Return an iterator over lists of 1 to `max_records` records, for example for bulk inserts.
+
+        Once a list has its first record, the consumer waits up to `wait_s` for more. A list is finished as a whole,
+        when the loop asks for the next list, or when the `with` block ends without an exception.
+        """
+        check_batch_limits(max_records, wait_s)
+        return _Batches(self._member, max_records, wait_s)
+
+    def poll(self, timeout_s: float) -> Record | None:
+        """Mark the previous record as finished, and return the next record, or None if none comes within `timeout_s`.
+
+        It returns None earlier if the consumer is stopped, or if a rebalance waits for you to call `commit`.
+        """
+        check_timeout("timeout_s", timeout_s)
+        records = run(self._member.take(timeout_s=timeout_s))
+        return records[0] if records else None
+
+    def commit(self) -> bool:
+        """Commit all records that you have taken, including the current one, and wait until the commit is stored.
+
+        Returns False if the consumer has lost some of them meanwhile, so that the group will deliver them again.
+        """
+        return run(self._member.commit())
 
     def stop(self) -> None:
         """Make the `for` loop end after its current record, or within a second if it is waiting.
 
         Any thread or signal handler may call this method.
         """
-        self._member.is_stopped = True
+        self._member.stop()
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether `stop` was called, or the `with` block has ended."""
+        return self._member.is_stopped
+
+
+class _Batches:
+    """The iterator that `batches` returns. Unlike a generator, it can continue after an error."""
+
+    def __init__(self, member: Member, max_records: int, wait_s: float) -> None:
+        self._member = member
+        self._max_records = max_records
+        self._wait_s = wait_s
+
+    def __iter__(self) -> Self:
+        self._member.warn_of_unconfirmed()
+        return self
+
+    def __next__(self) -> list[Record]:
+        if not (records := run(self._member.take(self._max_records, fill_s=self._wait_s))):
+            raise StopIteration
+        return list(records)
 
 
 class Batch(OpenBatch):

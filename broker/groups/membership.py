@@ -6,6 +6,8 @@ joins, assigns the partitions if it is the leader, syncs, sends heartbeats and l
 error code in `refusal` and tries again, because the incompatible members may leave. Invariants:
 - `assignment` is empty unless the member belongs to the generation `generation_id`.
 - The assignment is revoked only after the callback `revoking` has returned.
+- A member with a release timeout joins again only after `release`. If that call does not come in time, or the group
+  removes the member first, the member is over (G3, G5).
 - `is_over` becomes true for good once this broker has stopped coordinating the group.
 """
 
@@ -76,15 +78,24 @@ class Membership:
         *,
         revoking: Callable[[], Awaitable[None]],
         changed: Callable[[], None],
+        release_timeout_ms: int | None = None,
     ) -> None:
-        """The member awaits `revoking` before it gives up its partitions, and calls `changed` after each change."""
+        """The member awaits `revoking` before it gives up its partitions, and calls `changed` after each change.
+
+        With `release_timeout_ms`, the member keeps its partitions in a rebalance until `release` is called, for at most
+        that time. Without it, the member gives them up at once.
+        """
         self.member_id = NO_MEMBER
         self.generation_id = NO_GENERATION
         self.topics: frozenset[str] = frozenset()
         self.assignment: frozenset[TopicPartition] = frozenset()
         self.is_joined = False
         self.is_over = False
+        self.must_release = False
+        """Whether a rebalance waits for the call of `release`."""
         self.refusal: ErrorCode | None = None
+        self._release_timeout_ms = release_timeout_ms
+        self._released = asyncio.Event()
         self._groups = groups
         self._node = node
         self._identity = identity
@@ -109,6 +120,15 @@ class Membership:
         self._task.cancel()
         await asyncio.gather(self._task, return_exceptions=True)
         self._task = None
+        self._leave_group()
+
+    def release(self) -> None:
+        """Give up the partitions and let the rebalance go on. Does nothing unless `must_release` is true."""
+        if self.must_release:
+            self._clear_assignment()
+            self._released.set()
+
+    def _leave_group(self) -> None:
         if self.member_id and not self.is_over:
             with contextlib.suppress(RefusedError):
                 self._groups.leave(self._identity.group_id, [(self.member_id, None)])
@@ -132,6 +152,11 @@ class Membership:
             code = await self._join()
             if code is ErrorCode.NONE:
                 code = await self._stay_until_rebalance()
+                if self._release_timeout_ms is not None and not await self._await_release(code):
+                    self._leave_group()
+                    self.is_over = True
+                    self._clear_assignment()
+                    return
                 await self._revoking()
             self._clear_assignment()
             await self._react(code)
@@ -152,7 +177,7 @@ class Membership:
             await self._pause(RETRY_S)
 
     def _clear_assignment(self) -> None:
-        self.is_joined = False
+        self.is_joined = self.must_release = False
         self.assignment = frozenset()
         self._changed()
 
@@ -179,19 +204,46 @@ class Membership:
         The code is NONE if the member itself wants a rebalance: its topics have changed, or it is the leader and a
         topic's number of partitions has changed.
         """
-        group_id = self._identity.group_id
         while True:
             await self._pause(HEARTBEAT_S)
             if self._must_rejoin.is_set() or self._counts != self._counts_of(self._counts):
                 return ErrorCode.NONE
-            try:
-                code = self._groups.heartbeat(group_id, self.member_id, None, self.generation_id)
-            except RefusedError as refused:
-                return refused.code
-            if code is not ErrorCode.NONE:
+            if (code := self._send_heartbeat()) is not ErrorCode.NONE:
                 return code
 
+    async def _await_release(self, code: ErrorCode) -> bool:
+        """Keep the partitions until `release` is called. Return False if the time runs out or they are lost first.
+
+        `code` is the answer to the last heartbeat. The heartbeats go on, so that the member stays in its generation and
+        can still commit.
+        """
+        assert self._release_timeout_ms is not None
+        deadline_s = self._node.loop.time() + self._release_timeout_ms / 1000
+        self._released.clear()
+        self.must_release = True
+        self._changed()
+        while code in _REJOIN_AT_ONCE or code in _RETRIABLE:
+            if (left_s := deadline_s - self._node.loop.time()) <= 0:
+                logger().warning(
+                    "consumer instance removed",
+                    group=self._identity.group_id,
+                    instance=self._identity.client_id,
+                    reason=f"it has not released its partitions within {self._release_timeout_ms} ms",
+                )
+                break
+            await _wait_for(self._released, min(HEARTBEAT_S, left_s))
+            if self._released.is_set():
+                return True
+            code = self._send_heartbeat()
+        return False
+
     # ---- requests
+
+    def _send_heartbeat(self) -> ErrorCode:
+        try:
+            return self._groups.heartbeat(self._identity.group_id, self.member_id, None, self.generation_id)
+        except RefusedError as refused:
+            return refused.code
 
     def _ask_to_join(self) -> NowOrLater[JoinGroupResponse]:
         identity, settings = self._identity, self._groups.settings
@@ -200,7 +252,8 @@ class Membership:
         request = JoinGroupRequest(
             group_id=identity.group_id,
             session_timeout_ms=session_ms,
-            rebalance_timeout_ms=session_ms,
+            # The member ends itself after its release timeout. The group must wait at least that long for it.
+            rebalance_timeout_ms=session_ms + (self._release_timeout_ms or 0),
             member_id=self.member_id,
             protocol_type=CONSUMER,
             protocols=[JoinGroupRequestProtocol(name, subscription) for name in ASSIGNORS],
@@ -242,9 +295,13 @@ class Membership:
 
     async def _pause(self, seconds: float) -> None:
         """Sleep for `seconds`, or until `subscribe` is called."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await self._must_rejoin.wait()
+        await _wait_for(self._must_rejoin, seconds)
+
+
+async def _wait_for(event: asyncio.Event, timeout_s: float) -> None:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await event.wait()
 
 
 def _subscription(metadata: bytes) -> Subscription:

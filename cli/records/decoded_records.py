@@ -7,11 +7,10 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from cli.records.record_format import ConsumedRecords, JsonBytes, parse_records
-from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from kraft_log.api_types import FetchedRecord
 
@@ -26,7 +25,8 @@ class DecodedRecords:
     If the node could not decode a key or value, this prints the reason, once for each schema id.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, notice: Callable[[str], None]) -> None:
+        self._notice = notice
         self._reported: set[tuple[str, int | None]] = set()
 
     @staticmethod
@@ -44,7 +44,7 @@ class DecodedRecords:
                 elif "error" in data and (cause := (part, data.get("schema_id"))) not in self._reported:
                     self._reported.add(cause)
                     place = f"the {part} at offset {record['offset']} of {topic}-{partition}"
-                    current().notice(printable(f"Not decoded, as later ones may be: {place}: {data['error']}."))
+                    self._notice(printable(f"Not decoded, as later ones may be: {place}: {data['error']}."))
         parsed = parse_records(topic, partition, records)
         keys = [decoded.get(("key", index), key) for index, key in enumerate(parsed.keys)]
         values = [decoded.get(("value", index), value) for index, value in enumerate(parsed.values)]

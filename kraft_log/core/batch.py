@@ -62,7 +62,7 @@ class OpenBatch:
                 raise RuntimeError("a batch is written by the process that has made it, and not by a forked child")
             return
         if self._member is not None:
-            answer = await Background(self._member.session.runtime, self._member.end_batch(entries)).result()
+            answer = await Background(self._member.runtime, self._member.end_batch(entries)).result()
         else:
             answer = None if entries is None else await self._writers.write(entries)
         if answer is not None:

@@ -1,166 +1,301 @@
-"""Implements `consume`: a member of a consumer group, which uses a consumer instance at the group's coordinator.
+"""Implements `consume` and `kraft consume -g`: a member of a consumer group, which uses a consumer instance.
 
 Invariants:
 - Only records that the application has finished are committed.
 - No record is skipped. The instance moves its position past every record that it sends. So the member drops a polled
   record only if that position is given up too: when the instance or the partition is lost, or the coordinator has
   rewound the position. For the same reason, an instance is never polled again after an answer was lost.
+- A partition changes hands between two records (G5). In a rebalance the member lets the application finish what it has
+  in hand, commits, drops the other records, and only then releases its partitions.
 """
 
 from __future__ import annotations
 
-import contextlib
+import math
 import os
-import threading
 import time
-from collections import deque
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final, Protocol
 
-import msgspec
-
-from kraft_log.core.calls import MSGPACK
-from kraft_log.core.reader import partitions_in
-from kraft_log.core.retries import PAUSE_S
+from kraft_log.core.held_records import HeldRecords
+from kraft_log.core.instance import INSTANCE_GONE, Instance
+from kraft_log.core.member_notices import Notices
+from kraft_log.core.retries import DAMAGED, PAUSE_S
 from kraft_log.core.runtime import Background
-from kraft_log.core.session import CALLS
 from kraft_log.errors import KraftError, OutcomeUnknown, Unavailable
-from kraft_log.records import Record
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Awaitable, Sequence
 
-    from kraft_log.api_types import (
-        AtomicBatchRequestEntry,
-        AtomicBatchResponse,
-        ConsumedOffsets,
-        InstanceOffset,
-        NewInstance,
-    )
-    from kraft_log.core.session import Session
+    from kraft_log.api_types import AtomicBatchRequestEntry, AtomicBatchResponse, ConsumedOffsets, Error
+    from kraft_log.core.held_records import Ranges
+    from kraft_log.core.instance import Cluster, Reading
     from kraft_log.core.writers import Writers
+    from kraft_log.records import Record
 
-Partition: TypeAlias = tuple[str, int]
-Ranges: TypeAlias = dict[Partition, tuple[int, int]]
-"""The finished but uncommitted records of each partition: their first offset, and the offset after the last."""
-
-INSTANCE_TIMEOUT_MS: Final = 30_000
-"""How long after the death of this process the other members of the group get its partitions."""
 HEARTBEAT_S: Final = 1.0
-POLL_MS: Final = 1_000
+CONFIRMED_S: Final = 5.0
+"""For how long after the coordinator's last confirmation the member hands out polled records.
+
+A new coordinator waits 6 s for the members of the old one. So a member that was paused or cut off stops before another
+member gets its partitions.
+"""
+POLL_S: Final = 1.0
 POLL_RECORDS: Final = 2_000
-LEAVE_S: Final = 3.0
-INSTANCE_GONE: Final = 40403
-INSTANCE_EXISTS: Final = 40902
+LOOK_S: Final = 0.2
+"""How often a wait checks whether the member was stopped. A signal handler may only set a flag, and can't wake it."""
+HURRY_S: Final = 1.0
+"""How long a member that was stopped, or whose block has raised, tries to leave a cluster that does not answer."""
+LEAVE_S: Final = 5.0
+"""How long such a member tries to commit and leave if the cluster has answered until just now."""
 NOT_ASSIGNED: Final = 40904
 OFFSET_MOVED: Final = 40908
+MUST_RELEASE: Final = 40911
 
-_decode_records: Final = msgspec.msgpack.Decoder(list[Record]).decode
+
+def check_timeout(name: str, seconds: float) -> None:
+    """Raise ValueError unless the application's argument `name` is a time to wait."""
+    if not seconds >= 0:  # this also refuses NaN
+        raise ValueError(f"{name} must be 0 or more seconds, not {seconds}")
+
+
+def check_batch_limits(max_records: int, wait_s: float) -> None:
+    """Raise ValueError unless these are valid arguments of `batches`."""
+    if not isinstance(max_records, int) or max_records < 1:
+        raise ValueError(f"max_records must be a whole number from 1 on, not {max_records!r}")
+    check_timeout("wait_s", wait_s)
+
+
+class Holder(Protocol):
+    """The task that has asked for records. Threads have no holder, because Python does not say how a thread ended."""
+
+    def has_failed(self) -> bool:
+        """Whether the task has ended by an exception or a cancellation."""
+
+    def is_interrupted(self) -> bool:
+        """Whether the task was cancelled, or is still running and is not the task that calls this method."""
+
+    def error(self) -> BaseException | None:
+        """Return the exception that has ended the task, or None. A cancellation is no error."""
 
 
 class Member:
-    """One member of a consumer group, behind a `Consumer` or `AsyncConsumer`.
+    """One member of a consumer group, behind a `Consumer`, an `AsyncConsumer` or `kraft consume -g`.
 
-    Only one thread or task may take its records. Requests run in the background, so a cancelled wait loses nothing.
+    Only one thread or task at a time may take its records. Requests run in the background, so a cancelled wait loses
+    nothing.
     """
 
-    def __init__(self, session: Session, writers: Writers, topics: Sequence[str], group: str, *, schema: bool) -> None:
-        if not topics or not group:
-            raise ValueError("consume needs a topic and the name of a group")
-        self.session = session
-        self.is_stopped = False
+    def __init__(
+        self,
+        cluster: Cluster,
+        reading: Reading,
+        *,
+        writers: Writers | None = None,
+        auto_commit: bool = True,
+        skip_damaged: bool = False,
+        notices: Notices | None = None,
+    ) -> None:
+        """Prepare the member. Only a member with `writers` can commit in atomic batches."""
+        reading.check()
+        self.runtime = cluster.runtime
+        self.poll_records: int | None = POLL_RECORDS
+        """How many records the next poll asks for at most. With None, only their size is limited."""
+        self._cluster = cluster
+        self._reading = reading
         self._writers = writers
-        self._topics = list(topics)
-        self._group = group
-        self._schema = schema
-        self._requests = session.runtime.lock()
+        self._auto_commit = auto_commit
+        self._skips_damage = skip_damaged
+        self._notices = notices or Notices(reading.group)
+        self._pid = os.getpid()
+        self._instance = Instance(cluster, reading)
+        self._requests = self.runtime.lock()
         """The lock that lets only one request at a time use the consumer instance."""
-        self._left = session.runtime.signal()
+        self._held = HeldRecords(auto_commit=auto_commit)
+        self._holder: Holder | None = None
+        self._step: Background[None] | None = None
+        """The background work that gets the next records, until a `take` has seen its result."""
+        self._left = self.runtime.signal()
         self._has_entered = False
-        self._instance: str | None = None
-        self._poll: Background[None] | None = None
-        self._mutex = threading.Lock()
-        """The lock that protects the fields below, which the application and the background work share."""
-        self._polled: deque[Record] = deque()
-        self._current: Record | None = None
-        """The record that the application is working on, which is not finished yet."""
-        self._finished: Ranges = {}
-        self._is_in_batch = False
-        """Whether an atomic batch is open. Records are then committed only together with that batch."""
-        self._is_batch_void = False
-        """Whether a record that the application is working on will be delivered again, here or to another member.
-
-        An atomic batch must then not be written, because the record's results would be written twice.
-        """
+        self._is_hurried = False
         self._has_used_batches = False
+        self._has_asked_for_commit = False
+        """Whether a `take` has returned early in this rebalance, so that the application could commit."""
+        self._positions_committed_s = -math.inf
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the application has stopped the member, or has left its block."""
+        return self._is_hurried or self._left.is_set()
+
+    def stop(self) -> None:
+        """End the wait for records, and all waits for an unreachable cluster. A signal handler may call this."""
+        self._is_hurried, self._instance.is_patient = True, False
+
+    # ---- entering and leaving
 
     async def enter(self) -> None:
         """Join the group; raises KraftError."""
         if self._has_entered:
             raise RuntimeError("a consumer serves one `with` block: call consume again")
-        for topic in self._topics:
-            await self.session.size(topic)  # a member of a misspelt topic would wait for ever
+        for topic in self._reading.topics:
+            await self._cluster.size(topic)  # a member of a misspelt topic would wait for ever
         self._has_entered = True
         try:
-            await Background(self.session.runtime, self._join_alone()).result()
+            await Background(self.runtime, self._join_alone()).result()
         except BaseException:
             await self.exit(is_clean=False)
             raise
-        self.session.runtime.spawn(self._keep_alive())
+        self.runtime.spawn(self._keep_alive())
 
     async def exit(self, *, is_clean: bool) -> None:
         """Commit the finished records and leave the group.
 
-        `is_clean` is false if the block has raised. The current record is then not finished, and a failure to commit is
-        not raised.
+        `is_clean` is false if the block has raised. The records in hand are then not finished, and a failure to commit
+        is not raised.
         """
-        if os.getpid() != self.session.pid:
+        if os.getpid() != self._pid:
             return  # a forked child leaves the block too, and the membership is its parent's
-        with self._mutex:
-            if is_clean:
-                self._finish_current()
-            self.is_stopped = True
+        self._put_back_abandoned()
+        if not is_clean:
+            self.stop()
+        elif not self._held.is_in_batch and not (self._holder is not None and self._holder.is_interrupted()):
+            self.warn_of_unconfirmed()
+            self._held.finish()
         self._left.set()
-        await Background(self.session.runtime, self._leave(is_clean=is_clean)).result()
+        leaving, began_s = Background(self.runtime, self._leave()), time.monotonic()
+        while not leaving.ended.is_set() and not self._has_waited_enough(began_s):
+            await leaving.ended.wait(LOOK_S)
+        try:
+            if leaving.ended.is_set():
+                await leaving.result()
+            elif self._held.ranges_due():
+                message = f"group {self._reading.group} has not confirmed the last commit: its records may come again"
+                raise OutcomeUnknown(message)
+        except KraftError:
+            if is_clean:
+                raise
 
-    def next_polled(self) -> Record | None:
-        """Mark the current record as finished, and return the next polled record, or None if none is waiting."""
-        with self._mutex:
-            self._finish_current()
-            if not self._polled or self.is_stopped:
-                return None
-            self._current = self._polled.popleft()
-            if not self._is_in_batch:
-                self._is_batch_void = False
-            return self._current
+    def _has_waited_enough(self, began_s: float) -> bool:
+        """Whether `exit` should return, and leave the commit and the deletion of the instance to the background."""
+        now_s = time.monotonic()
+        if not self._is_hurried or now_s < began_s + HURRY_S:
+            return False
+        # A slow commit is worth a longer wait, because the next member would process its records again.
+        patience_s = LEAVE_S if self._held.ranges_due() else 2 * HURRY_S
+        return now_s > min(began_s + LEAVE_S, self._instance.silent_since_s + patience_s)
 
-    async def next_record(self) -> Record | None:
-        """Mark the current record as finished, and wait for the next. Returns None once the member is stopped."""
-        if not self._has_entered or os.getpid() != self.session.pid:
+    # ---- the application's records
+
+    async def take(
+        self,
+        count: int = 1,
+        *,
+        fill_s: float = 0.0,
+        timeout_s: float = math.inf,
+        awaits_answer: bool = False,
+        holder: Holder | None = None,
+    ) -> Sequence[Record]:
+        """Mark the records in hand as finished, and wait for up to `count` more. The caller must not change the result.
+
+        Once there is a record, it waits up to `fill_s` for the others. The result is empty if the member is stopped, or
+        after `timeout_s`. With `awaits_answer`, the timeout does not cut a request short, so that an unreachable
+        cluster raises an error and is not mistaken for an empty topic.
+        """
+        self._check_entered()
+        self.finish()
+        held, now_s = self._held, time.monotonic()
+        deadline_s, filled_s, has_stepped = now_s + timeout_s, math.inf, False
+        while not self.is_stopped:
+            if held.must_release and held.awaits_commit and self._yields_for_commit(can_return=timeout_s < math.inf):
+                break
+            filled_s = min(filled_s, now_s + fill_s) if held.polled else math.inf
+            if self._is_confirmed(now_s) and (records := held.take(count, takes_fewer=now_s >= filled_s)):
+                self._holder = holder
+                return records
+            if has_stepped and now_s >= deadline_s and not (awaits_answer and self._step is not None):
+                break
+            has_stepped = True
+            await self._await_step(min(deadline_s, filled_s), may_wait=now_s < deadline_s or awaits_answer)
+            now_s = time.monotonic()
+        return ()
+
+    async def _await_step(self, until_s: float, *, may_wait: bool) -> None:
+        """Start the background work for the next records unless it runs, wait briefly, and raise its error."""
+        step = self._step = self._step or Background(self.runtime, self._refill(until_s))
+        left_s = until_s - time.monotonic()
+        await step.ended.wait(min(LOOK_S, left_s) if left_s > 0 else LOOK_S if may_wait else 0)
+        if step.ended.is_set() and not self.is_stopped:
+            self._step = None
+            await step.result()
+
+    def _is_confirmed(self, now_s: float) -> bool:
+        return now_s < self._instance.confirmed_s + CONFIRMED_S
+
+    def _yields_for_commit(self, *, can_return: bool) -> bool:
+        """Decide what to do when a rebalance waits for the application's commit, but the application wants records.
+
+        A `take` with a timeout first returns without records, which makes most programs commit. After that the
+        application gets the polled records, which may take it to its next commit. If they do not, it would wait for
+        ever, so its uncommitted records are given up.
+        """
+        if can_return and not self._has_asked_for_commit:
+            self._has_asked_for_commit = True
+            return True
+        if not self._held.polled:
+            self._held.forget()
+            self._notices.warn(
+                "the group rebalances, so the records that you have taken and not committed will be delivered again;"
+                " use `batches` or `poll` to get the chance to commit first"
+            )
+        return False
+
+    def finish(self) -> None:
+        """Mark the records in hand as finished, unless the task that held them has failed."""
+        self._put_back_abandoned()
+        self._held.finish()
+
+    def _put_back_abandoned(self) -> None:
+        holder, held = self._holder, self._held
+        if holder is not None and held.in_hand and holder.has_failed() and not held.is_in_batch:
+            if (error := holder.error()) is not None:
+                self._notices.warn_of_abandoned(held.in_hand, error)
+            held.put_back()
+
+    def warn_of_unconfirmed(self) -> None:
+        """Warn if a loop was left with records in hand, which may or may not have been processed."""
+        self._put_back_abandoned()
+        if (records := self._held.in_hand) and self._auto_commit and not self._held.is_in_batch:
+            self._notices.warn_of_unconfirmed(records)
+
+    async def commit(self) -> bool:
+        """Commit all records that the application has taken. Returns False if some of them will be delivered again."""
+        self._check_entered()
+        if self._left.is_set() or self._held.is_in_batch:
+            raise RuntimeError("commit a consumer inside its `with` block, and not inside an atomic batch")
+        losses_count = self._held.losses_count
+        self.finish()
+        # The ranges are fixed now, because the application may go on to other records if this wait is cancelled.
+        await Background(self.runtime, self._commit_taken(self._held.ranges())).result()
+        is_whole = not self._held.is_void and losses_count == self._held.losses_count
+        self._held.is_void = False
+        return is_whole
+
+    async def _commit_taken(self, taken: Ranges) -> None:
+        async with self._requests:
+            await self._commit(self._held.ranges_within(taken))
+
+    def _check_entered(self) -> None:
+        if not self._has_entered or os.getpid() != self._pid:
             raise RuntimeError("a consumer is read inside its `with` block, in the process that has entered it")
-        while (record := self.next_polled()) is None and not self.is_stopped:
-            poll = self._poll = self._poll or Background(self.session.runtime, self._refill())
-            await poll.ended.wait()
-            self._poll = None
-            await poll.result()
-        return record
-
-    def _finish_current(self) -> None:
-        if (record := self._current) is not None:
-            self._current, partition = None, (record.topic, record.partition)
-            first, end = self._finished.get(partition, (record.offset, record.offset))
-            # The member has lost the partition and got it back, so it has begun again at the committed offset.
-            if record.offset < end:
-                first, self._is_batch_void = record.offset, self._is_in_batch
-            self._finished[partition] = first, record.offset + 1
 
     # ---- atomic batches
 
     def begin_batch(self) -> None:
         """Open an atomic batch. The member commits nothing by itself until `end_batch`."""
-        with self._mutex:
-            if self._is_in_batch or not self._has_entered or self._left.is_set():
-                raise RuntimeError("a batch commits a consumer inside its `with` block, and one batch at a time")
-            self._is_in_batch = self._has_used_batches = True
+        if self._held.is_in_batch or not self._has_entered or self._left.is_set():
+            raise RuntimeError("a batch commits a consumer inside its `with` block, and one batch at a time")
+        self._put_back_abandoned()
+        self._held.is_in_batch = self._has_used_batches = True
 
     async def end_batch(self, entries: list[AtomicBatchRequestEntry] | None) -> AtomicBatchResponse | None:
         """Write the batch's entries, and commit all records that the application has taken, in one atomic step.
@@ -168,30 +303,30 @@ class Member:
         `entries` is None if the block has raised. In that case, or if the member has lost some of the records, nothing
         is written, the result is None, and the records are delivered again.
         """
+        held = self._held
         async with self._requests:
             try:
-                with self._mutex:
-                    self._finish_current()
-                    ranges = dict(self._finished)
-                if entries is not None and not self._is_batch_void:
+                held.finish()
+                ranges = held.ranges()
+                if entries is not None and not held.is_void:
                     return await self._commit_atomically(entries, ranges)
-                # Giving up the instance makes the group deliver the uncommitted records again.
                 if ranges:
-                    await self._discard_instance()
+                    await self._release()
             except BaseException:
                 await self._discard_instance()
                 raise
             finally:
-                self._is_in_batch = self._is_batch_void = False
+                held.is_in_batch = held.is_void = False
             return None
 
     async def _commit_atomically(
         self, entries: list[AtomicBatchRequestEntry], ranges: Ranges, timeout_s: float | None = None
     ) -> AtomicBatchResponse | None:
         """Write the entries and commit the ranges in one batch. Returns None if the group refuses these offsets."""
+        assert self._writers is not None
         offsets: ConsumedOffsets = {
-            "consumer_group_id": self._group,
-            "instance_id": self._instance or "",
+            "consumer_group_id": self._reading.group,
+            "instance_id": self._instance.name or "",
             "partitions": [
                 {"topic_name": topic, "partition_id": partition, "from": first, "to": end}
                 for (topic, partition), (first, end) in ranges.items()
@@ -202,171 +337,194 @@ class Member:
         except KraftError as error:
             # A repetition of a written batch gets its first answer, so these refusals hold after a lost answer too.
             if error.code == INSTANCE_GONE:
-                self._forget()
-            elif error.code in (NOT_ASSIGNED, OFFSET_MOVED):
-                self._forget(ranges)  # the coordinator has rewound them
-            else:
+                await self._replace_instance(error)
+            elif error.code not in (NOT_ASSIGNED, OFFSET_MOVED):
                 raise
+            elif self._skips_damage and not self._instance.can_release:
+                # Without a committed offset, such an instance would go on at its last seek, after the damage.
+                await self._discard_instance()
+            else:
+                self._held.forget(ranges)  # the coordinator has rewound them
             return None
-        self._mark_committed(ranges)
+        self._held.mark_committed(ranges)
         return answer
 
-    # ---- in the background
+    # ---- in the background; the methods without `async with` need the caller to hold `_requests`
 
     async def _join_alone(self) -> None:
         async with self._requests:
             await self._join()
 
     async def _join(self) -> None:
-        """Create a consumer instance and subscribe it, unless the member has one. The caller holds `_requests`."""
-        session, deadline_s = self.session, time.monotonic() + self.session.timeout_s
-        while self._instance is None and not self._left.is_set():
-            name = f"python-{session.pid}-{os.urandom(4).hex()}"
-            settings: NewInstance = {
-                "name": name,
-                "auto.offset.reset": "earliest",
-                "consumer.instance.timeout.ms": INSTANCE_TIMEOUT_MS,
-            }
-            try:
-                # An instance that a lost answer leaves behind has no subscription, and so holds no partition.
-                creation = CALLS.create_consumer_instance(self._group, settings)
-                await session.ask(
-                    creation._replace(is_write=False, is_repeatable=True), timeout_s=deadline_s - time.monotonic()
-                )
-                self._instance = name
-                subscription = CALLS.subscribe_consumer_instance(self._group, name, {"topics": self._topics})
-                await session.ask(subscription._replace(is_write=False), timeout_s=deadline_s - time.monotonic())
-            except KraftError as error:
-                await self._discard_instance()
-                if error.code not in (INSTANCE_EXISTS, INSTANCE_GONE) or time.monotonic() > deadline_s:
-                    raise
+        await self._instance.join(lambda: not self.is_stopped)
+        if not self._instance.can_release:
+            self._notices.warn_of_old_cluster()
 
-    async def _refill(self) -> None:
-        """Commit the finished records, and poll once for new records.
+    async def _refill(self, until_s: float) -> None:
+        """Commit the finished records, take part in a rebalance, and poll once, at most until `until_s`.
 
         If the instance is gone or the answer is lost, it tries again with a new instance, until the client's timeout.
         """
-        deadline_s = time.monotonic() + self.session.timeout_s
+        deadline_s = time.monotonic() + self._cluster.timeout_s
         while not self.is_stopped:
             async with self._requests:
-                await self._commit()
+                await self._commit(self._held.ranges_due())
+                await self._release_if_due()
+                if time.monotonic() > self._positions_committed_s + HEARTBEAT_S:
+                    await self._commit_positions()
                 await self._join()
-                if self._instance is None:
+                if self.is_stopped:
                     return
                 try:
-                    records = await self._poll_instance(self._instance)
+                    await self._poll(until_s)
                 except KraftError as error:
                     if error.code != INSTANCE_GONE and not isinstance(error, OutcomeUnknown):
                         raise
-                    await self._discard_instance()
+                    await self._replace_instance(error)
                     if time.monotonic() > deadline_s:
                         raise Unavailable(str(error), error.status, error.details) from error
+                except Exception:
+                    # The answer could not be parsed, or the command line has ended the wait, so its records are lost.
+                    await self._discard_instance()
+                    raise
                 else:
-                    self._polled.extend(records)
                     return
-            await self.session.runtime.sleep(PAUSE_S)
+            await self.runtime.sleep(PAUSE_S)
 
-    async def _poll_instance(self, instance: str) -> list[Record]:
-        call = CALLS.poll_consumer_instance(
-            self._group, instance, timeout=POLL_MS, max_records=POLL_RECORDS, format="schema" if self._schema else None
-        )
-        answer = await self.session.request(
-            call if self._schema else call._replace(accept=MSGPACK), attempt_s=self.session.attempt_s
-        )
-        if self._schema:
-            return [record.record(part.topic_name) for part in partitions_in(answer.body) for record in part.records]
-        return _decode_records(answer.body)
+    async def _poll(self, until_s: float) -> None:
+        """Poll for more records, or only ask the coordinator whether the polled records may still be handed out."""
+        held, now_s = self._held, time.monotonic()
+        if held.polled and not self._is_confirmed(now_s):
+            held.must_release = await self._instance.ask_for_rebalance()
+            return
+        try:
+            held.add(await self._instance.poll(max(0.0, min(POLL_S, until_s - now_s)), self.poll_records))
+        except KraftError as error:
+            if error.code == MUST_RELEASE:
+                held.must_release = True
+            elif error.code == DAMAGED and self._skips_damage and "partition" in error.details:
+                await self._skip_damage(error.details)
+            else:
+                raise
+
+    async def _skip_damage(self, damage: Error) -> None:
+        topic, partition = damage["topic"], damage["partition"]
+        try:
+            await self._instance.seek({"topic": topic, "partition": partition, "offset": damage["next_offset"]})
+        except KraftError as error:
+            if error.code != NOT_ASSIGNED:  # else the partition's new owner meets the damage
+                raise
+        else:
+            self._held.add_damage((topic, partition), damage["offset"])
+            self._notices.warn_of_damage(damage)
 
     async def _keep_alive(self) -> None:
-        """Commit every `HEARTBEAT_S`, and keep the instance from expiring while the application works on a record."""
+        """While the application works on a record, commit every `HEARTBEAT_S`, and look out for a rebalance."""
+        instance, timeout_s = self._instance, self._cluster.attempt_s
         while True:
             await self._left.wait(HEARTBEAT_S)
             async with self._requests:
                 if self._left.is_set():
                     return
                 try:
-                    if not await self._commit(self.session.attempt_s) and self._instance is not None:
-                        call = CALLS.get_consumer_instance_subscription(self._group, self._instance)
-                        await self.session.ask(call, timeout_s=self.session.attempt_s)
+                    self._put_back_abandoned()
+                    if instance.name is not None and time.monotonic() > instance.confirmed_s + HEARTBEAT_S / 2:
+                        self._held.must_release = await instance.ask_for_rebalance(timeout_s)
+                    await self._commit(self._held.ranges_due(), timeout_s)
+                    await self._release_if_due()
                 except Exception as error:  # noqa: BLE001 - the next poll raises what lasts
                     if isinstance(error, KraftError) and error.code == INSTANCE_GONE:
-                        self._forget()
+                        await self._replace_instance(error)
 
-    async def _commit(self, timeout_s: float | None = None) -> bool:
-        """Commit the finished records of the partitions that this member still has. Returns False if it has none."""
-        with self._mutex:
-            ranges = {} if self._is_in_batch else dict(self._finished)
-        if not ranges or self._instance is None:
-            return False
+    async def _commit(self, ranges: Ranges, timeout_s: float | None = None) -> None:
+        """Commit these finished records, as far as this member still has their partitions."""
+        if not ranges:
+            return
         # A plain commit could move the group back behind an atomic batch, which would then be written twice.
         if self._has_used_batches:
             await self._commit_atomically([], ranges, timeout_s)
-            return True
-        offsets: list[InstanceOffset] = [
-            # This route takes the offset of the last processed record, and not the next offset.
-            {"topic": topic, "partition": partition, "offset": end - 1}
-            for (topic, partition), (_, end) in ranges.items()
-        ]
-        call = CALLS.commit_consumer_instance_offsets(self._group, self._instance, {"offsets": offsets})
+            return
         try:
-            await self.session.ask(
-                call, attempt_s=self.session.attempt_s, timeout_s=timeout_s or self.session.timeout_s
-            )
+            await self._instance.commit(ranges, timeout_s)
         except KraftError as error:
             if error.code == INSTANCE_GONE:
-                self._forget()
-                return True
+                await self._replace_instance(error)
+                return
             lost = error.details.get("topic", ""), error.details.get("partition", -1)
             if error.code != NOT_ASSIGNED or lost not in ranges:
                 raise
-            self._forget([lost])
-            await self._commit(timeout_s)
+            self._held.forget([lost])
+            await self._commit({partition: span for partition, span in ranges.items() if partition != lost}, timeout_s)
         else:
-            self._mark_committed(ranges)
-        return True
+            self._held.mark_committed(ranges)
 
-    async def _leave(self, *, is_clean: bool) -> None:
+    async def _commit_positions(self) -> None:
+        """If all records are committed, also commit what has none: empty partitions, markers and skipped damage.
+
+        The group's lag then falls to 0. A cluster below metadata version 6 also learns where `latest` began.
+        """
+        instance = self._instance
+        is_allowed = self._auto_commit and not self._has_used_batches
+        if is_allowed and instance.name is not None and instance.has_partitions and self._held.is_empty:
+            self._positions_committed_s = time.monotonic()
+            await self._send_once(instance.commit_positions(), may_fail=True)
+
+    async def _release_if_due(self) -> None:
+        if self._held.prepare_release():
+            await self._release()
+
+    async def _release(self) -> None:
+        """Give all uncommitted records back to the group, and the partitions too if a rebalance waits for them."""
+        self._forget_records()
+        if self._instance.can_release:
+            await self._send_once(self._instance.release(), may_fail=False)
+        else:
+            await self._instance.delete()
+
+    async def _send_once(self, request: Awaitable[None], *, may_fail: bool) -> None:
+        """Await a request about the instance's positions, and give the instance up if they are uncertain afterwards.
+
+        `may_fail` says that the instance stays usable if the request has certainly not been carried out.
+        """
+        try:
+            await request
+        except KraftError as error:
+            if not may_fail or error.code == INSTANCE_GONE or isinstance(error, OutcomeUnknown):
+                await self._replace_instance(error)
+
+    async def _leave(self) -> None:
+        if self._instance.is_polling and not self._held.finished:
+            await self._instance.delete()  # this ends the poll, which holds the lock
         async with self._requests:
             try:
-                await self._commit(None if is_clean else LEAVE_S)
+                await self._commit(self._held.ranges_due())
+                await self._commit_positions()
             except KraftError:
-                if is_clean:
-                    raise
-            finally:
-                await self._discard_instance()
+                await self._instance.delete()
+                raise
+            await self._instance.delete()  # not in a `finally`, which would delay a client that closes and cancels this
+
+    async def _replace_instance(self, error: KraftError) -> None:
+        """Give up the instance because of this error, and say why. The next poll creates a new instance."""
+        why = str(error)
+        if error.code == INSTANCE_GONE:
+            self._instance.name = None
+            why = "the group's coordinator has changed"
+            if self._held.must_release:
+                why = f"a rebalance has waited {self._reading.rebalance_timeout_s:g} s for this member, or {why}"
+        if self._held.in_hand or self._held.finished:
+            why += ", so the last records may come again"
+        elif self.is_stopped:
+            why = ""
+        if why:
+            self._notices.warn(why if self.is_stopped else f"{why}; joining again")
+        await self._discard_instance()
 
     async def _discard_instance(self) -> None:
         """Drop all uncommitted records, and delete the instance so that the group does not wait for its timeout."""
-        instance = self._instance
-        self._forget()
-        if instance is not None:
-            with contextlib.suppress(KraftError):
-                await self.session.ask(
-                    CALLS.delete_consumer_instance(self._group, instance), repeatable=True, timeout_s=LEAVE_S
-                )
+        self._forget_records()
+        await self._instance.delete()
 
-    def _mark_committed(self, ranges: Ranges) -> None:
-        with self._mutex:
-            for partition, (_, committed) in ranges.items():
-                _, end = self._finished.pop(partition)
-                if end > committed:
-                    self._finished[partition] = committed, end
-
-    def _forget(self, partitions: Collection[Partition] | None = None) -> None:
-        """Drop the polled and uncommitted records of these partitions, which the group will deliver again.
-
-        Without `partitions`, drop the records of all partitions, and forget the consumer instance too.
-        """
-        with self._mutex:
-            if partitions is None:
-                self._instance = None
-
-            def stays(partition: Partition) -> bool:
-                return partitions is not None and partition not in partitions
-
-            self._polled = deque(record for record in self._polled if stays((record.topic, record.partition)))
-            finished = {partition: span for partition, span in self._finished.items() if stays(partition)}
-            self._is_batch_void |= self._is_in_batch and finished != self._finished
-            self._finished = finished
-            if self._current is not None and not stays((self._current.topic, self._current.partition)):
-                self._current, self._is_batch_void = None, True
+    def _forget_records(self) -> None:
+        self._held.forget()
+        self._held.must_release = self._has_asked_for_commit = False

@@ -1440,6 +1440,15 @@ class Routes:
         return build(f"POST /subjects/{segment(subject)}/versions", {"format": format}, body=body)
 
     @route
+    def release_consumer_instance(self, group: str, instance: str) -> Call[None]:
+        """Give back an instance's uncommitted records, and let a waiting rebalance go on.
+
+        Every partition continues at its committed offset, at this instance or at its next owner. An instance with
+        `rebalance.timeout.ms` keeps its partitions in a rebalance until this request.
+        """
+        return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/release", is_repeatable=False)
+
+    @route
     def remove_voter(self, broker_id: int) -> Call[api_types.VoterChangeData]:
         """Take a node's vote away; it stays a broker.
 

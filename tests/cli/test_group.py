@@ -5,18 +5,13 @@ import io
 import json
 import signal
 import threading
-from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer
 from kraft_bundle import testing
 
-from cli.client.bootstrap import parse_server
-from cli.client.http_client import HttpClient
-from cli.local.data_directory import read_cluster
 from cli.main import run
-from cli.records.group_consumer import GroupConsumer
-from cli.terminal.failure import ExitCode, Failure
+from cli.records.command_member import CommandMember
 from tests.cli.real_cluster import Cluster
 from tests.waiting import wait_until
 
@@ -153,30 +148,18 @@ def test_a_member_commits_printed_records_and_leaves_on_ctrl_c(cluster):
     assert {(2, 0), (1, 0)} == {(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "shared")}
 
 
-def test_an_interrupted_commit_is_repeated_at_the_end(cluster, monkeypatch):
-    make(cluster, "cut")
-    cluster.run("produce", "cut", stdin=b"a\nb\n")
-    request, interruptions = HttpClient.request, [KeyboardInterrupt()]
+def test_printed_records_are_committed_after_ctrl_c(cluster, monkeypatch):
+    make(cluster, "cut", "-p", "1")
+    cluster.run("produce", "cut", "-p", "0", stdin=b"a\nb\n")
+    mark_printed = CommandMember.mark_printed
 
-    def interrupted(client, call, **options):
-        if call.target.endswith("/offsets") and interruptions:
-            raise interruptions.pop()
-        return request(client, call, **options)
+    def interrupt(member):
+        mark_printed(member)
+        raise KeyboardInterrupt
 
-    monkeypatch.setattr(HttpClient, "request", interrupted)
-    (node,) = read_cluster(Path(cluster.environment["KRAFT_DATA_DIR"])).nodes
-    client = HttpClient([parse_server(f"127.0.0.1:{node.http_port}")], timeout_s=60)
-    pulled = []
-    with (
-        contextlib.closing(client),
-        contextlib.suppress(KeyboardInterrupt),
-        GroupConsumer(client, "cut-off", ["cut"], reset="earliest", notice=print) as consumer,
-    ):
-        while len(pulled) < 2:
-            pulled += consumer.pull(wait_ms=500, max_records=None)
-        consumer.mark_printed()
-        consumer.commit()
-    assert [] == interruptions
+    monkeypatch.setattr(CommandMember, "mark_printed", interrupt)
+    monkeypatch.setattr("cli.consume.Printer.write", lambda *_: None)
+    assert 130 == here(cluster, "consume", "cut", "-g", "cut-off", "--from-beginning")[0]
     assert [(2, 0)] == [(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "cut-off")]
 
 
@@ -193,26 +176,42 @@ def test_a_member_whose_reader_has_left_commits_no_record_that_it_did_not_print(
 
 def test_a_later_commit_does_not_include_records_that_were_not_printed(cluster, monkeypatch):
     make(cluster, "since")
-    request, refusals = HttpClient.request, [Failure("not now", ExitCode.UNAVAILABLE)]
+    cluster.run("produce", "since", stdin=b"a\n")
 
-    def refused(client, call, **options):
-        if call.target.endswith("/offsets") and refusals:
-            raise refusals.pop()
-        return request(client, call, **options)
+    def interrupt(*_):
+        raise KeyboardInterrupt
 
-    monkeypatch.setattr(HttpClient, "request", refused)
-    (node,) = read_cluster(Path(cluster.environment["KRAFT_DATA_DIR"])).nodes
-    client = HttpClient([parse_server(f"127.0.0.1:{node.http_port}")], timeout_s=60)
-    with (
-        contextlib.closing(client),
-        GroupConsumer(client, "unprinted", ["since"], reset="earliest", notice=print) as consumer,
-    ):
-        while refusals:
-            assert [] == consumer.pull(wait_ms=100, max_records=None)
-        cluster.run("produce", "since", stdin=b"a\n")
-        while not consumer.pull(wait_ms=500, max_records=None):
-            pass
-    assert b"a\n" == cluster.run("consume", "since", "-g", "unprinted", "--from-beginning", "-n", "1")
+    monkeypatch.setattr("cli.consume.Printer.write", interrupt)
+    assert 130 == here(cluster, "consume", "since", "-g", "unprinted", "--from-beginning")[0]
+    assert b"a\n" == cluster.run("consume", "since", "-g", "unprinted", "-n", "1", "--timeout", "30")
+
+
+@pytest.mark.long
+def test_a_member_with_a_blocked_output_keeps_its_partitions_until_it_has_printed(cluster):
+    make(cluster, "slow", "-p", "2")
+    for partition in "01":
+        cluster.run(
+            "produce",
+            "slow",
+            "-p",
+            partition,
+            stdin=b"".join(b"%s %099d\n" % (partition.encode(), n) for n in range(3000)),
+        )
+    first, lines = member(cluster, "slow", "patient", 1)
+    second = cluster.open("consume", "slow", "-g", "patient", "--from-beginning")
+    with first, second:
+        readers = [threading.Thread(target=lambda one=one: lines.extend(one.stdout)) for one in (first, second)]
+        try:
+            readers[1].start()
+            wait_until(lambda: 2 == len(_members_of(cluster, "patient")))
+            readers[0].start()
+            wait_until(lambda: len(set(lines)) == 6000)
+        finally:
+            for one in (first, second):
+                one.send_signal(signal.SIGTERM)
+            for reader in filter(threading.Thread.is_alive, readers):
+                reader.join()
+    assert 6000 == len(lines)
 
 
 def test_a_member_that_has_printed_nothing_yet_misses_no_record(cluster):
@@ -265,6 +264,7 @@ def test_options_that_contradict_a_group_are_refused(cluster):
     for arguments, said in (
         (["-p", "0"], "the group assigns partitions"),
         (["-o", "47"], "kraft group seek"),
+        (["--rebalance-timeout", "0"], "1<=x<=3600"),
         (["-o", "start", "--from-beginning"], "exclude each other"),
     ):
         code, message = refusal(cluster, "consume", "t", "-g", "g", *arguments)

@@ -16,6 +16,8 @@ Invariants:
 - An automatic commit never covers the records of the last poll, unless the client deletes the instance.
 - A partition does not start while a transaction may still change its committed offset, at this coordinator or at a
   successor (T5).
+- With `rebalance.timeout.ms`, the instance keeps its partitions in a rebalance until its client releases them (G5). It
+  also commits where a partition starts before it delivers from it, so the next owner never starts further on.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from api.http.protocol.errors import RETRIABLE, ApiError, bad_request, topic_not_found
 from api.http.protocol.group_errors import (
+    MUST_RELEASE,
     NOT_ASSIGNED,
     OTHER_PROTOCOL,
     SUBSCRIBED_OTHERWISE,
@@ -138,6 +141,11 @@ class ConsumerInstance:
         return self._membership is not None or bool(self._assigned)
 
     @property
+    def must_release(self) -> bool:
+        """Whether the group's rebalance waits until the client calls `release`."""
+        return self._membership is not None and self._membership.must_release
+
+    @property
     def is_lost(self) -> bool:
         """Whether the instance is unusable: it has ended, the coordinator has changed, or a log was cut (G4)."""
         moved = self.is_over or self._shard.is_over or (self._membership is not None and self._membership.is_over)
@@ -170,6 +178,7 @@ class ConsumerInstance:
                 self._identity,
                 revoking=self._on_revoke,
                 changed=self._on_membership_change,
+                release_timeout_ms=self.settings.rebalance_timeout_ms,
             )
         self._membership.subscribe(frozenset(topics))
 
@@ -184,6 +193,21 @@ class ConsumerInstance:
         self._assigned = frozenset()
         self._end_offsets.clear()
         self._forget_positions(frozenset())
+
+    def release(self) -> None:
+        """Take back the delivered records that are not committed, and let a rebalance go on if one waits for that."""
+        self.rewind([*self.positions, *self._revoked[1]])
+        if self._membership is not None:
+            self._membership.release()
+
+    def check_not_rebalancing(self) -> None:
+        """Raise 409 if the group waits for this instance, because more records would keep the group waiting."""
+        if self.must_release:
+            message = (
+                f"group {self.group_id!r} is rebalancing and waits for this instance: commit the records that you have"
+                " finished, drop the others, POST release, and poll again"
+            )
+            raise ApiError(409, MUST_RELEASE, message)
 
     def assign(self, partitions: Collection[TopicPartition]) -> None:
         if self._membership is not None:
@@ -346,8 +370,13 @@ class ConsumerInstance:
         fresh = [one for one in self.assignment if one not in self.positions]
         if not fresh:
             return {}
-        generation, stable = self._generation, self._stable_offsets(fresh)
         found: dict[TopicPartition, int | ApiError] = {}
+        commits_starts = self._membership is not None and self.settings.rebalance_timeout_ms is not None
+        if commits_starts:
+            found |= await self._commit_starts(fresh)
+        generation, stable = self._generation, self._stable_offsets(fresh)
+        if commits_starts:
+            stable = {one: committed for one, committed in stable.items() if committed is not None}
         found |= {one: self.first_positions[one] for one in stable if one in self.first_positions}
         found |= {one: committed.offset for one, committed in stable.items() if committed is not None}
         found |= await self._find_start([one for one in stable if one not in found])
@@ -363,6 +392,30 @@ class ConsumerInstance:
                 self.first_positions.setdefault(one, offset)
                 self._consumed.setdefault(one, offset)
         return {one: error for one, error in found.items() if isinstance(error, ApiError)}
+
+    async def _commit_starts(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, ApiError]:
+        """Commit the start of each of these partitions that has no committed offset. Return the errors.
+
+        With `latest`, the next owner would otherwise start at a later end, and skip what this one has not finished.
+        """
+
+        def without_commit(among: Iterable[TopicPartition]) -> list[TopicPartition]:
+            return [one for one, committed in self._stable_offsets(among).items() if committed is None]
+
+        generation, new = self._generation, without_commit(partitions)
+        starts: dict[TopicPartition, int | ApiError] = {}
+        starts |= {one: self.first_positions[one] for one in new if one in self.first_positions}
+        starts |= await self._find_start([one for one in new if one not in starts])
+        errors = {one: error for one, error in starts.items() if isinstance(error, ApiError)}
+        # Check again, because the partitions may have moved or got a commit while their leaders were asked.
+        still_new = without_commit(self.assignment & starts.keys()) if self._generation == generation else []
+        offsets = {
+            one: CommittedOffset(at) for one in still_new if isinstance(at := starts[one], int) and self._exists(one)
+        }
+        if offsets and (code := first_error(await self._commit_at_coordinator(offsets))):
+            message = f"group {self.group_id!r} could not commit where it starts ({code.name}): try again"
+            errors |= dict.fromkeys(offsets, ApiError(503, RETRIABLE, message))
+        return errors
 
     def _stable_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset | None]:
         """Return the committed offset, or None, of each partition for which no commit is under way."""

@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final
 from urllib.parse import quote
 
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.rights import client_rights
 from api.http.consumers.consumer_instance import ConsumerInstance
@@ -21,7 +21,7 @@ from api.http.groups.group_offsets import OFFSETS_MAX, OffsetField, find_topic_p
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import PartitionField
-from api.http.protocol.group_errors import instance_not_found
+from api.http.protocol.group_errors import consumer_config_error, instance_not_found
 from api.http.protocol.replies import json_reply, no_content
 from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator, client_host
@@ -30,6 +30,7 @@ from api.http.routing.paths import path_text
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.steps import collect
 from metadata.access.acls import ResourceType
+from metadata.image import PROGRESS_METADATA_VERSION
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
 
@@ -79,6 +80,8 @@ class AssignedPartition(Answer):
 
 class Assignment(Answer):
     partitions: list[AssignedPartition]
+    must_release: bool | UnsetType = UNSET
+    """Whether a rebalance waits until the client calls `release`. Only with the setting `rebalance.timeout.ms`."""
 
 
 class InstanceCommit(AssignedPartition):
@@ -117,6 +120,12 @@ async def post_instance(request: web.Request) -> web.StreamResponse:
 
 async def _create(received: GroupRequest) -> web.Response:
     settings = await instance_settings(received.body)
+    is_upgraded = received.context.node.image.cluster_metadata_version >= PROGRESS_METADATA_VERSION
+    # A client may send `release` to any node, and a node of an earlier release would not forward it.
+    if settings.rebalance_timeout_ms is not None and not is_upgraded:
+        raise consumer_config_error(
+            f"rebalance.timeout.ms needs metadata version {PROGRESS_METADATA_VERSION}: see kraft cluster upgrade"
+        )
     request = received.request
     made = received.request.app[INSTANCES].make(received.group_id, settings, client_host())
     path = f"{request.rel_url.raw_path.rstrip('/')}/instances/{quote(made.instance_id, safe='')}"
@@ -189,7 +198,18 @@ async def get_assignments(request: web.Request) -> web.StreamResponse:
 
 async def _show_assignments(_: GroupRequest, instance: ConsumerInstance) -> web.Response:
     own = [AssignedPartition(topic=topic, partition=partition) for topic, partition in sorted(instance.assignment)]
-    return json_reply(Assignment(partitions=own))
+    must_release = UNSET if instance.settings.rebalance_timeout_ms is None else instance.must_release
+    return json_reply(Assignment(partitions=own, must_release=must_release))
+
+
+async def post_release(request: web.Request) -> web.StreamResponse:
+    # A late repetition could give up partitions whose records the client has polled since.
+    return await at_instance(request, _release, is_repeatable=False)
+
+
+async def _release(_: GroupRequest, instance: ConsumerInstance) -> web.Response:
+    instance.release()
+    return no_content()
 
 
 async def post_positions(request: web.Request) -> web.StreamResponse:

@@ -152,6 +152,7 @@ async def _next_records(
         while True:
             if not await instance.wait_until_assigned(until_s - loop.time()):
                 return []
+            instance.check_not_rebalancing()
             client_rights().check(ResourceType.TOPIC, {one.topic for one in instance.assignment})
             changed = instance.changed
             away = await instance.find_positions()

@@ -47,6 +47,11 @@ class NewInstance(Struct, forbid_unknown_fields=True):
     """How long the instance may get no request before it is deleted and its partitions go to the other members."""
     isolation: str = field(default=READ_COMMITTED, name="isolation.level")
     """`read_committed`, or `read_uncommitted` to get the records of open and aborted transactions too."""
+    rebalance_timeout_ms: int | str | None = field(default=None, name="rebalance.timeout.ms")
+    """How long a rebalance waits until the client has finished its records and has called `release`.
+
+    An instance that takes longer is deleted. Without this setting, an instance gives up its partitions at once.
+    """
 
 
 class InstanceSettings(Struct, frozen=True):
@@ -61,6 +66,7 @@ class InstanceSettings(Struct, frozen=True):
     request_timeout_ms: int
     instance_timeout_ms: int
     isolation: Isolation
+    rebalance_timeout_ms: int | None = None
 
 
 _decoder: Final = msgspec.json.Decoder(NewInstance)
@@ -74,11 +80,19 @@ async def instance_settings(body: bytes) -> InstanceSettings:
     name = wanted.name
     if name is not None and not (0 < len(name) <= NAME_LENGTH_MAX and name.isprintable() and "/" not in name):
         raise consumer_config_error(f"name must have 1 to {NAME_LENGTH_MAX} printable characters and no slash")
+    auto_commit, rebalance_ms = _flag("auto.commit.enable", wanted.auto_commit), wanted.rebalance_timeout_ms
+    if rebalance_ms is not None:
+        rebalance_ms = _number("rebalance.timeout.ms", rebalance_ms, INSTANCE_TIMEOUT_MS_MIN, INSTANCE_TIMEOUT_MS_MAX)
+        if auto_commit:
+            raise consumer_config_error(
+                "rebalance.timeout.ms does not go with auto.commit.enable, because only the client knows which records"
+                " it has finished: commit them with POST offsets"
+            )
     return InstanceSettings(
         name,
         _choice("format", wanted.format, FORMATS),
         _choice("auto.offset.reset", wanted.auto_offset_reset, RESETS),
-        _flag("auto.commit.enable", wanted.auto_commit),
+        auto_commit,
         _number("fetch.min.bytes", wanted.fetch_min_bytes, -1, 8 << 20),
         _number("consumer.request.timeout.ms", wanted.request_timeout_ms, 0, REQUEST_TIMEOUT_MS_MAX),
         _number(
@@ -88,6 +102,7 @@ async def instance_settings(body: bytes) -> InstanceSettings:
             INSTANCE_TIMEOUT_MS_MAX,
         ),
         _choice("isolation.level", wanted.isolation, ISOLATIONS),
+        rebalance_ms,
     )
 
 

@@ -28,6 +28,7 @@ OTHER_PROTOCOL: Final = 40906
 OFFSET_MOVED: Final = 40908
 LOCK_ENDED: Final = 40909
 NO_DEAD_LETTERS: Final = 40910
+MUST_RELEASE: Final = 40911
 CONSUMER_CONFIG: Final = 42204
 SHOWN_MAX: Final = 249
 """How many characters of a group's or an instance's name an error message repeats."""
@@ -75,8 +76,8 @@ def group_not_empty(group_id: str, members_count: int) -> ApiError:
 def instance_not_found(group_id: str, instance_id: str) -> ApiError:
     message = (
         f"group {group_id[:SHOWN_MAX]!r} has no consumer instance {instance_id[:SHOWN_MAX]!r}: it was deleted, not used"
-        " for its timeout, its coordinator changed, or a log lost records; create a new one; it continues at the"
-        " committed offsets"
+        " for its timeout, too slow to release its partitions, its coordinator changed, or a log lost records; create a"
+        " new one; it continues at the committed offsets"
     )
     return ApiError(404, INSTANCE_NOT_FOUND, message)
 

@@ -33,6 +33,7 @@ def _instances() -> list[Route]:
             query=instance_records.PollQuery,
             answers={200: polled_records.CONTENT},
             errors={
+                409: "a rebalance waits for the instance (40911): commit what is finished, and call `release`",
                 422: "the next record does not fit the format: take another format, or seek to `next_offset`",
                 500: "the next record is damaged: seek to `next_offset`",
             },
@@ -131,6 +132,19 @@ def _assignments() -> list[Route]:
             example={"partitions": [ORDERS]},
             answers={204: None},
             errors={409: "the instance is subscribed to topics"},
+        ),
+        Route(
+            "POST",
+            INSTANCE + "/release",
+            consumer_instances.post_release,
+            needs=JOIN_GROUP,
+            name="releaseConsumerInstance",
+            summary="Give back an instance's uncommitted records, and let a waiting rebalance go on.",
+            about=(
+                "Every partition continues at its committed offset, at this instance or at its next owner. An instance"
+                " with `rebalance.timeout.ms` keeps its partitions in a rebalance until this request."
+            ),
+            answers={204: None},
         ),
     ]
 

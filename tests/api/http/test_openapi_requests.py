@@ -19,7 +19,7 @@ from tests.api.http.real_groups import C, group_cluster
 OPERATIONS = {route.name: route for route in routes() if route.name}
 MEMBERSHIP = [
     *("createConsumerInstance", "subscribeConsumerInstance", "getConsumerInstanceSubscription", "pollConsumerInstance"),
-    *("commitConsumerInstanceOffsets", "getConsumerInstanceOffsets"),
+    *("commitConsumerInstanceOffsets", "releaseConsumerInstance", "getConsumerInstanceOffsets"),
     *(name for name, route in OPERATIONS.items() if route.method == "GET" and "/consumer-groups" in route.path),
     *("unsubscribeConsumerInstance", "assignConsumerInstance", "getConsumerInstanceAssignment"),
     *("seekConsumerInstance", "seekConsumerInstanceToBeginning", "seekConsumerInstanceToEnd", "deleteConsumerInstance"),

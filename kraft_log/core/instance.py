@@ -1,0 +1,237 @@
+"""A member's consumer instance at its group's coordinator: the requests to it, and what their answers have shown.
+
+Invariant: the instance moves its positions past every record that it sends. So a request that reads or moves those
+positions is never sent twice, and after its answer was lost the member must use a new instance.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import time
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Unpack
+
+import msgspec
+
+from kraft_log.core.calls import MSGPACK
+from kraft_log.core.reader import partitions_in
+from kraft_log.core.retries import PAUSE_S
+from kraft_log.core.session import CALLS
+from kraft_log.errors import KraftError, OutcomeUnknown, Refused
+from kraft_log.records import Record
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from kraft_log.api_types import InstanceOffset, NewInstance
+    from kraft_log.core.calls import Answer, Call, Options
+    from kraft_log.core.held_records import Ranges
+    from kraft_log.core.runtime import Runtime
+
+INSTANCE_TIMEOUT_MS: Final = 30_000
+"""How long after the death of this process the other members of the group get its partitions."""
+REBALANCE_TIMEOUT_S: Final = 300.0
+"""How long a rebalance waits for a member by default. It is the default of Kafka's `max.poll.interval.ms`."""
+REBALANCE_TIMEOUT_S_MAX: Final = 3_600
+DELETE_S: Final = 3.0
+INSTANCE_GONE: Final = 40403
+INSTANCE_EXISTS: Final = 40902
+UNKNOWN_SETTING: Final = 42204
+
+_decode_packed: Final = msgspec.msgpack.Decoder(list[Record]).decode
+
+
+def _decode_json(body: bytes) -> list[Record]:
+    return [record.record(part.topic_name) for part in partitions_in(body) for record in part.records]
+
+
+class Cluster(Protocol):
+    """What a member needs to reach its cluster. A client's `Session` has it, and the command line has its own."""
+
+    runtime: Runtime
+    timeout_s: float
+    attempt_s: float
+
+    async def request(self, call: Call[Any], **options: Unpack[Options]) -> Answer:
+        """Make a call and return its answer unparsed. Raises KraftError."""
+
+    async def size(self, topic: str) -> int:
+        """Return the topic's number of partitions. Raises Refused for a missing topic."""
+
+
+class Reading(NamedTuple):
+    """What an instance reads, and how. `Client.consume` explains the fields that it has as arguments."""
+
+    topics: Sequence[str]
+    group: str
+    start: str = "earliest"
+    isolation: str = "read_committed"
+    rebalance_timeout_s: float = REBALANCE_TIMEOUT_S
+    schema: bool = False
+    decode_json: Callable[[bytes], list[Record]] = _decode_json
+    """Parses the answer to a poll with `schema`."""
+    poll_bytes: int | None = None
+    name_prefix: str = "python"
+
+    def check(self) -> None:
+        """Raise ValueError if the application has passed an invalid argument."""
+        if not self.topics or not self.group:
+            raise ValueError("consume needs a topic and the name of a group")
+        if self.start not in ("earliest", "latest"):
+            raise ValueError(
+                f"start must be 'earliest' or 'latest', not {self.start!r}: `kraft group seek` moves a group elsewhere"
+            )
+        if self.isolation not in ("read_committed", "read_uncommitted"):
+            raise ValueError(f"isolation must be 'read_committed' or 'read_uncommitted', not {self.isolation!r}")
+        if not 1 <= self.rebalance_timeout_s <= REBALANCE_TIMEOUT_S_MAX:
+            raise ValueError(
+                f"rebalance_timeout_s must be from 1 to {REBALANCE_TIMEOUT_S_MAX}, not {self.rebalance_timeout_s}"
+            )
+
+
+class Instance:
+    """The instance that a member uses at present, if it has one. All methods that send a request raise KraftError."""
+
+    def __init__(self, cluster: Cluster, reading: Reading) -> None:
+        self.name: str | None = None
+        self.can_release = True
+        """Whether a rebalance waits for this instance. A cluster below metadata version 6 does not offer that."""
+        self.has_partitions = False
+        """Whether an answer has shown that the group has assigned partitions to the instance."""
+        self.is_polling = False
+        self.confirmed_s = -math.inf
+        """When the last request was sent whose answer has shown whether a rebalance waits for the instance."""
+        self.silent_since_s = math.inf
+        """Since when the member has waited for an answer without getting one, or else infinity."""
+        self.is_patient = True
+        """Whether a request keeps trying while no node accepts a connection. Any thread may switch that off."""
+        self._cluster = cluster
+        self._reading = reading
+        self._group = reading.group
+
+    async def join(self, is_wanted: Callable[[], bool]) -> None:
+        """Create an instance and subscribe it, unless there is one or `is_wanted` returns False."""
+        deadline_s, asks_to_release = time.monotonic() + self._cluster.timeout_s, True
+        while self.name is None and is_wanted():
+            name = f"{self._reading.name_prefix}-{os.getpid()}-{os.urandom(4).hex()}"
+            try:
+                # An instance that a lost answer leaves behind has no subscription, and so holds no partition.
+                creation = CALLS.create_consumer_instance(self._group, self._settings(name, releases=asks_to_release))
+                await self._send(creation._replace(is_write=False, is_repeatable=True), deadline_s - time.monotonic())
+                self.name, self.can_release, self.has_partitions = name, asks_to_release, False
+                subscription = CALLS.subscribe_consumer_instance(self._group, name, {"topics": [*self._reading.topics]})
+                await self._send(subscription._replace(is_write=False), deadline_s - time.monotonic())
+            except KraftError as error:
+                await self.delete()
+                if error.code == UNKNOWN_SETTING and asks_to_release:
+                    asks_to_release = False
+                elif error.code not in (INSTANCE_EXISTS, INSTANCE_GONE) or time.monotonic() > deadline_s:
+                    raise
+
+    def _settings(self, name: str, *, releases: bool) -> NewInstance:
+        reading = self._reading
+        settings: NewInstance = {
+            "name": name,
+            "auto.offset.reset": reading.start,
+            "consumer.instance.timeout.ms": INSTANCE_TIMEOUT_MS,
+        }
+        if reading.isolation != "read_committed":  # a release without transactions refuses the setting
+            settings["isolation.level"] = reading.isolation
+        if releases:
+            settings["rebalance.timeout.ms"] = round(reading.rebalance_timeout_s * 1000)
+        return settings
+
+    async def poll(self, wait_s: float, max_records: int | None) -> list[Record]:
+        """Return the next records, or an empty list after `wait_s`."""
+        reading, sent_s = self._reading, time.monotonic()
+        call = CALLS.poll_consumer_instance(
+            *self._path,
+            timeout=math.ceil(wait_s * 1000),
+            max_records=max_records,
+            max_bytes=reading.poll_bytes,
+            format="schema" if reading.schema else None,
+        )
+        self.is_polling = True
+        try:
+            answer = await self._send(call if reading.schema else call._replace(accept=MSGPACK))
+        finally:
+            self.is_polling = False
+        records = reading.decode_json(answer.body) if reading.schema else _decode_packed(answer.body)
+        self.confirmed_s = sent_s
+        self.has_partitions |= bool(records)
+        return records
+
+    async def ask_for_rebalance(self, timeout_s: float | None = None) -> bool:
+        """Return whether a rebalance waits for the instance. Like every request, it keeps the instance alive."""
+        sent_s = time.monotonic()
+        assignment = (await self._send(CALLS.get_consumer_instance_assignment(*self._path), timeout_s)).document()
+        self.confirmed_s, self.has_partitions = sent_s, bool(assignment["partitions"])
+        return bool(assignment.get("must_release"))
+
+    async def commit(self, ranges: Ranges, timeout_s: float | None = None) -> None:
+        """Commit the ends of these ranges."""
+        offsets: list[InstanceOffset] = [
+            # This route takes the offset of the last processed record, and not the next offset.
+            {"topic": topic, "partition": partition, "offset": end - 1}
+            for (topic, partition), (_, end) in ranges.items()
+        ]
+        await self._send(CALLS.commit_consumer_instance_offsets(*self._path, {"offsets": offsets}), timeout_s)
+
+    async def commit_positions(self) -> None:
+        """Commit all that the instance has sent or passed over, such as the markers of transactions."""
+        call = CALLS.commit_consumer_instance_offsets(*self._path)
+        await self._send(call._replace(is_repeatable=False), retry=False)
+
+    async def seek(self, position: InstanceOffset) -> None:
+        """Set the next offset that the instance reads in a partition."""
+        call = CALLS.seek_consumer_instance(*self._path, {"offsets": [position]})
+        await self._send(call._replace(is_repeatable=False))
+
+    async def release(self) -> None:
+        """Move all positions back to the committed offsets, and give up the partitions if a rebalance waits."""
+        await self._send(CALLS.release_consumer_instance(*self._path))
+        self.has_partitions = False
+
+    async def delete(self) -> None:
+        """Forget the instance, and try to delete it, so that the group does not wait for its timeout."""
+        name, self.name = self.name, None
+        if name is not None:
+            with contextlib.suppress(KraftError):
+                call = CALLS.delete_consumer_instance(self._group, name)
+                await self._send(call._replace(is_repeatable=True), DELETE_S)
+
+    @property
+    def _path(self) -> tuple[str, str]:
+        # A member that leaves may delete its instance at any moment. The node answers that the instance "-" is gone.
+        return self._group, self.name or "-"
+
+    async def _send(self, call: Call[Any], timeout_s: float | None = None, *, retry: bool = True) -> Answer:
+        """Send a call, and try again while no node is reachable.
+
+        The requester could do that too, but it would not give up when the application stops its consumer.
+        """
+        cluster, now_s = self._cluster, time.monotonic()
+        deadline_s = now_s + (cluster.timeout_s if timeout_s is None else timeout_s)
+        self.silent_since_s = min(self.silent_since_s, now_s + call.wait_s)
+        doubt: KraftError | None = None
+        while True:
+            left_s = deadline_s - time.monotonic()
+            try:
+                answer = await cluster.request(
+                    call, patient=False, retry=retry, attempt_s=cluster.attempt_s, timeout_s=left_s
+                )
+            except Refused:
+                self.silent_since_s = math.inf
+                raise
+            except KraftError as error:
+                doubt = error if isinstance(error, OutcomeUnknown) else doubt
+                may_repeat = error.status is None and (call.is_repeatable or doubt is None)
+                if not may_repeat or not self.is_patient or time.monotonic() + PAUSE_S > deadline_s:
+                    if doubt is None or doubt is error:
+                        raise
+                    raise doubt from doubt.__cause__
+                await cluster.runtime.sleep(PAUSE_S)
+            else:
+                self.silent_since_s = math.inf
+                return answer

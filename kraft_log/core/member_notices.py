@@ -1,0 +1,68 @@
+"""Words the warnings of a member of a group, and writes them to the logger `kraft_log`."""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from kraft_log.api_types import Error
+    from kraft_log.records import Record
+
+REPEATS_MAX: Final = 10
+"""How many unconfirmed records are named one by one. A program that breaks in every loop must not flood its log."""
+REPEAT_PAUSE_S: Final = 60.0
+
+
+class Notices:
+    """The warnings of one member. The command line overrides `warn` and `warn_of_damage` to print them."""
+
+    def __init__(self, group: str) -> None:
+        self.group = group
+        self._unconfirmed_count = 0
+        self._unconfirmed_s = -math.inf
+        self._has_named_old_cluster = False
+
+    def warn(self, text: str, error: BaseException | None = None) -> None:
+        """Pass a warning on to the user, with the traceback of `error` if there is one."""
+        import logging  # noqa: PLC0415 - it is slow to import, and most programs never get a warning
+
+        logging.getLogger("kraft_log").warning("group %s: %s", self.group, text, exc_info=error)
+
+    def warn_of_damage(self, error: Error) -> None:
+        """Say that the damaged records that a node's error names were skipped."""
+        offsets = f"offsets {error['offset']} to {error['next_offset'] - 1}"
+        self.warn(f"skipped {offsets} of {error['topic']}-{error['partition']}: {error['message']}")
+
+    def warn_of_old_cluster(self) -> None:
+        """Say once that this cluster's rebalances do not wait for their members."""
+        if not self._has_named_old_cluster:
+            self._has_named_old_cluster = True
+            self.warn(
+                "the cluster is below metadata version 6, so a member that joins may overtake this one and break the"
+                " order of a key; see kraft cluster upgrade"
+            )
+
+    def warn_of_unconfirmed(self, records: Sequence[Record]) -> None:
+        """Say that these records count as finished, although the application may have failed to process them."""
+        self._unconfirmed_count += 1
+        if self._unconfirmed_count > REPEATS_MAX and time.monotonic() < self._unconfirmed_s + REPEAT_PAUSE_S:
+            return
+        self._unconfirmed_s = time.monotonic()
+        self.warn(
+            f"committing {_name(records)}, although the loop was left there, by `break` or by an exception that was"
+            " caught inside the `with` block. To confirm such a record, call `commit()` on the consumer before `break`,"
+            " or end the loop with `stop()`. To get it again, let the exception leave the `with` block."
+        )
+
+    def warn_of_abandoned(self, records: Sequence[Record], error: BaseException | None) -> None:
+        """Say that these records will come again, because the task that held them has raised `error`."""
+        self.warn(f"not committing {_name(records)}, because the task that worked on it has failed", error)
+
+
+def _name(records: Sequence[Record]) -> str:
+    first = f"offset {records[0].offset} of {records[0].topic}-{records[0].partition}"
+    return f"the record at {first}" if len(records) == 1 else f"the batch of {len(records)} records from {first} on"
