@@ -249,12 +249,13 @@ class _Process:
             self._loop.add_signal_handler(signal.SIGHUP, self._certificates.reload)
         config, admin = self._config, partial(self._node.admin, timeout_s=FIRST_USERS_S)
         users = create_users(config.node_directory, admin, self._known_users, is_forming=is_new)
+        creating_users = self._tasks.start(users, "first users")
         await self._served.start(
             dict(zip(self._new_kafka_listeners(), config.advertised_kafka, strict=True)),
             self._new_http_listeners,
             advertised_http=config.advertised_http,
             replication_tls=self._tls.fetcher,
-            first_users=self._tasks.start(users, "first users"),
+            first_users=creating_users,
         )
         if self._parent is not None:
             self._parent.take_orders(self._node)
@@ -263,7 +264,7 @@ class _Process:
         self._tasks.start(self._announce_when_ready(), "announcement")
         self._tasks.start(self._rotate_log(), "log rotation")
         self._tasks.start(self._certificates.run(), "certificate renewal")
-        self._tasks.start(create_first_user(config.node_directory, admin), "first user")
+        self._tasks.start(create_first_user(config.node_directory, admin, after=creating_users), "first user")
         self._tasks.start(self._systemd.keep_alive(), "watchdog")
 
     def _on_config_change(self, config: NodeConfig) -> None:

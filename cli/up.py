@@ -6,7 +6,7 @@ Slow modules are imported late, so that an existing cluster starts fast.
 import importlib
 import os
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from types import ModuleType
@@ -206,9 +206,9 @@ def _up(invocation: Invocation, directory: Path, options: _Options, status_line:
     if cluster is None and (options.added is not None or options.node_ids):
         cluster = require_cluster(directory)
     if cluster is not None and options.fresh:
-        _delete(invocation, cluster, options.settings)
         if cluster.secure is not None:
             options = replace(options, secure=True, hosts=options.hosts or cluster.secure.names)
+        _delete(cluster, options)
         cluster = None
     overrides: Sequence[str] = ()
     if cluster is None:
@@ -261,7 +261,7 @@ def _grow(
         cluster = growth.grow(
             cluster,
             options.added,
-            options.settings,
+            _formation().with_absolute_paths(options.settings),
             environment,
             any_port=options.any_port,
             timeout_s=timeout_s,
@@ -275,17 +275,16 @@ def _grow(
     return cluster, voters
 
 
-def _delete(invocation: Invocation, cluster: LocalCluster, settings: Sequence[str]) -> None:
+def _delete(cluster: LocalCluster, options: _Options) -> None:
     _refuse_running(cluster)
-    if settings:
-        _check_settings(invocation, settings)
+    _formation().check_new_settings(options.settings, _environment(), is_secure=options.secure)  # before data is lost
     delete_cluster(cluster, keep_folder=True)
 
 
 def _form(invocation: Invocation, directory: Path, options: _Options) -> LocalCluster:
     formation = _formation()
     require_empty(directory)
-    _check_settings(invocation, options.settings)
+    _notice(invocation, formation.check_new_settings(options.settings, _environment(), is_secure=options.secure))
     if options.hosts and not options.secure:
         raise click.UsageError("--host needs --secure: other machines reach secure clusters only.")
     hosts = options.hosts if options.secure else None
@@ -352,16 +351,23 @@ def _overrides(invocation: Invocation, cluster: LocalCluster, options: _Options)
         if not formation.is_formed(cluster):
             formation.form(cluster, _new_settings(options.settings, uses_cores=options.uses_cores))
             return ()
-    if options.settings:
-        _check_settings(invocation, options.settings)
-    if options.settings and options.added is None:
-        files = f"{display_path(cluster.directory)}/node-*/server.properties"
-        invocation.notice(f"kraft: --set applies to this start only; to keep a setting, write it to {files}")
-    return () if options.added is not None else options.settings
+    if not options.settings:
+        return ()
+    given = importlib.import_module("cli.local.given_settings")
+    _notice(invocation, _formation().check_local_settings(options.settings, _environment()))
+    if options.added is not None:
+        given.check_not_overridden(options.settings, _environment())
+        _notice(invocation, given.notices_for_existing_cluster(options.settings, ()))
+        return ()
+    settings: list[str] = given.with_absolute_paths(options.settings)
+    _notice(invocation, given.notices_for_existing_cluster(settings, nodes_of(cluster, options.node_ids)))
+    files = f"{display_path(cluster.directory)}/node-*/server.properties"
+    _notice(invocation, [f"--set applies to this start only; to keep a setting, write it to {files}"])
+    return settings
 
 
-def _check_settings(invocation: Invocation, settings: Sequence[str]) -> None:
-    for warning in _formation().check_local_settings(settings, _environment()):
+def _notice(invocation: Invocation, warnings: Iterable[str]) -> None:
+    for warning in warnings:
         invocation.notice(f"kraft: {warning}")
 
 

@@ -34,10 +34,11 @@ def write_first_user(directory: Path, name: str, credentials: Credentials, *, ma
     write_file(directory / FIRST_USER, msgspec.json.encode(request), is_private=True)
 
 
-async def create_first_user(directory: Path, admin: Admin) -> None:
+async def create_first_user(directory: Path, admin: Admin, *, after: Awaitable[object] | None = None) -> None:
     """Create the user that `write_first_user` has left in the directory, if any, and then delete that file.
 
-    The request is repeated until the user exists.
+    The request is repeated until the user exists. It waits for `after`, which creates the users of the formation,
+    because those may be created only in a cluster that has no user yet.
     """
     path = directory / FIRST_USER
     try:
@@ -47,6 +48,8 @@ async def create_first_user(directory: Path, admin: Admin) -> None:
     except (OSError, msgspec.DecodeError) as error:
         logger().error("first user not created", file=str(path), reason=str(error))
         return
+    if after is not None:
+        await after
     await create_user(request, admin)
     try:
         path.unlink(missing_ok=True)

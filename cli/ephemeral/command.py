@@ -17,7 +17,7 @@ from typing import Any, Final, NoReturn
 import click
 
 from cli.ephemeral.cluster import EphemeralCluster
-from cli.local.formation import check_local_settings, node_environment
+from cli.local.formation import check_new_settings, node_environment
 from cli.terminal.failure import Failure
 from cli.terminal.installation import ForkNode
 from cli.terminal.invocation import Invocation
@@ -33,10 +33,10 @@ def run(invocation: Invocation, size: int, settings: Sequence[str], fork_node: F
         signal.signal(number, _end)
     began_s = time.monotonic()
     environment = node_environment()
+    for warning in check_new_settings(settings, environment, is_secure=False):
+        invocation.notice(f"kraft: {warning}")
     for name in set(os.environ) - set(environment):
         del os.environ[name]
-    for warning in check_local_settings(settings, environment):
-        invocation.notice(f"kraft: {warning}")
     cluster = EphemeralCluster(size, settings, fork_node, timeout_s=timeout_s)
     try:
         _report(invocation, cluster, seconds=time.monotonic() - began_s)

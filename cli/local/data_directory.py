@@ -82,6 +82,11 @@ class LocalNode:
         return self.directory / "first-user.json"
 
     @property
+    def formation_users_file(self) -> Path:
+        """The file that exists until the node has created the users of `first.users.directory` and of JAAS."""
+        return self.directory / "formation-users.json"
+
+    @property
     def http_url(self) -> str:
         return f"{self.http_scheme}://{self._url_host}:{self.http_port}"
 

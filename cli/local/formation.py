@@ -14,9 +14,15 @@ from typing import Final
 from broker.configuration.config import STORE_URL, ConfigError, load_config
 from broker.configuration.config_file import escaped, read_config_file, read_text
 from broker.configuration.meta_properties import META_PROPERTIES, format_directory, new_cluster_id
-from broker.configuration.store_settings import store_url
 from broker.file_writing import write_file
 from cli.local.data_directory import STORE_FOLDER, LocalCluster, LocalNode, write_cluster
+from cli.local.given_settings import (
+    as_mapping,
+    check_not_overridden,
+    first_users,
+    variable_of,
+    with_absolute_paths,
+)
 from cli.local.ports import free_node_ports, usual_ports
 from cli.local.secure_settings import secure_access, secure_settings
 from cli.terminal.failure import ExitCode, Failure
@@ -78,15 +84,21 @@ def plan(
 
 def form(cluster: LocalCluster, settings: Sequence[str]) -> None:
     """Write the cluster's files and format the nodes' folders; `settings` (key=value) override the defaults."""
+    users = first_users(settings, node_environment(), is_secure=cluster.secure is not None)
     if cluster.secure is not None:
         cluster.directory.chmod(0o700)
     write_cluster(cluster)
     defaults = [f"{key}={value}" for key, value in cluster_defaults(len(cluster.nodes)).items()]
-    settings = normalise_settings([*defaults, *secure_settings(cluster), *as_written(with_store(settings))])
+    given = as_written(with_store(with_absolute_paths(settings)))
+    settings = normalise_settings([*defaults, *secure_settings(cluster), *given])
     if cluster.secure is not None:
         from cli.local.secure_formation import create_security  # noqa: PLC0415 - slow to import
 
         create_security(cluster)
+    if users:
+        from broker.formation.formation_users import plan_users  # noqa: PLC0415 - slow to import
+
+        plan_users(cluster.nodes[0].directory, users)
     directories = {node.node_id: uuid.uuid4() for node in cluster.nodes if node.is_voter}
     for node in cluster.nodes:
         node.directory.mkdir(exist_ok=True)
@@ -102,17 +114,11 @@ def with_store(settings: Sequence[str]) -> list[str]:
     """Return the settings plus a default store for tiered storage: a folder beside the folders of the nodes.
 
     The default store is used only by topics that ask for it, and is not added if the settings or the environment name a
-    store. A relative path in `settings` is made absolute, because the operator means it relative to the working
-    directory, while a node would resolve it relative to its configuration file.
+    store.
     """
-    named = [
-        setting.partition("=")[2].strip() for setting in settings if setting.partition("=")[0].strip() == STORE_URL
-    ]
-    if not named:
-        is_in_environment = "KAFKA_REMOTE_STORAGE_URL" in os.environ
-        own = [f"{STORE_URL}=../{STORE_FOLDER}", "log.remote.storage.enable=false"]
-        return [*([] if is_in_environment else own), *settings]
-    return [*settings, f"{STORE_URL}={store_url(named[-1])}"]
+    if STORE_URL in as_mapping(settings) or variable_of(STORE_URL) in os.environ:
+        return [*settings]
+    return [f"{STORE_URL}=../{STORE_FOLDER}", "log.remote.storage.enable=false", *settings]
 
 
 def with_free_ports(cluster: LocalCluster) -> LocalCluster:
@@ -248,13 +254,26 @@ def check_settings(settings: Sequence[str], environ: Mapping[str, str], config_f
 
 
 def check_local_settings(settings: Sequence[str], environ: Mapping[str, str]) -> list[str]:
-    """Check settings as `check_settings` does, but assume the default store that `with_store` will add."""
-    return check_settings([f"{STORE_URL}={STORE_FOLDER}", *settings], environ)
+    """Check settings as `check_settings` does, but assume the default store that `with_store` will add.
+
+    The warnings also name each variable of this process that `node_environment` withholds from the nodes.
+    """
+    withheld = sorted(variable for variable in map(variable_of, OWNED_KEYS) if variable in os.environ)
+    warnings = [f"{variable} in the environment is ignored: kraft up sets it for each node" for variable in withheld]
+    return warnings + check_settings([f"{STORE_URL}={STORE_FOLDER}", *settings], environ)
+
+
+def check_new_settings(settings: Sequence[str], environ: Mapping[str, str], *, is_secure: bool) -> list[str]:
+    """Check the settings of a new cluster as `check_local_settings` does, and also its first users."""
+    warnings = check_local_settings(settings, environ)
+    check_not_overridden(settings, environ)
+    first_users(settings, environ, is_secure=is_secure)
+    return warnings
 
 
 def node_environment() -> dict[str, str]:
     """Return this process's environment for the nodes, without the `KAFKA_*` variables that set `OWNED_KEYS`."""
-    owned = {"KAFKA_" + key.upper().replace(".", "_") for key in OWNED_KEYS}
+    owned = set(map(variable_of, OWNED_KEYS))
     return {name: value for name, value in os.environ.items() if name not in owned}
 
 
@@ -265,8 +284,4 @@ def as_written(settings: Sequence[str]) -> list[str]:
 
 def normalise_settings(settings: Sequence[str]) -> list[str]:
     """Return the `key=value` settings with each key only once. The last value of a key wins."""
-    found: dict[str, str] = {}
-    for setting in settings:
-        key, _, value = setting.partition("=")
-        found[key.strip()] = value.strip()
-    return [f"{key}={value}" for key, value in found.items()]
+    return [f"{key}={value}" for key, value in as_mapping(settings).items()]

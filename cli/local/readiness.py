@@ -49,7 +49,7 @@ def ask(node: LocalNode) -> Readiness:
         return Readiness(answers=False, ready=False, reasons=("its HTTP port does not answer yet",))
     finally:
         runtime.release()
-    if node.first_user_file.exists():
+    if node.first_user_file.exists() or node.formation_users_file.exists():
         return Readiness(answers=True, ready=False, reasons=("its first user is being created",))
     try:
         document: api_types.Readiness = answer.document()

@@ -222,6 +222,28 @@ def test_a_wrong_setting_starts_nothing_and_leaves_no_files(kraft, away):
     assert not (away / "kraft-data").exists()
 
 
+def test_a_setting_that_could_not_take_effect_is_refused_by_name(kraft, away, monkeypatch):
+    monkeypatch.setenv("KAFKA_NUM_PARTITIONS", "5")
+    ended = kraft("up", "--set", "num.partitions=3")
+    assert (2, True) == (ended.code, "KAFKA_NUM_PARTITIONS in the environment would override it" in ended.err)
+    monkeypatch.delenv("KAFKA_NUM_PARTITIONS")
+    assert "first.users.directory=absent: can't be read" in kraft("up", "--set", "first.users.directory=absent").err
+    assert not (away / "kraft-data").exists()
+
+    monkeypatch.setenv("KAFKA_LISTENERS", "PLAINTEXT://127.0.0.1:1")
+    settings = "--set", "num.partitions=3", "--set", "remote.storage.url=store"
+    assert "KAFKA_LISTENERS in the environment is ignored" in kraft("up", "--any-port", *settings).err
+    assert 0 == kraft("up", *settings).code, "the running node has these settings"
+    ended = kraft("up", "--set", "num.partitions=4")
+    assert (4, True) == (ended.code, "--set num.partitions has no effect, because node 1 is running" in ended.err)
+    assert "only in a new cluster" in kraft("up", "--set", "first.users.directory=users").err
+    kraft("down")
+    (pid,) = pids(up(kraft, "--set", "remote.storage.url=other"))
+    assert f"remote.storage.url={away / 'other'}" in node_process.process_identity(pid).arguments
+    assert 0 == kraft("up", "--set", "remote.storage.url=other").code
+    kraft("down")
+
+
 def test_a_port_in_use_is_reported_with_the_process_that_uses_it(kraft, away, monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]

@@ -22,9 +22,16 @@ SEND = 'print(producer.send("clients", b"kafka-python").get(30).offset)'
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     found = SecureCluster(tmp_path_factory.mktemp("secure"))
-    found.run("up", "-n", "3", "--secure", "--host", "localhost", "--any-port", "-q")
+    (found.folder / "users").mkdir()
+    (found.folder / "users" / "first").write_text("a made-up password\n")
+    users = "--set", "first.users.directory=users"
+    found.run("up", "-n", "3", "--secure", "--host", "localhost", "--any-port", *users, "-q")
     yield found
     found.run("down", "--timeout", "20")
+
+
+def test_the_first_users_exist_beside_the_administrator(cluster):
+    assert {b"admin", b"first"} <= set(cluster.run("user", "list", "-q").split())
 
 
 def test_commands_log_in_by_themselves_and_writes_are_on_three_nodes(cluster):
