@@ -248,9 +248,11 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
 async def _take_back(source: _Source) -> None:
     invocation, store = current(), open_store(source.url)
     checkpoint = await choose_checkpoint(store, source.choice, None)
-    take_back(HttpClient.of(invocation), store, checkpoint)
+    problems = take_back(HttpClient.of(invocation), store, checkpoint)
     text = f"This cluster owns {store.url} again, and its topics are as they were."
     print_document(invocation, {"url": store.url, "former_cluster_id": checkpoint.cluster_id}, [text])
+    if problems:
+        raise Failure(lines_text(f"{count(len(problems), 'topic')} can't be read from the start", problems))
 
 
 async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choices: TopicChoices) -> RestoreOutcome:

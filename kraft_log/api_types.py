@@ -249,10 +249,20 @@ class Adoption(TypedDict):
     validate_only: NotRequired[bool]
 
 
+class UnreadablePartition(TypedDict):
+    """A partition whose records before `readable_offset` are neither on a disk nor in the store."""
+
+    topic_name: str
+    partition_id: int
+    readable_offset: int
+
+
 class AdoptionData(TypedDict):
     kind: Literal["KraftAdoption"]
     topics: list[str]
     """The adopted topics, whose records stay in the store."""
+    unreadable_partitions: list[UnreadablePartition]
+    """With `validate_only`, this cluster's partitions whose stored records the store's last owner has deleted."""
     is_owner: bool
     """True if an interrupted take-over has already made this cluster the store's owner.
 
@@ -1283,7 +1293,10 @@ class HealthData(TypedDict):
     cluster_id: str
     healthy: bool
     reasons: list[str]
-    """Sentences that say what is wrong, and what to do about it."""
+    """Sentences that say what is wrong, and what to do about it.
+
+    If nothing is known to be wrong but a check has not run yet, each sentence begins with `not known yet: `.
+    """
     notices: list[str]
     """Sentences on what an operator should know although nothing is wrong now, such as records that are set aside."""
     keeping: list[str]

@@ -3,9 +3,12 @@
 The other owner has copied the compacted topics under new ids, and its sweep has deleted the old files. The sweep has
 also deleted each manifest that the owner replaced by a longer manifest. This cluster's metadata still names these
 files, so without a repair its uploads could never go on.
+
+A topic that the other owner has deleted can't be repaired if its records had left the disks. The take-over names it.
 """
 
 from contextlib import suppress
+from itertools import compress
 from typing import Final
 
 from msgspec.structs import replace
@@ -51,6 +54,34 @@ async def repair_own_copies(context: RemoteContext, store: Store, checkpoint: Ch
     # The quorum ignores a change without an error if the partition's leader epoch has changed meanwhile.
     if any(context.stored((change.topic_id, change.partition)).number < change.number for change in changes):
         raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "a stored partition has got a new leader: run this again")
+
+
+async def find_swept_records(context: RemoteContext, store: Store, checkpoint: Checkpoint) -> dict[Key, int]:
+    """Find the partitions that the checkpoint has no copy of, and whose freed records the store has deleted.
+
+    Return for each the offset at which its records on the disks begin. Raises StoreError.
+    """
+
+    async def is_swept(key: Key) -> bool:
+        own, files = context.stored(key), PartitionFiles(store, *key)
+        try:
+            await files.check_presence(await files.read_manifest(own.manifest or ""), own.start_offset)
+        except (MissingFileError, DamagedFileError):
+            return True
+        return False
+
+    image, kept = context.image, {topic.topic_id for topic in checkpoint.topics if topic.has_records}
+    doubted = [
+        (topic_id, partition)
+        for topic_id, partitions in image.remote.topics.items()
+        if topic_id not in kept and topic_id in image.topics
+        for partition, stored in sorted(partitions.items())
+        if stored.is_freed and stored.manifest is not None
+    ]
+    swept: list[Key] = []
+    for keys in steps.runs(doubted, PARTITIONS_AT_ONCE):
+        swept += compress(keys, await steps.gather(map(is_swept, keys)))
+    return {key: context.stored(key).local_start_offset for key in swept}
 
 
 async def _repair(context: RemoteContext, store: Store, key: Key, other_name: str | None) -> NewManifest | None:

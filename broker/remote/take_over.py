@@ -21,7 +21,7 @@ from broker.errors import StoreConflictError
 from broker.remote.adoption import adoption_of
 from broker.remote.checkpoints import announce, publish
 from broker.remote.context import COMMIT_TIMEOUT_S, RemoteContext
-from broker.remote.own_copies import repair_own_copies
+from broker.remote.own_copies import find_swept_records, repair_own_copies
 from broker.remote.ownership import Ownership
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.image import Image, Topic
@@ -167,6 +167,16 @@ class TakeOver:
         for some in steps.runs(adopted, TOPICS_AT_ONCE):
             await steps.gather(step(copy, checkpoint, choices) for copy in some)
         return [copy.name for copy in adopted]
+
+    async def find_unreadable(self) -> list[tuple[str, int, int]]:
+        """Return the cluster's partitions whose first records the store's last owner has deleted with their topic.
+
+        Each entry has the topic's name, the partition, and the first offset that can still be read.
+        """
+        store = self._ownership.store
+        swept = await find_swept_records(self._context, store, await read_checkpoint(store, self._plan.token.number))
+        topics = self._context.image.topics
+        return sorted((topics[key[0]].name, key[1], offset) for key, offset in swept.items() if key[0] in topics)
 
     async def _validate(self, copy: TopicCopy, checkpoint: Checkpoint, choices: TopicChoices) -> None:
         if copy.topic_id not in self._context.image.topics:

@@ -10,6 +10,7 @@ interrupted at its very end.
 """
 
 import time
+from collections import defaultdict
 from collections.abc import Collection
 from typing import Any, cast
 
@@ -20,7 +21,7 @@ from archive.store import Store
 from cli.client.cluster_partitions import list_topics
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying import state_restore
-from cli.copying.checkpoint_texts import lines_text, names_text, note_empty_topics, time_text
+from cli.copying.checkpoint_texts import NAMED_MAX, lines_text, names_text, note_empty_topics, time_text
 from cli.copying.cluster_state import keep_topics, read_cluster_state
 from cli.copying.damaged_topics import DamagedTopics, find_damaged_topics, find_lost_objects
 from cli.copying.left_groups import running_groups
@@ -33,7 +34,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import duration
-from kraft_log.api_types import Adoption, AlteredConfigs, NewestCheckpoint
+from kraft_log.api_types import Adoption, AdoptionData, AlteredConfigs, NewestCheckpoint
 from kraft_log.core.calls import Call, T
 from kraft_log.core.session import CALLS
 from metadata.remote.topic_rules import DAMAGED_SOURCE, TAKE_OVER_MARK
@@ -58,9 +59,11 @@ async def take_over(
     sources = _mirror_sources(client)
     known = {topic.topic_id for topic in present.topics if sources.get(topic.name) == DAMAGED_SOURCE}
     known_names = [topic.name for topic in checkpoint.topics if topic.topic_id in known and not is_adoptable(topic)]
-    is_owner = _adopt(client, adoption | {"validate_only": True})
+    is_owner, unreadable = _validate(client, adoption)
     if is_owner:
-        return await _finish_earlier_run(client, checkpoint, present, sources)
+        outcome = await _finish_earlier_run(client, checkpoint, present, sources)
+        outcome.problems += unreadable
+        return outcome
     present_ids = {topic.topic_id for topic in present.topics} - known
     own = _own_topics(checkpoint, present, present_ids, sources)
     _check_abandoned(checkpoint, sources, {topic.name for topic in checkpoint.topics})
@@ -71,7 +74,7 @@ async def take_over(
     damaged = await find_damaged_topics(store, copied, known_names)
     if damaged.reasons:
         adoption["damaged_topics"] = damaged.new_names
-        _adopt(client, adoption | {"validate_only": True})
+        _validate(client, adoption)
     topics = TopicRestore(client, store, damaged.without_damage(copied), choices, mark=TAKE_OVER_MARK)
     await topics.check()
     schemas = schemas_to_restore(client, checkpoint)
@@ -96,7 +99,7 @@ async def take_over(
     # The leaders of the cluster's own topics may have the records on their disks, and then upload them again.
     lacking = sorted(line for name, lines in lost.items() if name not in own for line in lines)
     advice = "Put it back, or let `kraft status` name the command that gives up the records"
-    problems = [*(f"{line}. {advice}" for line in lacking), *damaged.problems(store.url), *problems]
+    problems = [*(f"{line}. {advice}" for line in lacking), *damaged.problems(store.url), *unreadable, *problems]
     return RestoreOutcome(replace(damaged.without_damage(checkpoint), groups=groups.groups), problems, refused_groups)
 
 
@@ -111,13 +114,14 @@ async def _finish_earlier_run(
     return RestoreOutcome(intact, [f"topic {name}: it is a damaged copy" for name in damaged], refused_groups)
 
 
-def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> None:
+def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> list[str]:
     """Make this cluster the owner of its store again, without taking anything that the last owner has written.
 
-    This is `--after-rehearsal`. The cluster's topics stay as they are.
+    This is `--after-rehearsal`. The cluster's topics stay as they are. Return a message for each topic whose stored
+    records that owner has deleted.
     """
     plan = _plan(store, checkpoint, checkpoint.number) | {"after_rehearsal": True}
-    is_owner = _adopt(client, cast("Adoption", plan) | {"validate_only": True})
+    is_owner, unreadable = _validate(client, cast("Adoption", plan))
     if not is_owner:
         _check_abandoned(checkpoint, _mirror_sources(client), ())
         current().confirm(
@@ -128,6 +132,7 @@ def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> None:
         )
         _send(client, CALLS.take_over_store(plan))
     _finish(client)
+    return unreadable
 
 
 def _plan(store: Store, checkpoint: Checkpoint, newest_number: int) -> NewestCheckpoint:
@@ -141,12 +146,27 @@ def _plan(store: Store, checkpoint: Checkpoint, newest_number: int) -> NewestChe
     return plan if newest_number == checkpoint.number else plan | {"newest_checkpoint": newest_number}
 
 
-def _adopt(client: HttpClient, adoption: Adoption) -> bool:
-    """Ask the cluster to adopt the stored topics, or with `validate_only` to check that it could.
+def _adopt(client: HttpClient, adoption: Adoption) -> AdoptionData:
+    return _send(client, CALLS.adopt_stored_topics(adoption)._replace(is_repeatable=True))
 
-    Returns whether an interrupted run has already made the cluster the store's owner.
+
+def _validate(client: HttpClient, adoption: Adoption) -> tuple[bool, list[str]]:
+    """Have the cluster check that it could adopt the stored topics.
+
+    Return whether an interrupted run has already made the cluster the store's owner, and a message for each of the
+    cluster's topics that can't be read from its start.
     """
-    return bool(_send(client, CALLS.adopt_stored_topics(adoption)._replace(is_repeatable=True)).get("is_owner"))
+    answer = _adopt(client, adoption | {"validate_only": True})
+    trims: defaultdict[str, list[str]] = defaultdict(list)
+    for one in answer.get("unreadable_partitions", ()):  # nodes of release 0.3.0 do not say
+        options = f"-p {one['partition_id']} -o {one['readable_offset']}"
+        trims[one["topic_name"]].append(f"`kraft topic trim {one['topic_name']} {options}`")
+    return bool(answer.get("is_owner")), [
+        f"topic {name}: the store's last owner has deleted it or stopped storing it, so its records that had left the "
+        f"disks are gone, and readers wait for them. Delete it with `kraft topic delete {name}`, or keep the records "
+        f"on the disks with {names_text(commands)}{', which `kraft status` names' * (len(commands) > NAMED_MAX)}"
+        for name, commands in trims.items()
+    ]
 
 
 def _send(client: HttpClient, call: Call[T]) -> T:

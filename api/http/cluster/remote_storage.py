@@ -85,9 +85,19 @@ class Adoption(NewestCheckpoint, forbid_unknown_fields=True):
     validate_only: bool = False
 
 
+class UnreadablePartition(Answer):
+    """A partition whose records before `readable_offset` are neither on a disk nor in the store."""
+
+    topic_name: str
+    partition_id: int
+    readable_offset: int
+
+
 class AdoptionData(Answer, tag_field="kind", tag="KraftAdoption"):
     topics: list[str]
     """The adopted topics, whose records stay in the store."""
+    unreadable_partitions: list[UnreadablePartition]
+    """With `validate_only`, this cluster's partitions whose stored records the store's last owner has deleted."""
     is_owner: bool = False
     """True if an interrupted take-over has already made this cluster the store's owner.
 
@@ -137,7 +147,9 @@ async def post_adoption(request: web.Request) -> web.Response:
             damaged=wanted.damaged_topics,
             validate_only=wanted.validate_only,
         )
-    return json_reply(AdoptionData(topics=topics or [], is_owner=topics is None))
+        found = await take_over.find_unreadable() if wanted.validate_only else []
+    unreadable = [UnreadablePartition(*partition) for partition in found]
+    return json_reply(AdoptionData(topics=topics or [], unreadable_partitions=unreadable, is_owner=topics is None))
 
 
 async def post_take_over(request: web.Request) -> web.Response:

@@ -1,7 +1,9 @@
 """Directories or metadata that are put back give a partition two histories, or make the cluster forget its store."""
 
 import asyncio
+import re
 import shutil
+from pathlib import Path
 
 import pytest
 from msgspec import UNSET
@@ -227,3 +229,31 @@ async def test_health_names_the_take_over_for_a_forgotten_topic(site, kraft):
     await recover_from(site, backup)
     await run_advice(kraft, site, "--take-over")
     assert served == await site.read("late")
+
+
+@pytest.mark.parametrize("way_out", ["delete", "trim"])
+async def test_a_take_over_names_a_deleted_topic_whose_records_the_store_has_swept(site, tmp_path, kraft, way_out):
+    await site.create("kept")
+    await site.create()
+    await write_each(site, b"freed", 3)
+    await site.checkpoint()
+    await site.configure(local_retention_bytes="0")
+    await site.free()
+    topic_id = site.node.image.topic_ids["t"]
+    copy = await copy_directories(site, tmp_path / "copy")
+    await site.http("DELETE", "/topics/t")
+    for _ in range(3):
+        await site.checkpoint()
+    store = Path(site.node.config.remote.url)
+    await until(lambda: not any(topic_id.hex in str(file) for file in store.rglob("*.batches")))
+    await put_back(site, copy)
+
+    ended = await kraft(site, "restore", store, "--take-over", "-y", code=1)
+    assert "topic t: the store's last owner has deleted it" in ended.err
+    (command,) = re.findall(f"`kraft (topic {way_out} [^`]+)`", ended.err)
+    await kraft(site, *command.split(), "-y")
+    if way_out == "trim":
+        await write_each(site, b"next", 1)
+        assert [3] == [record["offset"] for record in (await site.read())[2]]
+    await site.checkpoint()
+    await until(lambda: not site.reasons())
