@@ -50,6 +50,7 @@ from broker.handovers.unfit_handover import UnfitHandover
 from broker.health.catching_up import CatchingUp
 from broker.health.cluster_health import Health, health_of
 from broker.health.condition import Condition
+from broker.health.pending_checks import Check
 from broker.health.readiness import readiness_reasons
 from broker.leader_confirmations import LeaderConfirmations
 from broker.machine import THIS_MACHINE, Machine
@@ -413,6 +414,11 @@ class Node:
             is_resting=lambda: self._unfit.is_resting(),  # noqa: PLW0108 - it is built later
             store=lambda: self.remote.report(),  # noqa: PLW0108 - it is built later
             refusal=lambda: None if self._registration is None else self._registration.refusal,
+            is_pending={
+                Check.STORE: lambda: self.remote.is_unchecked,
+                Check.TRANSACTIONS: lambda: self.hanging_watch.is_unchecked,
+                Check.CLOCK: lambda: self.clock_check.certain_ms() is None,
+            },
         )
 
     def _new_recovery(self) -> Recovery:

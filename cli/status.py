@@ -7,7 +7,7 @@ cli/diagnosis/status_text.py formats the result.
 
 import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, cast
@@ -35,6 +35,7 @@ from cli.client.node_servers import add_nodes
 from cli.cluster import read_version
 from cli.diagnosis.status_document import NodeStatus, Status
 from cli.diagnosis.status_text import lines, nodes_called_down
+from cli.diagnosis.verdict import NOT_KNOWN, verdict_of
 from cli.local import node_process, readiness
 from cli.local.data_directory import LocalCluster, LocalNode, kafka_address, read_cluster, require_cluster
 from cli.local.secure_settings import present_access
@@ -45,6 +46,7 @@ from cli.terminal.watching import WatchableCommand, watch, watch_option
 from kraft_log.api_types import BrokerData, HealthData, PartitionData, QuorumData, Readiness
 
 TIMEOUT_S: Final = 5.0
+PAUSE_S: Final = 0.1
 CERTIFICATE_DAYS_MIN: Final = 30
 """A node's certificate is reported as a problem if it expires within this many days."""
 SHOWN_MAX: Final = 10
@@ -59,7 +61,7 @@ def status(*, data_directory: str, watch_s: float | None) -> None:
     """Show cluster health: nodes, leaders, replicas, lag, and how to solve problems.
 
     Only partitions with problems are listed, the worst first; kraft partition list shows all. --format wide adds
-    addresses and log files. Exit code 5 means that there is a problem.
+    addresses and log files. Exit code 5 means that there is a problem, or that a check has not run yet.
 
     The command shows the cluster that -b or --command-config names. Without these it shows the cluster in --data-dir,
     or else the cluster at 127.0.0.1:8082. The last line of the output says which cluster it is.
@@ -73,7 +75,7 @@ def status(*, data_directory: str, watch_s: float | None) -> None:
             chosen.login.read_password()  # may ask for it
         watch(
             watch_s,
-            lambda: _print(invocation, gather(require_cluster(cluster.directory), timeout_s=timeout_s, chosen=chosen)),
+            lambda: _report(lambda: gather(require_cluster(cluster.directory), timeout_s=timeout_s, chosen=chosen)),
         )
         return
     client = HttpClient(servers(invocation), timeout_s=timeout_s)
@@ -82,11 +84,15 @@ def status(*, data_directory: str, watch_s: float | None) -> None:
         # Ignore a failure here, because the first report runs into it too and explains it better.
         with contextlib.suppress(Failure):
             add_nodes(invocation, client)
-    watch(watch_s, lambda: _print(invocation, _gather_remote(invocation, directory, client)))
+    watch(watch_s, lambda: _report(lambda: _gather_remote(invocation, directory, client)))
 
 
-def _print(invocation: Invocation, document: Status) -> None:
-    """Print the status; raises Failure if there is a problem."""
+def _report(collect: Callable[[], Status]) -> None:
+    """Collect and print the status; raises Failure if there is a problem, or if a check has still not run (H4)."""
+    invocation = current()
+    deadline_s = time.monotonic() + (invocation.timeout_s or TIMEOUT_S)
+    while verdict_of((document := collect())["reasons"]) == NOT_KNOWN and time.monotonic() < deadline_s:
+        time.sleep(PAUSE_S)
     print_document(invocation, document, lines(document, wide=invocation.format == "wide"))
     if not document["healthy"]:
         # The text output already shows the reasons, so the failure needs a message only with JSON.

@@ -216,9 +216,17 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     """The field is left out if there are none, and before metadata version 6."""
     is_resting: bool | UnsetType = UNSET
     """Whether the broker has lately been unfit to lead, and wants no partitions back yet. Left out if not."""
+    pending_checks: Annotated[tuple[bounds.RequestedNameField, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
+    """The broker's checks that have not run yet (H4). Left out if there are none, and before metadata version 6."""
 
 
 NO_REPORT: Final = BrokerReport()
+
+
+PendingChecks = Annotated[
+    tuple[tuple[bounds.BrokerIdField, bounds.RequestedNameField], ...], Meta(max_length=NAMED_MAX)
+]
+"""The checks that have not run yet, each after the id of its broker."""
 
 
 class ClusterTroubles(Struct, frozen=True, kw_only=True):
@@ -244,6 +252,11 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     unserved: Annotated[tuple[Unserved, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
     wrong_clocks: Annotated[tuple[WrongClock, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
     disk_speeds: DiskSpeedList | UnsetType = UNSET
+    pending_checks: PendingChecks | UnsetType = UNSET
+    unreported: Brokers | UnsetType = UNSET
+    """The registered brokers of which the controller has no report. Left out before metadata version 6."""
+    newest_broker_epoch: bounds.EpochField | UnsetType = UNSET
+    """The epoch of the last registration that this summary knows. Left out before metadata version 6."""
     ahead: Brokers = ()
     """Brokers whose directories are newer than the metadata, so that the cluster is held (`hold.py`)."""
     keeping: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
@@ -308,6 +321,7 @@ def troubles_of(
         if other in running
     }
     overwhelmed = (by for by, report in reports.items() if is_overwhelmed(report))
+    pending_checks = tuple((by, check) for by in sorted(reports) for check in reports[by].pending_checks or ())
     moved_groups = tuple(group for by in sorted(reports) for group in reports[by].moved_groups or ())
     handicaps = handicaps_of(reports)
     ports = (port for port in handicaps.unreached_ports or () if port.broker_id in current and port.owner_id in running)
@@ -318,6 +332,7 @@ def troubles_of(
         hanging=tuple(sorted({*silent} & {*linked})[:NAMED_MAX]),
         overwhelmed=tuple(sorted(overwhelmed)[:NAMED_MAX]),
         queues=tuple(one for by in sorted(reports) for one in reports[by].queues or ())[:QUEUES_NAMED_MAX] or UNSET,
+        pending_checks=pending_checks[:NAMED_MAX] or UNSET,
         moved_groups=moved_groups[:MOVED_NAMED_MAX] or UNSET,
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
         set_aside=tuple(one for by in sorted(reports) for one in reports[by].set_aside)[:NAMED_MAX],
@@ -325,3 +340,9 @@ def troubles_of(
         unserved=tuple(part for by in sorted(reports) if (part := reports[by].unserved))[:NAMED_MAX] or UNSET,
         hanging_transactions=sum_hanging(one for by in sorted(reports) for one in reports[by].hanging_transactions),
     )
+
+
+def with_unreported(troubles: ClusterTroubles, epochs: Mapping[int, int], reported: Collection[int]) -> ClusterTroubles:
+    """Return the summary with a note of the brokers that it says nothing about. `epochs` has all registered brokers."""
+    unreported = tuple(sorted(broker_id for broker_id in epochs if broker_id not in reported)[:NAMED_MAX])
+    return structs.replace(troubles, unreported=unreported or UNSET, newest_broker_epoch=max([0, *epochs.values()]))

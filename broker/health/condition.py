@@ -4,12 +4,13 @@ Both are only advice, mostly for operators (`cluster_health.py`), and no invaria
 reported only after `LASTING_MS`, because links break at every restart and brokers notice that at different times.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from msgspec import UNSET
 
 from broker.controller.controller_session import ControllerSession
+from broker.health.pending_checks import Check, pending_reasons
 from broker.health.readiness import has_committed_directory
 from broker.health.trouble_reasons import NodeView
 from broker.node_context import NodeContext
@@ -32,7 +33,7 @@ from metadata.broker_reports import (
     full_disks_of,
 )
 from metadata.deciding.hold import hold_reason
-from metadata.image import OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
+from metadata.image import OPERATIONS_METADATA_VERSION, PROGRESS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
 
 LASTING_MS: Final = 2_000
 
@@ -58,9 +59,12 @@ class Condition:
         is_nearly_full: Callable[[], bool] = bool,
         unreached_ports: Callable[[], tuple[UnreachedPort, ...]] = tuple,
         is_resting: Callable[[], bool] = bool,
+        is_pending: Mapping[Check, Callable[[], bool]] | None = None,
     ) -> None:
         self.requests_wait_ms: Callable[[], float] = lambda: 0.0
         """Returns how long the oldest client request has waited to be handled. The owner of the listeners sets it."""
+        self._is_pending = is_pending or {}
+        """For each background check, a function that returns whether it has yet to run."""
         self._broker_id = node.broker_id
         self._disk_percent = disk_percent
         self._node = node
@@ -80,6 +84,7 @@ class Condition:
         self._unreached_ports = unreached_ports
         self._is_resting = is_resting
         self._troubles = NO_TROUBLES
+        self._has_summary = False
         self._links: dict[int, tuple[bool, float]] = {}
         """For each peer: whether it is connected, and since when."""
         self._relieved_ms: float | None = None
@@ -107,11 +112,27 @@ class Condition:
             is_nearly_full=self._is_nearly_full() or UNSET,
             unreached_ports=self._unreached_ports() or UNSET,
             is_resting=self._is_resting() or UNSET,
+            pending_checks=self._reported_checks() or UNSET,
         )
+
+    def _reported_checks(self) -> tuple[str, ...]:
+        if self._node.image.cluster_metadata_version < PROGRESS_METADATA_VERSION:
+            return ()
+        # The controller compares the clocks itself, as soon as it has this report.
+        return tuple([check.value for check in self._pending_checks() if check is not Check.CLOCK])
+
+    def _pending_checks(self) -> list[Check]:
+        return [check for check, is_pending in self._is_pending.items() if is_pending()]
+
+    def pending_reasons(self) -> list[str]:
+        """Return a sentence for each check of the cluster's health whose result this node does not have yet (H4)."""
+        is_current = self._has_summary and self._session.is_live(self._clock.monotonic_ms())
+        troubles = self._troubles if is_current else None
+        return list(pending_reasons(self._node.image, troubles, node_id=self._broker_id, own=self._pending_checks()))
 
     def on_answer(self, answer: HeartbeatAnswer) -> None:
         """Store the controller's summary."""
-        self._troubles = answer.troubles
+        self._troubles, self._has_summary = answer.troubles, True
         if answer.relieved_ms_ago is not None:
             self._relieved_ms = self._clock.monotonic_ms() - answer.relieved_ms_ago
 

@@ -167,6 +167,13 @@ class ForgottenRecords:
         )
 
     @property
+    def is_unchecked(self) -> bool:
+        """Whether a look into the store is still due, after which `trouble` may have something to say."""
+        if self._has_forgotten_store is None:
+            return True
+        return any(doubt.confirmed_start is None and doubt.failure is None for doubt in self._doubts.values())
+
+    @property
     def trouble(self) -> str | None:
         waiting = [(doubt.log, reason) for doubt in self._doubts.values() if (reason := self._reason(doubt))]
         if waiting:

@@ -46,6 +46,7 @@ class Ownership:
         self._store: Store | None = None
         self._failure: str | None = "the node has not looked at it yet"
         self._doubted_since_s: float | None = None
+        self._was_owner = False
         self._looking = asyncio.Lock()
         self._is_due = asyncio.Event()
         self._logged: str | None = None
@@ -126,7 +127,7 @@ class Ownership:
             if self.places.placement is Placement.SAME:
                 await self.places.check()  # the voters of a node that stays may be replaced by copies
             if await self.confirm():
-                self._doubted_since_s = None
+                self._doubted_since_s, self._was_owner = None, True
                 backoff.reset()
                 self._on_owned()
             elif self._doubted_since_s is None:
@@ -161,6 +162,11 @@ class Ownership:
                 logger().warning("store in use again", url=self.store.url)
             else:
                 logger().error("store not in use", reason=trouble)
+
+    @property
+    def is_unchecked(self) -> bool:
+        """Whether this process has never found the store to be the cluster's, and has no `trouble` to report yet."""
+        return not self._was_owner and self.trouble is None
 
     @property
     def trouble(self) -> str | None:

@@ -56,6 +56,14 @@ class RemoteStorage:
         has_forgotten = self._service is not None and self._service.forgotten.trouble is not None
         return self.service.report() if self.is_used or has_forgotten else None
 
+    @property
+    def is_unchecked(self) -> bool:
+        """Whether the node has yet to find out if the store is this cluster's, and has records that it forgot (H4)."""
+        service = self._service
+        return service is not None and (
+            service.forgotten.is_unchecked or (self.is_used and service.ownership.is_unchecked)
+        )
+
     def waiting_bytes(self, replica: Replica) -> int:
         """Return how many bytes of a stored partition are not uploaded yet. This broker must lead the partition."""
         return self.service.leaders.measure(replica)

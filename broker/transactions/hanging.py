@@ -2,10 +2,12 @@
 
 The findings are only advice for operators, and no decision depends on them. A transaction is reported once it has been
 stuck for `LASTING_MS` on the monotonic clock under one leader, so neither a long transaction nor a failover is
-reported. Nothing runs in a cluster that has never had a transaction.
+reported. A new leader asks about the open transactions at once, and health is "not known yet" while one of them may
+hang (H4). Nothing runs in a cluster that has never had a transaction.
 """
 
 import asyncio
+import math
 from collections.abc import Hashable
 from typing import Final, NamedTuple
 
@@ -19,6 +21,7 @@ from broker.replication.replica import Replica
 from broker.transactions.host import TRANSACTIONS_TOPIC
 from broker.transactions.search import TransactionSearch, call_briefly
 from broker.transactions.transaction import State
+from kraft.background.backoff import wait_for_event
 from logstore.log_answers import OpenTransaction
 from metadata.broker_reports import HangingCause, HangingTransactions, sum_hanging
 from metadata.delta import Delta
@@ -26,6 +29,10 @@ from metadata.image import Image
 from wire.errors import RefusedError
 
 CHECK_INTERVAL_S: Final = 5.0
+RECHECK_S: Final = 0.5
+"""How soon the next check comes while an inherited transaction may hang."""
+PAUSE_S: Final = 0.1
+"""The shortest time between two looks at all partitions, however often their leaders change."""
 SUSPECT_MS: Final = 5_000
 """A leader asks the coordinators about each transaction that has been open in its partition for this long."""
 LASTING_MS: Final = 30_000
@@ -67,6 +74,8 @@ class _Suspect(NamedTuple):
     transaction: Hanging
     stage: Hashable
     allowed_ms: int = 0
+    is_inherited: bool = False
+    """Whether the transaction began under an earlier leader of its partition."""
 
 
 def open_transactions_of(replica: Replica) -> list[OpenTransaction]:
@@ -77,6 +86,10 @@ def open_transactions_of(replica: Replica) -> list[OpenTransaction]:
         return replica.log.open_transactions()
     except RefusedError:
         return []
+
+
+def _is_inherited(replica: Replica, transaction: OpenTransaction) -> bool:
+    return replica.log.leader_epochs.epoch_for(transaction.first_offset) != replica.leader_epoch
 
 
 class HangingWatch:
@@ -93,6 +106,12 @@ class HangingWatch:
     ) -> None:
         self.summary: tuple[HangingTransactions, ...] = ()
         """The hanging transactions of the last check, summed by cause."""
+        self.is_unchecked = False
+        """Whether a transaction may hang that began under an earlier leader of its partition (H4).
+
+        That leader may have reported the transaction as hanging for days, and this one begins to count again.
+        """
+        self._leadership_changed = asyncio.Event()
         self._node = node
         self._search = search
         self._calls = calls
@@ -101,15 +120,25 @@ class HangingWatch:
         self._has_topic = asyncio.Event()
         calls.incoming.serve(ListHanging, self._list_here)
 
-    def on_image_change(self, image: Image, _: Delta) -> None:
+    def on_image_change(self, image: Image, delta: Delta) -> None:
         if image.topic(TRANSACTIONS_TOPIC) is not None:
             self._has_topic.set()
+            if delta.changed_partitions or delta.changed_brokers:
+                self.is_unchecked = True
+                self._leadership_changed.set()
 
     async def run(self) -> None:
         await self._has_topic.wait()
+        now_s = self._node.loop.time
+        due_s = now_s() + CHECK_INTERVAL_S
         while True:
-            await asyncio.sleep(CHECK_INTERVAL_S)
-            await self.check()
+            await wait_for_event(self._leadership_changed, RECHECK_S if self.is_unchecked else due_s - now_s())
+            if now_s() >= due_s or await self._old_transactions(open_ms_min=math.inf):
+                await self.check()
+                due_s = now_s() + CHECK_INTERVAL_S
+            else:
+                self.is_unchecked = self._leadership_changed.is_set()
+            await asyncio.sleep(PAUSE_S)
 
     async def check(self) -> None:
         """Collect the current suspects, and report those that have stayed the same for too long as hanging."""
@@ -120,6 +149,8 @@ class HangingWatch:
             one.transaction for one, ms in self._since_ms.items() if now_ms - ms >= one.allowed_ms + LASTING_MS
         ]
         self._summarize()
+        is_undecided = any(one.is_inherited and one.transaction not in self._hanging for one in suspects)
+        self.is_unchecked = is_undecided or self._leadership_changed.is_set()
         for one in [one for one in self._hanging if one not in before][:LISTED_MAX]:
             log = f"{one.topic}-{one.partition}"
             logger().warning("transaction hangs", cause=one.cause.value, log=log, producer_id=one.producer_id)
@@ -135,14 +166,19 @@ class HangingWatch:
             HangingTransactions(one.cause, 1, one.topic, one.partition, one.producer_id) for one in self._hanging
         )
 
-    async def _in_partitions(self) -> list[_Suspect]:
-        """Return the old open transactions in the partitions that this broker leads, if no coordinator claims them."""
+    async def _old_transactions(self, *, open_ms_min: float) -> list[tuple[Replica, OpenTransaction]]:
+        """Return the transactions in this broker's partitions that are inherited, or open for `open_ms_min`."""
         old: list[tuple[Replica, OpenTransaction]] = []
         for number, replica in enumerate(self._node.replicas(), 1):
-            old += [(replica, one) for one in open_transactions_of(replica) if one.open_ms >= SUSPECT_MS]
+            found = open_transactions_of(replica)
+            old += [(replica, one) for one in found if one.open_ms >= open_ms_min or _is_inherited(replica, one)]
             if number % AT_ONCE == 0:
                 await asyncio.sleep(0)
-        if not old:
+        return old
+
+    async def _in_partitions(self) -> list[_Suspect]:
+        """Return the old open transactions in the partitions that this broker leads, if no coordinator claims them."""
+        if not (old := await self._old_transactions(open_ms_min=SUSPECT_MS)):
             return []
         found = await self._search.unfinished_of([one.producer_id for _, one in old])
         owners = found.owners()
@@ -156,6 +192,7 @@ class HangingWatch:
                     first_offset=one.first_offset,
                 ),
                 replica.key,
+                is_inherited=_is_inherited(replica, one),
             )
             for replica, one in old
             if (*replica.key, one.producer_id) not in owners

@@ -13,6 +13,7 @@ from typing import Final
 from cli.client.cluster_partitions import TROUBLES, behind_of, name_of, state_of
 from cli.cluster import state_text
 from cli.diagnosis.status_document import NodeStatus, Status
+from cli.diagnosis.verdict import VERDICT_COLORS, verdict_of
 from cli.local.data_directory import display_path
 from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import styled
@@ -70,7 +71,7 @@ def lines(document: Status, *, wide: bool) -> Iterator[str]:
     """Yield the lines of the text that `kraft status` prints."""
     word, facts = _verdict(document)
     first, *more = _wrap(f"{word}: {facts}", indent="")
-    yield _style(word, "green" if document["healthy"] else "red") + first.removeprefix(word)
+    yield _style(word, VERDICT_COLORS[word]) + first.removeprefix(word)
     yield from more
     for reason in document["reasons"]:
         yield from _wrap(reason, indent="  - ")
@@ -113,7 +114,7 @@ def _verdict(document: Status) -> tuple[str, str]:
         facts.append("no controller")
     counted = [(document[trouble.counted_in], trouble.words) for trouble in TROUBLES]
     facts += [f"{count(number, 'partition')} {words}" for number, words in counted if number]
-    return "All well" if document["healthy"] else "NOT WELL", ", ".join(facts)
+    return verdict_of(document["reasons"]), ", ".join(facts)
 
 
 def _wrap(text: str, *, indent: str) -> list[str]:

@@ -4,7 +4,6 @@
 must do for them what `kraft node` does with first users and relative paths, and must not drop a setting silently.
 """
 
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from pathlib import Path

@@ -8,6 +8,7 @@ import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from cli.diagnosis.verdict import VERDICT_COLORS, verdict_of
 from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import fit, printable, styled, width_of
 from cli.terminal.rendering import age, count, size
@@ -138,8 +139,8 @@ def _summary(report: Row, columns: int, *, reasons_max: int) -> list[str]:
     counts = [count(len(report["nodes"]), "node")]
     if report["topics_count"] is not None:
         counts += [count(report["topics_count"], "topic"), count(report["partitions_count"], "partition")]
-    word = "All well" if report["healthy"] else "NOT WELL"
-    first = _styled(word, "green" if report["healthy"] else "red") + f": {', '.join(counts)}"
+    word = verdict_of(report["reasons"])
+    first = _styled(word, VERDICT_COLORS[word]) + f": {', '.join(counts)}"
     reasons = [line for reason in report["reasons"] for line in _wrapped(printable(reason), columns)]
     if len(reasons) > reasons_max:
         reasons = [*reasons[: reasons_max - 1], "  ... more: kraft status"]

@@ -22,7 +22,15 @@ from msgspec import structs
 from metadata.answers import AdminAnswer, DirectoriesJudged, HeartbeatAnswer, RegistrationAnswer
 from metadata.applying.broker_entries import unfenced_broker
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
-from metadata.broker_reports import NO_REPORT, BrokerReport, ClusterTroubles, WrongClock, handicaps_of, troubles_of
+from metadata.broker_reports import (
+    NO_REPORT,
+    BrokerReport,
+    ClusterTroubles,
+    WrongClock,
+    handicaps_of,
+    troubles_of,
+    with_unreported,
+)
 from metadata.broker_settings import topic_defaults
 from metadata.commands import (
     BeginControlledShutdown,
@@ -45,6 +53,7 @@ from metadata.image import (
     EARLIER_SESSION_TIMEOUT_MS,
     FIRST_METADATA_VERSION,
     LATEST_METADATA_VERSION,
+    PROGRESS_METADATA_VERSION,
     SAFEGUARDS_METADATA_VERSION,
     SESSION_TIMEOUT_MS,
     Broker,
@@ -297,8 +306,12 @@ class Controller:
         reports = {broker_id: one.report for broker_id, one in sessions.items() if one.report is not None}
         silent = [b.broker_id for b in image.brokers.values() if b.fenced and b.broker_id not in alive]
         without_disk = [broker_id for broker_id, session in sessions.items() if session.wants_fence]
-        if self._summary[0] != (facts := (reports, controller_id, silent, without_disk)):
+        facts = reports, controller_id, silent, without_disk, image.brokers, image.cluster_metadata_version
+        if self._summary[0] != facts:
             troubles = troubles_of(reports, controller_id=controller_id, silent=silent, without_disk=without_disk)
+            if image.cluster_metadata_version >= PROGRESS_METADATA_VERSION:
+                epochs = {broker.broker_id: broker.epoch for broker in image.brokers.values()}
+                troubles = with_unreported(troubles, epochs, reports.keys())
             self._summary = facts, troubles
         return structs.replace(self._summary[1], ahead=self.hold.broker_ids(now_ms))
 

@@ -1,5 +1,6 @@
 """The routes for the cluster's health, and the probes for whether this node is alive, ready and caught up."""
 
+import asyncio
 from typing import Annotated, Final, Literal
 
 from aiohttp import web
@@ -10,14 +11,18 @@ from api.http.protocol.answers import Answer
 from api.http.protocol.errors import RETRIABLE
 from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
+from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster
+from broker.health.cluster_health import Health
 from metadata.remote.remote_state import RemoteState
 from metadata.topic_names import is_internal
 
 NAMED_DEFAULT: Final = 100
 NAMED_MAX: Final = 10_000
+CHECKS_WAIT_S: Final = 1.5
+"""How long an answer waits for checks that have not run yet. Clients give a node a few seconds to answer."""
+CHECKS_POLL_S: Final = 0.02
 
 
 class HealthQuery(Query):
@@ -44,7 +49,10 @@ class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
     cluster_id: str
     healthy: bool
     reasons: list[str]
-    """Sentences that say what is wrong, and what to do about it."""
+    """Sentences that say what is wrong, and what to do about it.
+
+    If nothing is known to be wrong but a check has not run yet, each sentence begins with `not known yet: `.
+    """
     notices: list[str]
     """Sentences on what an operator should know although nothing is wrong now, such as records that are set aside."""
     keeping: list[str]
@@ -93,6 +101,20 @@ class Readiness(Answer):
     message: str | UnsetType = UNSET
 
 
+async def _settled_health(context: Context) -> tuple[Health, list[str]]:
+    """Return the cluster's health, and the checks that have not run yet (H4).
+
+    Such checks take about a second after a start or a failover. So if nothing else is wrong, wait a moment for them.
+    """
+    node, now_s = context.node, asyncio.get_running_loop().time
+    health, deadline_s = node.health(), now_s() + CHECKS_WAIT_S
+    if not health.healthy or not node.condition.pending_reasons():
+        return health, []
+    while (pending := node.condition.pending_reasons()) and now_s() < deadline_s and not context.is_draining:  # noqa: ASYNC110 - no event announces it
+        await asyncio.sleep(CHECKS_POLL_S)
+    return node.health(), pending
+
+
 async def get_health(request: web.Request) -> web.Response:
     """Answer with the cluster's health, which counts all troubled partitions and names the first `limit` of each kind.
 
@@ -101,7 +123,8 @@ async def get_health(request: web.Request) -> web.Response:
     context = context_of(request)
     check_cluster(context, request)
     limit = query_of(request, HealthQuery).limit
-    health, image = context.node.health(), context.node.image
+    health, pending = await _settled_health(context)
+    image = context.node.image
     internal = [topic for topic in image.topics.values() if is_internal(topic)]
 
     def first(partitions: list[tuple[str, int]]) -> list[NamedPartition]:
@@ -110,8 +133,8 @@ async def get_health(request: web.Request) -> web.Response:
     return json_reply(
         HealthData(
             cluster_id=context.node.cluster_id,
-            healthy=health.healthy,
-            reasons=health.reasons,
+            healthy=health.healthy and not pending,
+            reasons=health.reasons or pending,
             notices=health.notices,
             keeping=health.keeping,
             brokers_count=len(image.brokers),

@@ -273,7 +273,7 @@ class FakeNode:
         self.transactions = SimpleNamespace(has_topic=False)
         registry = RegistryCoordinator(NoLog(), WorkerProcess("registry", self.tasks), now_ms=lambda: 0)
         self.schemas = SchemaClient(registry.answer, self.tasks, self.leader_changes)
-        self.condition = SimpleNamespace(full_broker_ids=set())
+        self.condition = SimpleNamespace(full_broker_ids=set(), pending_reasons=list)
         self.not_ready: list[str] = []
         self.failure: BaseException | None = None
         self.admin_failures: list[Exception] = []

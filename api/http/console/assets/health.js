@@ -31,6 +31,11 @@ export function watchHealth() {
   return watching;
 }
 
+/** Whether nothing is known to be wrong, but a check has not run yet. */
+function isPending(state) {
+  return !state.healthy && state.reasons.length > 0 && state.reasons.every((reason) => reason.startsWith("not known yet: "));
+}
+
 /** `[kind, text]`: the worst that is wrong, in a few words; null if the user may not know. */
 function summaryOf(state) {
   if (state === null || state.error?.status === 403 || state.error?.name === "AbortError") return null;
@@ -40,6 +45,7 @@ function summaryOf(state) {
     down.length > 0 && (down.length === 1 ? `Node ${down[0]} is down` : `${down.length} nodes are down`),
     state.leaderless_partitions_count > 0 && `${counted(state.leaderless_partitions_count, "partition")} without a leader`,
   ].filter(Boolean);
+  if (isPending(state)) return ["warning", "Not known yet"];
   if (!state.healthy) return ["bad", troubles.join(", ") || "Needs help"];
   return state.notices?.length ? ["warning", counted(state.notices.length, "notice")] : ["good", "Healthy"];
 }
@@ -58,8 +64,9 @@ export function showHealthIn(place) {
 /** The reasons, with what helps; nothing if all is well. Nodes of older releases send no `notices` or `keeping`. */
 export function verdictOf(state) {
   const list = (texts) => element("ul", {}, texts.map((text) => element("li", {}, text)));
+  const [kind, heading] = isPending(state) ? ["warning", "Some checks have not run yet:"] : ["bad", "The cluster needs help:"];
   return [
-    !state.healthy && notice("bad", element("div", {}, element("b", {}, "The cluster needs help:"), list(state.reasons))),
+    !state.healthy && notice(kind, element("div", {}, element("b", {}, heading), list(state.reasons))),
     (state.notices ?? []).map((text) => notice("warning", text)),
     state.keeping?.length > 0 && notice("", list(state.keeping)),
   ];
