@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.faults import power_cut, slow_disks
+from tests.faults import late_clocks, power_cut, slow_disks
 from tests.faults.battlefield import Battlefield
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.corruption import corrupt
@@ -384,6 +384,22 @@ def clock(strike: Strike) -> Iterator[None]:
 
 
 @contextlib.contextmanager
+def clock_behind(strike: Strike) -> Iterator[None]:
+    """The victim's wall clock is a month behind: it must give up its leaderships, and backdate no record."""
+    victim, topic, other = strike.victim, strike.topic, strike.chance.choice(strike.others)
+    start_offsets = late_clocks.end_offsets(other, topic)
+    strike.calls.move_clock(-late_clocks.BEHIND_MS)
+    try:
+        deadline = Deadline(late_clocks.HANDED_OVER_WITHIN_S)
+        deadline.wait_until(lambda: not strike.field.leads(victim, topic), "the wrong clock leads nothing (S20)")
+        yield
+        assert not strike.field.leads(victim, topic), "S20: a node with a wrong clock leads again"
+    finally:
+        strike.calls.heal()
+    strike.counts["dates checked"] += late_clocks.check_dates(other, topic, start_offsets)
+
+
+@contextlib.contextmanager
 def growth(strike: Strike) -> Iterator[None]:
     """A broker joins, gets replicas of the topic, and is drained and removed again, while clients write."""
     cluster = strike.field.cluster
@@ -478,6 +494,7 @@ KINDS: dict[str, Kind] = {
     "corruption": corruption,
     STORE: store,
     "clock": clock,
+    "clock-behind": clock_behind,
     "descriptors": descriptors,
     "rolling": rolling_restart,
     "growth": growth,
@@ -485,7 +502,18 @@ KINDS: dict[str, Kind] = {
     "lost": lost_node,
     NOTHING: nothing,
 }
-ALONE = {"growth", "voters", "lost", "rolling", "corruption", "dying-disk", "kill-all", "power-all", NOTHING}
+ALONE = {
+    "growth",
+    "voters",
+    "lost",
+    "rolling",
+    "corruption",
+    "dying-disk",
+    "clock-behind",
+    "kill-all",
+    "power-all",
+    NOTHING,
+}
 """Not combined with another kind: they need the other nodes intact, or hit them all."""
 KILLING = {"kill", "power", "disk-error", "pause", "descriptors"}
 """At most one of these at a time, since each stops the victim's process."""
@@ -520,7 +548,7 @@ def draw_victim(field: Battlefield, topic: str, partitions: int, chance: random.
 
 
 def needs_compiler(name: str) -> bool:
-    return name in {"disk-full", "disk-error", "slow-disk", "dying-disk", "power", "power-all", "clock"}
+    return name in {"disk-full", "disk-error", "slow-disk", "dying-disk", "power", "power-all", "clock", "clock-behind"}
 
 
 assert sys.platform == "linux", "SIGSTOP, /proc and prlimit are as Linux has them"

@@ -1,8 +1,8 @@
 """Runs in which only wall clocks are wrong (S20), so that every decision by wall clock becomes visible.
 
-Retention keeps a day. First a leader's clock falls a month behind, and the leader must hand over once. Then the clocks
-of a minority jump by up to a month in either direction, and all clocks jump back together. None of this may delete or
-backdate a record.
+Retention keeps a day. First a leader's clock falls a month behind: the leader must refuse no record, and hand over
+once. Then the clocks of a minority jump by up to a month in either direction, and all clocks jump back together. None
+of this may delete a record.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.course import ReplicationCourse
 from tests.simulation.nemesis import Nemesis
+from wire.errors import ErrorCode
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import SimulatedCluster
@@ -38,6 +39,8 @@ class ClockCourse(ReplicationCourse):
             return all(state.leader != victim for state in cluster.states())
 
         await cluster.until(has_left, f"node {victim} replaced as a leader", HANDED_OVER_WITHIN_S, promise="S20")
+        if refused_count := self.outcomes()[ErrorCode.INVALID_TIMESTAMP.name]:
+            raise ViolationError("S20", f"node {victim} has refused {refused_count} sends with right timestamps")
         states = cluster.states()
         await cluster.run_for(STAYS_S)
         if cluster.states() != states:

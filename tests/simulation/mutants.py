@@ -18,6 +18,7 @@ from broker.controller.heartbeats import Heartbeats
 from broker.controller.registration import Registration
 from broker.disks.log_directories import LogDirectories
 from broker.errors import OutcomeUnknownError
+from broker.handovers.unfit_handover import UnfitHandover
 from broker.leader_confirmations import LeaderConfirmations
 from broker.replication.fetcher import STALE_POLL_S, LeaderFetcher
 from broker.replication.fetchers import Fetchers
@@ -33,6 +34,7 @@ from logstore.producers.log_producers import LogProducers
 from logstore.producers.producer_state import ProducerState
 from logstore.storage import Bytes, Storage, parent_directory, write_fully
 from metadata.deciding.disk_speeds import DiskSpeeds
+from metadata.deciding.fitness import Handicap
 from metadata.directory_proofs import Verdict, judge
 from metadata.image import Image, Partition, Topic
 from tests.broker.replication import model_mutants
@@ -372,6 +374,18 @@ def files_are_as_old_as_they_say() -> Iterator[None]:
 @mutant("a node deletes by a clock that it has not compared", "S20", kind=CLOCKS)
 def every_clock_is_right() -> Iterator[None]:
     with patch.object(ClockCheck, "deletion_ms", lambda check: check._clock.wall_ms()):
+        yield
+
+
+@mutant("a node that is behind stamps and validates by its own clock", "S20", kind=CLOCKS)
+def stamps_by_its_own_clock() -> Iterator[None]:
+    with patch.object(ClockCheck, "wall_ms", lambda check: check._clock.wall_ms()):
+        yield
+
+
+@mutant("a node with a wrong clock keeps its leaderships", "S20", kind=CLOCKS)
+def leads_with_a_wrong_clock() -> Iterator[None]:
+    with patch.object(UnfitHandover, "_unconfirmed", lambda _: [Handicap.WRONG_CLOCK]):
         yield
 
 

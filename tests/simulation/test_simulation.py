@@ -92,6 +92,8 @@ FIRST_SEEDS = {
     "a_failed_disk_is_written_on": 9,
     "followers_fetch_before_their_sync": 4,
     "slow_replicas_always_leave": 1,
+    "stamps_by_its_own_clock": 2,
+    "leads_with_a_wrong_clock": 2,
     "commits_stay_beyond_a_cut": 18,
     "the_store_is_compared_by_epochs": 22,
     "older_metadata_forgets_the_store": 31,

@@ -211,8 +211,6 @@ class Watch:
             self._clocks_ms[current_process().address] = max(
                 self._clocks_ms[current_process().address], kwargs["now_ms"]
             )
-            if self.only_clocks_jump:
-                self.check(self._is_not_backdated, log, kwargs["now_ms"])
             end_offset = log.log_end_offset
             appended: AppendResult = real(log, *args, **kwargs)
             if (known := self._shadow(log)) is not None and log.log_end_offset > end_offset:
@@ -222,12 +220,6 @@ class Watch:
             return appended
 
         return append
-
-    def _is_not_backdated(self, log: PartitionLog, now_ms: int) -> None:
-        """S20: a leader never appends by a time that is behind every time which the majority has had."""
-        error_ms = now_ms - Clock(asyncio.get_running_loop()).wall_ms()
-        if error_ms < min(self.majority_errors_ms) - APART_MS_MAX:
-            raise ViolationError("S20", f"node {current_process().address} appends to {log} {-error_ms} ms behind")
 
     def _append_replicated(self, real: Any) -> Any:
         def append_replicated(log: PartitionLog, buffer: Any, **kwargs: Any) -> AppendResult | None:
