@@ -37,12 +37,12 @@ POLL_S: Final = 0.2
 
 
 def state_of(broker: BrokerData) -> str:
-    """Return the broker's state in words: `in service`, `down`, `stopping` or `drained`.
+    """Return the broker's state in words: `in service`, `out of service`, `stopping` or `drained`.
 
-    `down` means that the broker is fenced, because it sends no heartbeats or is still starting.
+    A broker is out of service while it is fenced. It may have stopped, be cut off, or still be starting.
     """
     if broker["is_fenced"] or broker["is_draining"]:
-        return "down" if broker["is_fenced"] else "stopping"
+        return "out of service" if broker["is_fenced"] else "stopping"
     return "drained" if broker.get("is_drained") else "in service"
 
 

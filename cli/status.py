@@ -34,7 +34,7 @@ from cli.client.login import OPEN, ServerAccess, chosen_access
 from cli.client.node_servers import add_nodes
 from cli.cluster import read_version
 from cli.diagnosis.status_document import NodeStatus, Status
-from cli.diagnosis.status_text import lines, nodes_called_down
+from cli.diagnosis.status_text import lines, silent_nodes
 from cli.diagnosis.verdict import NOT_KNOWN, verdict_of
 from cli.local import node_process, readiness
 from cli.local.data_directory import LocalCluster, LocalNode, kafka_address, read_cluster, require_cluster
@@ -271,7 +271,7 @@ def _add_cluster_facts(document: Status, client: HttpClient) -> None:
     away = {row["node_id"] for row in document["nodes"] if row["state"] in ("down", "not ready")}
     for reason in health.get("reasons", ()):
         # Skip a reason about nodes that `_local_reasons` already reports as down or not ready.
-        if not (down := nodes_called_down(reason)) or not away.issuperset(down):
+        if not (silent := silent_nodes(reason)) or not away.issuperset(silent):
             document["reasons"].append(reason)
     if quorum.get("last_applied") == 0:
         return  # no node has metadata, so none knows more

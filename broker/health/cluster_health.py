@@ -22,6 +22,7 @@ from broker.health.trouble_reasons import (
     known_store_reports,
     loss_notices,
     moved_group_notices,
+    name_nodes,
     quorum_reasons,
     refused_link_notices,
     running_brokers,
@@ -202,12 +203,12 @@ class _Survey:
         self.offline_replicas += [(*name, broker_id) for broker_id in partition.replicas if broker_id in self.fenced]
 
     def reasons(self) -> Iterable[str]:
-        to_start = self.fenced - running_brokers(self.troubles)
-        if needed := sorted(to_start & self.holding):
-            yield f"{_nodes_are(needed)} down: start {'it' if len(needed) == 1 else 'them'}"
-        if unneeded := sorted(to_start - self.holding):
-            them = "it" if len(unneeded) == 1 else "them"
-            yield f"{_nodes_are(unneeded)} down, without replicas: start {them}, or remove {them} from the cluster"
+        # The cluster can't know whether a silent node has stopped, hangs or is cut off, so the advice covers all three.
+        silent = self.fenced - running_brokers(self.troubles)
+        if needed := sorted(silent & self.holding):
+            yield _silence_reason(needed, has_replicas=True)
+        if unneeded := sorted(silent - self.holding):
+            yield _silence_reason(unneeded, has_replicas=False)
         if self.leaderless:
             yield f"{_counted(self.leaderless, 'has', 'have')} no leader{self._candidates_hint()}"
         if self.lost:
@@ -225,7 +226,7 @@ class _Survey:
         waiting_for = self.candidates & self.fenced
         if not waiting_for:
             return ""
-        advice = "" if waiting_for <= running_brokers(self.troubles) else ", start them"
+        advice = "" if waiting_for <= running_brokers(self.troubles) else ", start or reconnect them"
         return f": waiting for any of the brokers {sorted(waiting_for)}{advice}"
 
     def _catching_up_hint(self) -> str:
@@ -267,9 +268,12 @@ def _lost_reason(partitions: list[NamedPartition]) -> str:
     )
 
 
-def _nodes_are(node_ids: list[int]) -> str:
-    *most, last = map(str, node_ids)
-    return f"nodes {', '.join(most)} and {last} are" if most else f"node {last} is"
+def _silence_reason(node_ids: list[int], *, has_replicas: bool) -> str:
+    if len(node_ids) == 1:
+        reason = f"{name_nodes(node_ids)} does not answer: start it if it has stopped, or else check its network"
+        return reason if has_replicas else f"{reason}; it has no replicas, so you can also remove it from the cluster"
+    reason = f"{name_nodes(node_ids)} do not answer: start them if they have stopped, or else check their network"
+    return reason if has_replicas else f"{reason}; they have no replicas, so you can also remove them from the cluster"
 
 
 def growth_advice(image: Image, *, voters: Collection[int], wanted_voters: int, generation: int) -> Iterator[str]:

@@ -285,7 +285,8 @@ def hanging_advice(cause: str, partition: str, producer_id: int) -> str:
                 "`kraft transaction list` names that coordinator's partition; start or reconnect its brokers"
             )
         case HangingCause.OVERDUE:
-            return f"it has timed out, but {partition} takes no writes: start its brokers, or mend their disks"
+            advice = "start or reconnect its brokers, or mend their disks"
+            return f"it has timed out, but {partition} takes no writes: {advice}"
         case HangingCause.UNFINISHED:
             return (
                 "its commit or abort can't be completed, because a partition takes no writes: "

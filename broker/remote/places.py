@@ -100,7 +100,7 @@ class Places:
         Return None if it does not.
         """
         if self.placement is Placement.NEW:
-            return "no voter has yet said whether its directory is still in its place: start the voters"
+            return "no voter has yet said whether its directory is still in its place: start or reconnect the voters"
         if self.placement is Placement.SAME:
             return None
         return (

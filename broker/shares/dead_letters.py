@@ -146,7 +146,7 @@ async def send_letters(context: ShareContext, settings: ShareSettings, origin: O
     partition = origin.partition % len(topic.partitions)
     leader = context.node.presumed_leader(image, topic, partition)
     if leader is None:
-        raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name}-{partition} has no leader: start its brokers")
+        raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name}-{partition} has no leader: see `kraft status`")
     call = AppendDeadLetters(SharedPartition(topic.topic_id, partition), _batch_of(letters))
     await context.ask_leader(leader.broker_id, call, APPEND_TIMEOUT_MS / 1000 + GRACE_S)
 

@@ -186,7 +186,7 @@ def check_brokers(brokers: Sequence[BrokerData], ids: Collection[int], *, must_s
             there = ", ".join(map(str, known))
             raise Failure(f"there is no broker {broker_id}: registered are {there}", ExitCode.NOT_FOUND)
         if must_serve and not in_service(broker):
-            what = "down, or just starting" if broker["is_fenced"] else "stopping"
+            what = "out of service" if broker["is_fenced"] else "stopping"
             raise Failure(f"node {broker_id} is {what}: it can't take replicas now", ExitCode.CONFLICT)
 
 

@@ -20,15 +20,17 @@ from cli.terminal.plain_text import styled
 from cli.terminal.rendering import Column, Columns, Document, count, fitting_columns, table_lines, terminal_columns
 from kraft_log.api_types import PartitionData
 
-_STATE_COLOURS: Final = {"ready": "green", "down": "red"}
+OUT_OF_SERVICE: Final = "out of service"
+"""The state shown for a fenced node. Only a node of this machine whose process is gone is known to be `down`."""
+_STATE_COLOURS: Final = {"ready": "green", "down": "red", OUT_OF_SERVICE: "red"}
 
 
-def nodes_called_down(reason: str) -> list[int]:
-    """Return the ids of the nodes that a health reason reports as down, or [] for any other reason.
+def silent_nodes(reason: str) -> list[int]:
+    """Return the ids of the nodes that a health reason reports as silent, or [] for any other reason.
 
     The pattern matches the wording of this release and that of older releases.
     """
-    found = re.match(r"nodes? [\d, and]+ (is|are) down|brokers \[[\d, ]+\] are fenced", reason)
+    found = re.match(r"nodes? [\d, and]+ ((is|are) down|(does|do) not answer)|brokers \[[\d, ]+\] are fenced", reason)
     return [] if found is None else [int(number) for number in re.findall(r"\d+", found[0])]
 
 
@@ -77,9 +79,13 @@ def lines(document: Status, *, wide: bool) -> Iterator[str]:
         yield from _wrap(reason, indent="  - ")
     yield ""
     columns = [column for column in NODES if document["data_dir"] or column.heading not in ("PID", "LOG")]
-    down = {node_id for reason in document["reasons"] for node_id in nodes_called_down(reason)}
-    down |= {row["node_id"] for row in document["nodes"] if row["state"] == "fenced"}
-    nodes: list[NodeStatus] = [row | {"state": "down"} if row["node_id"] in down else row for row in document["nodes"]]
+    silent = {node_id for reason in document["reasons"] for node_id in silent_nodes(reason)}
+    nodes: list[NodeStatus] = [
+        row | {"state": OUT_OF_SERVICE}
+        if row["state"] == "fenced" or (row["node_id"] in silent and row["state"] != "down")
+        else row
+        for row in document["nodes"]
+    ]
     yield from _table(columns, nodes, wide=wide)
     if troubled := document["troubled_partitions"]:
         yield ""

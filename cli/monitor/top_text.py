@@ -78,9 +78,11 @@ _TRAFFIC: Final = (
     _Column("IN/S", _size("bytes_in_per_s")),
     _Column("OUT/S", _size("bytes_out_per_s")),
 )
+STATE_WORDS: Final = {"down": "no answer", "fenced": "out of service"}
+"""The words for two states of the JSON report. A node that does not answer may be cut off, and not down."""
 NODES: Final = (
     _Column("NODE", lambda row: str(row["node_id"]), to_right=False),
-    _Column("STATE", lambda row: "down" if row["state"] == "fenced" else row["state"], to_right=False),
+    _Column("STATE", lambda row: STATE_WORDS.get(row["state"]) or row["state"], to_right=False),
     _Column("CPU", lambda row: "-" if row["cpu_percent"] is None else f"{row['cpu_percent']:.0f}%"),
     _Column("MEMORY", _size("memory_bytes")),
     _Column("REQ/S", _number("requests_per_s")),

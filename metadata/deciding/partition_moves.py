@@ -78,7 +78,7 @@ def _requested_placement(requested: PartitionReassignment, partition: Partition,
     if absent:
         raise RefusedError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            f"broker {absent[0]} is not in service and could not catch up: start it first; in service are "
+            f"broker {absent[0]} is not in service and could not catch up: bring it back first; in service are "
             f"{list(context.usable_brokers)}",
         )
     return placement

@@ -161,7 +161,9 @@ class _Planner:
         brokers = self.context.image.brokers.values()
         counted = [b for b in brokers if b.mark != "lost" and (not b.fenced or self.load[b.broker_id])]
         fenced = sum(broker.fenced for broker in counted)
-        return None if 2 * fenced < len(counted) else f"{fenced} of {len(counted)} brokers are down; start or add some"
+        if 2 * fenced < len(counted):
+            return None
+        return f"{fenced} of {len(counted)} brokers are out of service; bring them back, or add some"
 
     def _is_void(self, place: _Place) -> bool:
         """Whether an automatic move must be cancelled.

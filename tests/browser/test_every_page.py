@@ -111,7 +111,7 @@ async def test_all_pages_work_and_warn_while_a_node_is_dead(tab, cluster, visits
     cluster[3].kill()
     try:
         await expect(tab.get_by_text("The cluster needs help:")).to_be_visible()
-        await click_through(tab, "Node 3 is down", has_no_error)
+        await click_through(tab, "Node 3 is out of service", has_no_error)
     finally:
         cluster[3].start()
         cluster.wait_well("visits", 1)

@@ -36,11 +36,11 @@ async def test_a_page_goes_on_when_its_node_is_killed_and_another_says_what_help
     await tab.get_by_role("textbox", name="Key").fill("written")
     await tab.get_by_role("dialog").get_by_role("button", name="Produce").click()
     await expect(rows(tab).first).to_contain_text("written")
-    await expect(tab.get_by_role("link", name="Node 3 is down")).to_be_visible()
+    await expect(tab.get_by_role("link", name="Node 3 is out of service")).to_be_visible()
     await expect(state.get_by_text("The cluster needs help:")).to_be_visible()
     await expect(state.get_by_role("listitem").filter(has_text="start").first).to_contain_text("3")
     nodes, troubles = (state.get_by_role("grid", name=name) for name in ("Nodes", "Partitions in trouble"))
-    await expect(nodes.locator("tr").filter(has_text="down")).to_contain_text("3")
+    await expect(nodes.locator("tr").filter(has_text="out of service")).to_contain_text("3")
     await expect(troubles.locator("tr").filter(has_text="events").first).to_contain_text("under-replicated")
 
     cluster[3].start()

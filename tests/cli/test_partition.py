@@ -180,7 +180,7 @@ def test_refused_moves_are_named_and_the_others_are_done(kraft, replication):
     ("arguments", "code", "part"),
     [
         (("a", "--to", "9"), 3, "there is no broker 9: registered are 1, 2, 3, 4"),
-        (("a", "--to", "3"), 4, "node 3 is down"),
+        (("a", "--to", "3"), 4, "node 3 is out of service"),
         (("a", "--to", "2"), 4, "2 replicas of a need 2 brokers, and there are 1: add one"),
         (("b", "--to", "2"), 3, "topic 'b' does not exist"),
         (("a:5", "--to", "1,2"), 3, "topic a has no partition 5: it has 0 to 0"),
@@ -331,8 +331,8 @@ def test_brokers_are_listed_with_their_replicas(kraft, replication):
     replication.brokers[3]["is_fenced"] = True
     replication.brokers[4]["is_draining"] = True
     lines = kraft("broker", "list").out.splitlines()
-    assert "1  in service      1         2" in lines[1]
-    assert ["3", "down"] == lines[3].split()[:2]
+    assert "1  in service          1         2" in lines[1]
+    assert "3 out of service" == " ".join(lines[3].split()[:4])
     assert ["4", "stopping"] == lines[4].split()[:2]
     assert 4 == len(json.loads(kraft("broker", "list", "--format", "json").out))
 

@@ -115,7 +115,7 @@ def test_a_report_fits_the_screen(space):
     assert [] == [line for line in shown[1:] if width_of(line) > space.columns and not line.startswith("1,234")]
     assert "  - 0 reason" in shown[1]
     assert any(line.startswith("NODE (") for line in shown)
-    assert space.rows < 20 or ["1", "down"] in [line.split()[:2] for line in shown]
+    assert space.rows < 20 or ["1", "out", "of"] in [line.split()[:3] for line in shown]
 
 
 def test_text_is_cut_by_the_columns_that_it_takes():

@@ -232,7 +232,7 @@ def test_a_broker_that_returns_keeps_its_replicas_but_an_operators_move_goes_on(
         (lambda world: world.configure(auto_replica_moves="off"), "kraft partition keep repair"),
         (lambda world: world.disk_percents.update({4: 81}), "the disks of brokers [4] are above"),
         (lambda world: world.ask(DrainBrokerRequest(broker_id=4)), "add a node"),
-        (lambda world: world.die(2), "2 of 4 brokers are down"),
+        (lambda world: world.die(2), "2 of 4 brokers are out of service"),
     ],
 )
 def test_a_repair_waits_and_says_why(hindrance, note):

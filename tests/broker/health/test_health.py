@@ -9,6 +9,8 @@ from metadata.broker_reports import ClusterTroubles, StoreReport
 from metadata.requests import ConfigChange, CreateTopicRequest
 from tests.metadata.world import SESSION_MS, World
 
+SILENT_3 = "node 3 does not answer: start it if it has stopped, or else check its network"
+
 
 def cluster(**configs: str) -> World:
     world = World(brokers=3)
@@ -38,7 +40,8 @@ def test_partitions_of_users_are_named_before_internal_ones():
     world.create("pay", (1, 2, 3))
     world.die(2, 3)
     first, second, *_ = health(world).reasons
-    assert ("nodes 2 and 3 are down: start them", True) == (first, "(pay-0, __consumer_offsets-0)" in second)
+    assert "nodes 2 and 3 do not answer: start them if they have stopped, or else check their network" == first
+    assert "(pay-0, __consumer_offsets-0)" in second
 
 
 def test_a_healthy_cluster_has_no_reasons():
@@ -52,7 +55,7 @@ def test_a_dead_broker_is_named_with_its_partitions():
     world = cluster()
     stop_brokers(world, 3)
     found = health(world)
-    assert ["node 3 is down: start it", "2 partitions (pay-0, pay-1) are under-replicated"] == found.reasons
+    assert [SILENT_3, "2 partitions (pay-0, pay-1) are under-replicated"] == found.reasons
     assert [("pay", 0, 3), ("pay", 1, 3)] == found.offline_replicas
     assert found.under_replicated == found.at_min_in_sync
     assert [] == found.leaderless == found.under_min_in_sync
@@ -93,7 +96,7 @@ def test_a_partition_without_a_leader_names_the_brokers_that_could_lead_it():
     stop_brokers(world, 1, 2, 3)
     found = health(world)
     assert (
-        "2 partitions (pay-0, pay-1) have no leader: waiting for any of the brokers [2, 3], start them"
+        "2 partitions (pay-0, pay-1) have no leader: waiting for any of the brokers [2, 3], start or reconnect them"
     ) in found.reasons
     assert [("pay", 0), ("pay", 1)] == found.leaderless
 
@@ -130,7 +133,7 @@ def test_a_dead_broker_without_replicas_may_be_unregistered():
     world = World(brokers=2)
     world.ask(CreateTopicRequest(name="pay", replicas_assignments=((1,),)))
     world.pass_time(SESSION_MS + 1000, alive=(1,))
-    advice = "node 2 is down, without replicas: start it, or remove it from the cluster"
+    advice = SILENT_3.replace("3", "2") + "; it has no replicas, so you can also remove it from the cluster"
     assert [advice] == health(world).reasons
 
 
@@ -190,7 +193,7 @@ def test_a_fenced_broker_that_others_reach_is_not_reported_as_stopped():
     ):
         assert [reason, partitions] == health(world, view=view(troubles=troubles)).reasons
     outdated = view(troubles=ClusterTroubles(hanging=(3,)), has_controller_session=False)
-    assert ["node 3 is down: start it", partitions] == health(world, view=outdated).reasons
+    assert [SILENT_3, partitions] == health(world, view=outdated).reasons
 
 
 def test_a_node_with_long_waiting_requests_is_named():

@@ -40,9 +40,9 @@ function isPending(state) {
 function summaryOf(state) {
   if (state === null || state.error?.status === 403 || state.error?.name === "AbortError") return null;
   if (state.error) return ["warning", "Health unknown"];
-  const down = state.fenced_brokers;
+  const fenced = state.fenced_brokers;
   const troubles = [
-    down.length > 0 && (down.length === 1 ? `Node ${down[0]} is down` : `${down.length} nodes are down`),
+    fenced.length > 0 && (fenced.length === 1 ? `Node ${fenced[0]} is out of service` : `${fenced.length} nodes are out of service`),
     state.leaderless_partitions_count > 0 && `${counted(state.leaderless_partitions_count, "partition")} without a leader`,
   ].filter(Boolean);
   if (isPending(state)) return ["warning", "Not known yet"];

@@ -61,7 +61,7 @@ function openList(root, route) {
     label: "Nodes",
     onOpen: (one) => route.go(nodeAddress(one.broker_id)),
     columns: [
-      { title: "Node", cell: (one) => [element("a", { href: nodeAddress(one.broker_id) }, `node ${one.broker_id}`), " ", stateBadge(one)], order: (one) => one.broker_id, width: "min(170px, 40vw)" },
+      { title: "Node", cell: (one) => [element("a", { href: nodeAddress(one.broker_id) }, `node ${one.broker_id}`), " ", stateBadge(one)], order: (one) => one.broker_id, width: "min(195px, 46vw)" },
       { title: "Role", cell: (one) => one.role, order: (one) => one.role, width: "min(100px, 22vw)", hint: "Every node is a broker. Voters elect one of them as the controller" },
       { title: "Version", cell: (one) => one.version, isWide: true, width: "95px", order: (one) => one.version },
       { title: "Address", cell: (one) => [`${one.host}:${one.port} `, one.rack && badge(one.rack)], isWide: true },
@@ -141,7 +141,7 @@ function createCharts(isShown) {
 }
 
 function stateBadge(node) {
-  return node.is_fenced ? badge("down", "bad") : node.is_draining ? badge("stopping", "warning") : badge("in service", "good");
+  return node.is_fenced ? badge("out of service", "bad") : node.is_draining ? badge("stopping", "warning") : badge("in service", "good");
 }
 
 function behindCell({ out_of_sync_replicas_count: behind }) {

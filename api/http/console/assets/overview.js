@@ -43,7 +43,7 @@ export function open(root) {
         ["Partitions", count(state.partitions_count - (state.internal_partitions_count ?? 0)), "Without those of internal topics"],
         ["Without a leader", alarm(state.leaderless_partitions_count, "bad"), "They can neither be written nor read"],
         ["Below min ISR", alarm(state.under_min_isr_partitions_count, "bad"), "They refuse writes with acks=all"],
-        ["Under-replicated", alarm(state.under_replicated_partitions_count, "warning"), "A replica is down or behind"],
+        ["Under-replicated", alarm(state.under_replicated_partitions_count, "warning"), "A replica is out of service or behind"],
         ["Messages/s", rate(rates), "Written to all topics"],
         ...(store ? [["Stored", bytes(store.size_bytes), `In the cluster's store; ${bytes(store.waiting_bytes)} wait for it`], ["Checkpoint age", duration(store.checkpoint_age_ms), "What a cluster that is lost whole would lose"]] : []),
       ]),
