@@ -4,7 +4,7 @@ import signal
 import sys
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, Self
+from typing import TYPE_CHECKING, Final, NamedTuple, Self
 
 import click
 
@@ -81,6 +81,11 @@ UNREADABLE_PATIENCE_S: Final = 30.0
     help="With --format csv, write every cell unchanged. Otherwise a cell that a spreadsheet would run as a formula "
     "gets a ' in front.",
 )
+@click.option(
+    "--bom",
+    is_flag=True,
+    help="With --format csv, begin with a byte-order mark, so that Excel reads the file as UTF-8.",
+)
 def consume(
     *,
     topics: tuple[str, ...],
@@ -96,6 +101,7 @@ def consume(
     decode: bool,
     json_values: bool,
     exact_cells: bool,
+    bom: bool,
 ) -> None:
     """Print the records of topics, by default one value per line.
 
@@ -131,7 +137,10 @@ def consume(
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     decoded = _decoded_records(invocation) if decode else None
-    printer = Printer(invocation, template_text, json_values=json_values, exact_cells=exact_cells)
+    # A member commits what it has printed, so it can't hold its rows back until the end.
+    will_end = group_id is None and not follow and (limit is not None or from_beginning or span_text is not None)
+    table = TableOptions(exact_cells=exact_cells, bom=bom, is_whole=will_end and (json_values or decode))
+    printer = Printer(invocation, template_text, table, json_values=json_values)
     if group_id is not None:
         from cli.records.command_member import CommandMember  # noqa: PLC0415 - a read without a group starts sooner
 
@@ -253,19 +262,33 @@ def _check_unreadable(consumers: Sequence[TopicConsumer], silent_s: float, *, en
         time.sleep(UNREADABLE_PAUSE_S)
 
 
+class TableOptions(NamedTuple):
+    """The options for `--format csv`."""
+
+    exact_cells: bool = False
+    bom: bool = False
+    is_whole: bool = False
+    """Whether the rows wait until the last record is read, so that every field gets a column."""
+
+
 class Printer:
     """Writes records to stdout as bytes, and flushes them at once."""
 
     def __init__(
-        self, invocation: Invocation, template_text: str | None, *, json_values: bool = False, exact_cells: bool = False
+        self,
+        invocation: Invocation,
+        template_text: str | None,
+        table: TableOptions | None = None,
+        *,
+        json_values: bool = False,
     ) -> None:
-        is_csv = invocation.format == "csv"
+        is_csv, table = invocation.format == "csv", table or TableOptions()
         if template_text is not None and (is_csv or json_values):
             raise click.UsageError("-f prints text of your own: it goes with neither --format csv nor --json-values.")
         if json_values and not (is_csv or invocation.is_machine_readable):
             raise click.UsageError("--json-values needs --format json, ndjson or csv.")
-        if exact_cells and not is_csv:
-            raise click.UsageError("--exact-cells is for --format csv.")
+        if (table.exact_cells or table.bom) and not is_csv:
+            raise click.UsageError(f"{'--bom' if table.bom else '--exact-cells'} is for --format csv.")
         self._notice = invocation.notice
         self._table: CsvTable | None = None
         self._is_array = invocation.format == "json" and template_text is None
@@ -274,7 +297,12 @@ class Printer:
         if is_csv:
             from cli.records import table_output  # noqa: PLC0415 - other formats are printed sooner without it
 
-            self._table = table_output.CsvTable(exact_cells=exact_cells, is_for_terminal=sys.stdout.isatty())
+            self._table = table_output.CsvTable(
+                exact_cells=table.exact_cells,
+                is_for_terminal=sys.stdout.isatty(),
+                is_whole=table.is_whole,
+                has_byte_order_mark=table.bom,
+            )
             self._format = self._table.format
         elif template_text is None and invocation.is_machine_readable:
             self._format = _array_items if self._is_array else _document_lines
@@ -306,7 +334,8 @@ class Printer:
     def __exit__(self, *_: object) -> None:
         """Close the JSON array or the table, also after a failure."""
         if self._table is not None:
-            sys.stdout.buffer.write(self._table.finish(self._notice))
+            for piece in self._table.finish(self._notice):
+                sys.stdout.buffer.write(piece)
         if self._is_array:
             sys.stdout.buffer.write(b"]\n" if self._written else b"[]\n")
 

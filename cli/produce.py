@@ -4,7 +4,6 @@ import os
 import shlex
 import stat
 import time
-from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -13,9 +12,11 @@ import click
 from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient
 from cli.records.file_kinds import file_name_advice
+from cli.records.interruptions import Interruptions
 from cli.records.line_runs import Run
 from cli.records.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
 from cli.records.producer import Acks, ProduceOptions, Producer, Receipts
+from cli.records.resumption import ResumePoint, numbers_text
 from cli.records.text_encoding import check_encoding
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
@@ -28,14 +29,23 @@ if TYPE_CHECKING:
     from cli.records.schema_encoding import SchemaEncoder
 
 FILE_INPUTS: Final = ("csv", "json")
-RESUME_AT: Final = " (--resume-at {})"
+TIME_NUMBERS: Final = ("seconds", "millis", "micros", "nanos", "yyyymmdd", "spreadsheet")
 INPUTS_OF_OPTIONS: Final = {
     "key_field": FILE_INPUTS,
-    **dict.fromkeys(("separator", "skip_lines", "decimal"), ("csv",)),
+    **dict.fromkeys(
+        ("separator", "skip_lines", "decimal", "quotes", "header_at", "one_header", "time_numbers"), ("csv",)
+    ),
     **dict.fromkeys(("key_separator", "delimiter"), ("lines", "ndjson")),
     "null_marker": ("lines", "ndjson", "csv"),
 }
 """The options that do not go with every `--input`, and the inputs that they go with."""
+
+
+def _parse_resume_point(_: click.Context, __: click.Parameter, text: str | None) -> ResumePoint | None:
+    try:
+        return None if text is None else ResumePoint.parse(text)
+    except ValueError as error:
+        raise click.BadParameter(f"{error}.") from None
 
 
 @command()
@@ -87,10 +97,37 @@ INPUTS_OF_OPTIONS: Final = {
     help="With --input csv and --schema, the decimal mark that the numbers use.",
 )
 @click.option(
-    "--resume-at",
+    "--quotes/--no-quotes",
+    default=None,
+    help="With --input csv, whether quotes enclose cells or are ordinary characters.  [default: they enclose cells, "
+    "but a doubtful file is reported]",
+)
+@click.option(
+    "--header-at",
     type=click.IntRange(min=1),
     metavar="N",
-    help="Start at line N of the input, or at element N with --input json. Use this to continue after a failure.",
+    multiple=True,
+    help="With --input csv, line N is the header of the rows below it, as in files that were joined. May be repeated.",
+)
+@click.option(
+    "--one-header",
+    is_flag=True,
+    default=None,
+    help="With --input csv, read a later line as a row even if it looks like a header, unless --header-at names it.",
+)
+@click.option(
+    "--time-numbers",
+    type=click.Choice(TIME_NUMBERS),
+    metavar="KIND",
+    help="With --input csv and --schema, what a number means in a column of dates or times: seconds, millis, micros "
+    "or nanos since 1970, yyyymmdd, or spreadsheet for the day numbers of Excel.",
+)
+@click.option(
+    "--resume-at",
+    callback=_parse_resume_point,
+    metavar="N",
+    help="Start at line N of the input, or at element N with --input json. After a failure, pass exactly the text "
+    "that the command has printed.",
 )
 @click.option(
     "--by-key",
@@ -146,7 +183,7 @@ def produce(
     headers: tuple[str, ...],
     partition: int | None,
     by_key: bool,
-    resume_at: int | None,
+    resume_at: ResumePoint | None,
     acks: Acks,
     compression: str,
     value_subject: str | None,
@@ -171,7 +208,8 @@ def produce(
     partitioner=murmur2_random. Batches of records without a key rotate over the partitions. With --acks all, the
     default, a record is acknowledged once all in-sync replicas have it on disk.
 
-    After a failure it prints how many records were acknowledged and the line from which to resume.
+    After a failure or a signal it prints how many records were acknowledged, and the --resume-at with which the same
+    input goes on without writing a record twice.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     reading = InputOptions(**of_input)
@@ -200,11 +238,11 @@ def produce(
             parser = parser._replace(skips_blank_lines=True)
         source = _source(value, files, parser, delimiter=reading.delimiter, encoding=reading.encoding, topic=topic)
     client = HttpClient.of(invocation)
-    producer = Producer(client, options)
+    producer = Producer(client, options, resume_at or ResumePoint())
     encoders = _encoders(client, options, {"key": key_subject, "value": value_subject})
     source = source or _file_source(reading, encoders)
     if resume_at is not None:
-        source = source._replace(runs=_from_number(source.runs, resume_at), resumption=RESUME_AT)
+        source = source._replace(runs=resume_at.unwritten(source.runs))
     for encoder in encoders.values():
         source = source._replace(runs=encoder.encode_all(source.runs))
     with StatusLine(invocation, reads=source.descriptor) as status_line:
@@ -226,11 +264,15 @@ class InputOptions(NamedTuple):
     separator: str | None
     skip_lines: int | None
     decimal: str | None
+    quotes: bool | None
+    header_at: tuple[int, ...]
+    one_header: bool | None
+    time_numbers: str | None
 
 
 def _check_options(reading: InputOptions) -> None:
     for name, inputs in INPUTS_OF_OPTIONS.items():
-        if getattr(reading, name) is not None and reading.input_format not in inputs:
+        if getattr(reading, name) not in (None, ()) and reading.input_format not in inputs:
             option = f"--{name.replace('_', '-')}"
             raise click.UsageError(f"{option} does not go with --input {reading.input_format}: it is for {inputs[0]}.")
 
@@ -246,13 +288,11 @@ def _check_reads_stdin(topic: str, reading: InputOptions, argument: str | None) 
 
 
 class Source(NamedTuple):
-    """The records to write, and what the progress line and the error messages need to know about their origin."""
+    """The records to write, and what the progress line needs to know about their origin."""
 
     runs: Iterator[Run]
     descriptor: int | None = None
     """The file descriptor of stdin if the records come from there, and otherwise None."""
-    resumption: str = ""
-    """A hint on how to resume after a failure, with `{}` for the number of the first record that was not written."""
 
 
 def _source(
@@ -282,7 +322,7 @@ def _source(
         notice(f"Each line becomes a record of {topic}; end with Ctrl-D.")
     ends = NEWLINE if delimiter is None else _unescape("-D", delimiter)
     lines = runs(descriptor, parser, delimiter=ends, encoding=encoding, notice=notice)
-    return Source(lines, descriptor, " (tail -n +{})" if delimiter is None and encoding is None else "")
+    return Source(lines, descriptor)
 
 
 def _file_source(reading: InputOptions, encoders: Mapping[str, "SchemaEncoder"]) -> Source:
@@ -295,30 +335,28 @@ def _file_source(reading: InputOptions, encoders: Mapping[str, "SchemaEncoder"])
     text = text_input.TextInput(descriptor, reading.encoding)
     if reading.input_format == "json":
         reader = json_input.JsonReader(text, key_field=reading.key_field, key_is_json="key" in encoders, notice=notice)
-        return Source(text_input.runs_of(reader.records(), text), descriptor, RESUME_AT)
+        return Source(text_input.runs_of(reader.records(), text), descriptor)
     separator = None if reading.separator is None else os.fsdecode(_unescape("--separator", reading.separator))
     if separator is not None and (len(separator) > 1 or separator in ' "\r\n'):
         raise click.UsageError("--separator must be one character, such as ; or \\t, and no blank or quote.")
-    if reading.decimal is not None and not encoders:
-        raise click.UsageError("--decimal is for --schema: without a schema all cells stay text.")
+    for option, given in (("--decimal", reading.decimal), ("--time-numbers", reading.time_numbers)):
+        if given is not None and not encoders:
+            raise click.UsageError(f"{option} is for --schema: without a schema all cells stay text.")
     types = {part: encoder.cell_types() for part, encoder in encoders.items()}
     options = csv_input.CsvOptions(
         separator=separator,
         skip_lines=reading.skip_lines or 0,
         decimal=reading.decimal,
+        time_numbers=reading.time_numbers,
+        quotes=reading.quotes,
+        header_lines=frozenset(reading.header_at),
+        has_one_header=bool(reading.one_header),
         null_marker=reading.null_marker,
         key_field=reading.key_field,
         value_types=types.get("value"),
         key_types=types.get("key"),
     )
-    return Source(text_input.runs_of(csv_input.CsvReader(text, options, notice).records(), text), descriptor, RESUME_AT)
-
-
-def _from_number(all_runs: Iterator[Run], number: int) -> Iterator[Run]:
-    """Yield the runs without the records whose line or element number is below `number`, for `--resume-at`."""
-    for run in all_runs:
-        if rest := run[bisect_left(run.numbers, number) :]:
-            yield rest
+    return Source(text_input.runs_of(csv_input.CsvReader(text, options, notice).records(), text), descriptor)
 
 
 def _encoders(
@@ -352,30 +390,46 @@ def _parser(reading: InputOptions) -> Parser:
 
 
 def _write_all(producer: Producer, source: Source, status_line: StatusLine, options: ProduceOptions) -> None:
+    """Write all records. Whatever ends that early, the error says what is written and how to go on."""
     began_s = time.monotonic()
     receipts = producer.receipts
     try:
-        for run in source.runs:
-            producer.write(run)
-            if status_line.is_due:
-                status_line.show(_progress(options.topic, receipts, time.monotonic() - began_s, source.descriptor))
-    except (Failure, KeyboardInterrupt) as ended:
+        with Interruptions() as interruptions:
+            for run in source.runs:
+                with interruptions.postponed():
+                    producer.write(run)
+                if status_line.is_due:
+                    status_line.show(_progress(options.topic, receipts, time.monotonic() - began_s, source.descriptor))
+    except BaseException as ended:
         status_line.clear()
-        receipts_text = _receipts_text(receipts, options.noun, source.resumption)
+        state = "\nkraft: ".join(_state_lines(producer, options.noun))
         if isinstance(ended, KeyboardInterrupt):
-            raise Failure(f"interrupted; {receipts_text}", ExitCode.INTERRUPTED) from None
-        raise Failure(f"{ended.message}\nkraft: {receipts_text}", ended.exit_code) from None
+            raise Failure(f"interrupted; {state}", ExitCode.INTERRUPTED) from None
+        if isinstance(ended, Failure):
+            raise Failure(f"{ended.message}\nkraft: {state}", ended.exit_code) from None
+        if isinstance(ended, OSError):
+            raise Failure(f"the input can't be read: {ended.strerror or ended}\nkraft: {state}") from None
+        ended.add_note(f"kraft: {state}")
+        raise
 
 
-def _receipts_text(receipts: Receipts, noun: str, resumption: str) -> str:
-    text = f"{count(receipts.records, 'record')} acknowledged"
-    if receipts.records == 0:
-        return text
-    text += f"; resume at {noun} {receipts.first_missing}"
-    text += resumption.format(receipts.first_missing)
-    if receipts.after_missing > 0:
-        text += f", which writes {count(receipts.after_missing, 'record')} of later {noun}s again"
-    return text
+def _state_lines(producer: Producer, noun: str) -> Iterator[str]:
+    """Yield the lines that say how many records are written, how to go on, and which records are in doubt."""
+    point, acknowledged = producer.resume_point(), f"{count(producer.receipts.records, 'record')} acknowledged"
+    if not producer.receipts.records and not producer.is_resumed:
+        yield acknowledged
+    elif point.later:
+        later = f"{count(len(point.later), 'later record')} already written"
+        yield f"{acknowledged}; resume at {noun} {point.first}, without the {later} (--resume-at {point})"
+    else:
+        yield f"{acknowledged}; resume at {noun} {point.first} (--resume-at {point})"
+    if (doubt := producer.doubt) is not None:
+        named = numbers_text(doubt.lines.numbers, noun)
+        yield (
+            f"{named} may or may not have been written to partition {doubt.partition}, as one batch, which the next "
+            f"attempt sends again. If you find {noun} {doubt.lines.numbers[0]} in that partition, go on with "
+            f"--resume-at {producer.resume_point(with_doubtful=True)} instead"
+        )
 
 
 def _progress(topic: str, receipts: Receipts, seconds: float, descriptor: int | None) -> str:

@@ -11,10 +11,13 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from cli.records.time_cells import TIME_TYPES, time_count
+
 Kinds = frozenset[str]
 """The types that a field may hold, named as in JSON Schema: null, boolean, integer, number, string, array, object.
 
-The extra type `formatted` is text that can't be empty, such as a date or the name of an enum's value.
+The extra type `formatted` is text that can't be empty, such as the name of an enum's value. The keys of
+`TIME_TYPES` are extra types too.
 """
 
 _FORMATTED: Final = frozenset({"formatted"})
@@ -25,8 +28,8 @@ _AVRO_KINDS: Final = {
     **dict.fromkeys(("int", "long"), "integer"),
     **dict.fromkeys(("float", "double", "decimal"), "number"),
     **dict.fromkeys(("record", "map"), "object"),
-    # A date is never a number here, because 20240131 would count as days since 1970.
-    **dict.fromkeys(("date", "uuid", "enum"), "formatted"),
+    **dict.fromkeys(("uuid", "enum"), "formatted"),
+    **{name: name for name in TIME_TYPES},
 }
 _PROTOBUF_KINDS: Final = {
     "bool": "boolean",
@@ -122,12 +125,14 @@ def _protobuf_fields(text: str) -> dict[str, Kinds]:
     return fields
 
 
-def typed_cell(cell: str, kinds: Kinds, *, decimal: str | None, doubts_points: bool) -> Any:
+def typed_cell(
+    cell: str, kinds: Kinds, *, decimal: str | None, doubts_points: bool, time_numbers: str | None = None
+) -> Any:
     """Convert a CSV cell to the value that msgspec encodes as its JSON, given the types `kinds` that its field allows.
 
     The result UNSET means that the field is left out, so that it gets its default. `decimal` is the decimal mark, if
-    the user has named one. `doubts_points` says that the file may come from a country where 1.234 means 1234. Raise
-    ValueError for a number that is ambiguous without `decimal`.
+    the user has named one. `doubts_points` says that the file may come from a country where 1.234 means 1234.
+    `time_numbers` says what a number means in a field for times. Raise ValueError for a number that is ambiguous.
     """
     text = cell.strip()
     if "string" in kinds and (cell or "null" not in kinds):
@@ -138,6 +143,12 @@ def typed_cell(cell: str, kinds: Kinds, *, decimal: str | None, doubts_points: b
     if kinds & {"integer", "number"} and (number := _number(text, decimal, doubts_points=doubts_points)):
         # pandas writes whole numbers as 7.0 in a column that has gaps.
         return msgspec.Raw(number if "number" in kinds else re.sub(r"\.0+$", "", number))
+    if (time_types := kinds.intersection(TIME_TYPES)) and (number := _number(text, decimal, doubts_points=False)):
+        return time_count(re.sub(r"\.0+$", "", number), max(time_types), time_numbers)
+    return _other_than_number(text, kinds)
+
+
+def _other_than_number(text: str, kinds: Kinds) -> Any:
     if "boolean" in kinds and text.lower() in _TRUTHS:
         return _TRUTHS[text.lower()]
     if kinds & _NESTED and text[0] in "[{":

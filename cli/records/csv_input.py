@@ -17,6 +17,7 @@ import msgspec
 
 from cli.records.cell_types import CellTypes, typed_cell
 from cli.records.csv_layout import BLANKS, Row, check_for_title, choose_separator, column_names, extent, sample_rows
+from cli.records.later_headers import HeaderWatch, Likeness
 from cli.records.line_runs import Line
 from cli.records.text_encoding import BYTE_ORDER_MARK
 from cli.records.text_input import RECORD_CHARACTERS_MAX, Records, TextInput
@@ -28,6 +29,11 @@ INDEX_NAME: Final = "column_1"
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*\s*')
 """Matches a first line such as `sep=;`, with which a file declares its separator to Excel."""
 _NUMBER: Final = re.compile(r"-?\d[\d.,]*")
+_NEEDLESS_QUOTES: Final = re.compile(r'(?:^|\t)"[^"\t,]+"(?:\t|\r?$)')
+"""Matches a cell between tabs whose quotes a spreadsheet would not have written, so they may belong to the text."""
+_NO_QUOTES: Final = "If quotes are ordinary characters in this file, add --no-quotes"
+_EXPORT_SIGNS: Final = frozenset({"topic_name", "partition_id", "offset", "key", "value"})
+"""The columns by which a file of `kraft consume --format csv` is recognised, even after it was edited."""
 _TOTAL: Final = re.compile(r"\s*(grand )?(totals?|sum|summe|gesamt):?\s*", re.IGNORECASE)
 
 
@@ -36,6 +42,12 @@ class CsvOptions:
     separator: str | None
     skip_lines: int
     decimal: str | None
+    time_numbers: str | None
+    quotes: bool | None
+    """Whether quotes enclose cells. With None they do, but quotes that may be ordinary characters are reported."""
+    header_lines: frozenset[int]
+    has_one_header: bool
+    """Whether a row that looks like a header is read as a row all the same, unless it is in `header_lines`."""
     null_marker: str | None
     key_field: str | None
     value_types: CellTypes | None
@@ -48,6 +60,10 @@ class _Lines:
     def __init__(self, source: TextInput) -> None:
         self.waiting: deque[str] = deque()
         self.taken = 0
+        self.row_lines: list[str] = []
+        """The lines that the present row has so far."""
+        self.has_byte_order_mark = False
+        """Whether the present row began with a byte-order mark, as a further file in the input may."""
         self._source = source
         self._rest = ""
         self._row_number, self._row_characters = 1, 0
@@ -64,6 +80,10 @@ class _Lines:
     def begin_row(self) -> int:
         """Start a new row, whose length is counted from 0, and return the number of its first line."""
         self._row_number, self._row_characters = self.taken + 1, 0
+        self.row_lines = []
+        self.has_byte_order_mark = bool(self.waiting) and self.waiting[0].startswith(BYTE_ORDER_MARK)
+        if self.has_byte_order_mark:
+            self.waiting[0] = self.waiting[0][1:]
         return self._row_number
 
     def __iter__(self) -> Iterator[str]:
@@ -76,10 +96,13 @@ class _Lines:
             self.fill()
         line = self.waiting.popleft()
         self.taken += 1
+        self.row_lines.append(line)
         self._row_characters += len(line)
         if self._row_characters > RECORD_CHARACTERS_MAX:
             limit = f"{RECORD_CHARACTERS_MAX >> 20} MiB"
-            raise Failure(f"line {self._row_number}: the row is longer than {limit}: is a quote in it never closed?")
+            raise Failure(
+                f"line {self._row_number}: the row is longer than {limit}: is a quote in it never closed? {_NO_QUOTES}"
+            )
         return line
 
 
@@ -93,30 +116,27 @@ class CsvReader:
         self._lines = _Lines(source)
         self._separator = ","
         self._names: list[str] = []
-        self._has_named_index = False
+        self._has_quotes = options.quotes is not False
+        self._watch: HeaderWatch | None = None
+        self._header_width = self._width_max = 0
+        self._header_has_quotes = False
+        self._noticed: set[str] = set()
 
     def records(self) -> Records:
         csv.field_size_limit(2**31 - 1)  # `_Lines` has the limit
         sample = self._read_sample()
-        rows = sample_rows(sample, self._lines.taken + 1, self._separator)
+        rows = sample_rows(sample, self._lines.taken + 1, self._separator, has_quotes=self._has_quotes)
         if rows:
-            check_for_title(rows)
+            check_for_title(self._of_first_file(rows))
         # People who type a blank after each comma do so in the header too. In other files blanks belong to the cell.
         header_text = sample[rows[0].number - self._lines.taken - 1].rstrip() if rows else ""
         has_blanks = 0 < header_text.count(self._separator) == header_text.count(self._separator + " ")
-        header, last, width_max = None, None, 0
+        last = None
         for row in self._rows(skips_blanks=has_blanks):
             if row is None:
                 yield None
-            elif header is None:
-                header = row
-                self._take_header(header)
-            elif len(self._names) > 1 and [row.cells[0].removeprefix(BYTE_ORDER_MARK), *row.cells[1:]] == header.cells:
-                self._notice(f"line {row.number} repeats the header, and is skipped")
-            else:
-                # Some programs end each row with a separator, but not the header.
-                width_max = width_max or max(len(header.cells), len(row.cells))
-                self._check_width(row, width_max)
+            elif not self._is_header(row):
+                self._check_width(row)
                 yield self._record(row)
                 last = row
         if last is not None and _TOTAL.fullmatch(last.cells[0]):
@@ -138,13 +158,27 @@ class CsvReader:
         sample = list(lines.waiting)[:SAMPLE_LINES]
         if re.match(r'\s*(\[\s*)?\{\s*"', "".join(sample)):
             raise Failure("the input is JSON, not CSV: use --input json")
-        self._separator = separator or choose_separator(sample)
+        self._separator = separator or choose_separator(sample, lines.taken + 1, has_quotes=self._has_quotes)
         return sample
+
+    def _of_first_file(self, rows: list[Row]) -> list[Row]:
+        """Return the rows above the next header, because a wider file below would make the first look like a title."""
+        watch = HeaderWatch([cell.strip(BLANKS) for cell in rows[0].cells[: extent(rows[0].cells)]])
+        for index, row in enumerate(rows[1:], 1):
+            has_mark = row.cells[0].startswith(BYTE_ORDER_MARK)
+            is_header = watch.likeness(row.cells, has_byte_order_mark=has_mark) is Likeness.STRONG and index > 1
+            if is_header or row.number in self._options.header_lines:
+                return rows[:index]
+        return rows
 
     def _rows(self, *, skips_blanks: bool) -> Iterator[Row | None]:
         """Yield the rows that are not empty, and None before each wait for input."""
         lines = self._lines
-        reader = csv.reader(lines, delimiter=self._separator, skipinitialspace=skips_blanks, strict=True)
+        quoting: Final = csv.QUOTE_MINIMAL if self._has_quotes else csv.QUOTE_NONE
+        reader = csv.reader(
+            lines, delimiter=self._separator, skipinitialspace=skips_blanks, strict=True, quoting=quoting
+        )
+        checks_quotes = self._options.quotes is None
         while lines.waiting or not self._source.is_over:
             if not lines.waiting:
                 yield None
@@ -155,23 +189,97 @@ class CsvReader:
                 cells = next(reader)
             except csv.Error as error:
                 cause = "is never closed" if "end of data" in str(error) else "has more text after its closing quote"
-                raise Failure(f'line {number}: a cell in quotes {cause}; a quote inside such a cell is ""') from None
-            if extent(cells):
-                yield Row(number, cells)
+                raise Failure(
+                    f'line {number}: a cell in quotes {cause}; a quote inside such a cell is "". {_NO_QUOTES}'
+                ) from None
+            if not extent(cells):
+                continue
+            if checks_quotes and self._names and (len(lines.row_lines) > 1 or self._separator == "\t"):
+                self._check_quotes(Row(number, cells))
+            yield Row(number, cells)
+
+    def _check_quotes(self, row: Row) -> None:
+        """Report quotes that may be ordinary characters, as they are in many files with tabs or `|`.
+
+        Two such quotes would merge all rows between them into one cell. With commas and semicolons, quotes are the
+        rule, so a cell that only resembles several rows gets a notice and not a refusal.
+        """
+        texts, separator = self._lines.row_lines, self._separator
+        choice = "--no-quotes reads quotes as ordinary characters, and --quotes as the ends of a cell"
+        if len(texts) == 1:
+            if '"' in texts[0] and not self._header_has_quotes and _NEEDLESS_QUOTES.search(texts[0]):
+                self._notice_once("quotes", f"line {row.number}: the quotes around a cell are removed. {choice}")
+            return
+        place = f"line {row.number}: a quote joins the lines up to {row.number + len(texts) - 1} into one row"
+        if separator not in ",;" and any(separator in cell for cell in row.cells):
+            raise Failure(f"{place}, but they look like rows of their own. {choice}")
+        if all(text.count(separator) == len(self._names) - 1 for text in texts if text.strip(BLANKS)):
+            self._notice_once("quotes", f"{place}, although each has the header's number of cells. {choice}")
+
+    def _notice_once(self, subject: str, text: str) -> None:
+        if subject not in self._noticed:
+            self._noticed.add(subject)
+            self._notice(text)
+
+    def _is_header(self, row: Row) -> bool:
+        """Return whether the row is a header, and if so use it for the next rows. Raise Failure if that is unclear."""
+        options, number = self._options, row.number
+        if self._watch is None or number in options.header_lines:
+            self._take_header(row)
+            return True
+        if options.has_one_header:
+            return False
+        likeness = self._watch.likeness(row.cells, has_byte_order_mark=self._lines.has_byte_order_mark)
+        if likeness is Likeness.NONE:
+            return False
+        choice = f"--header-at {number} reads it as the header of the rows below, and --one-header as a row"
+        if likeness is Likeness.STRONG:
+            raise Failure(f"line {number} looks like the header of another file, with other columns. {choice}")
+        if likeness is Likeness.FAINT:
+            if len(row.cells) >= len(self._names) >= extent(row.cells):  # otherwise its width is refused
+                self._notice_once("header", f"line {number} becomes a record, but may be another header. {choice}")
+            return False
+        how = "and is skipped" if likeness is Likeness.SAME else "in another order, which the rows below it follow"
+        title = "; --skip-lines does not skip a title above it" if options.skip_lines else ""
+        self._notice(f"line {number} repeats the header, {how}{title}")
+        self._take_header(row)
+        return True
 
     def _take_header(self, header: Row) -> None:
         self._names = column_names(header)
+        self._watch = HeaderWatch(self._names)
+        self._header_width, self._width_max = len(header.cells), 0
+        self._header_has_quotes = '"' in self._lines.row_lines[0]
         key_field, listed = self._options.key_field, ", ".join(filter(None, self._names))[:200]
         if key_field is not None and key_field not in (self._names[0] or INDEX_NAME, *filter(None, self._names)):
             raise Failure(f"--key-field {key_field}: the header in line {header.number} has only {listed}")
         if any(map(_NUMBER.fullmatch, self._names)):
-            self._notice(f"line {header.number} is taken for the header, although it has numbers: {listed!r}")
+            self._notice_once(
+                "numbers", f"line {header.number} is taken for the header, although it has numbers: {listed!r}"
+            )
+        if set(self._names) >= _EXPORT_SIGNS:
+            export = (
+                f"line {header.number} is the header of kraft consume --format csv, and each row would become a new "
+                "value, in JSON. For an exact copy, use --format ndjson and --input ndjson"
+            )
+            if key_field is None:
+                raise Failure(f"{export}. To write the rows all the same, with their keys, add --key-field key")
+            self._notice_once("export", export.replace("would become", "becomes"))
 
-    def _check_width(self, row: Row, width_max: int) -> None:
+    def _check_width(self, row: Row) -> None:
         cells, columns = len(row.cells), len(self._names)
-        if not columns <= cells <= width_max or (cells > columns and extent(row.cells) > columns):
-            cause = "some are missing" if cells < columns else f"a cell with {self._separator!r} in it needs quotes"
-            raise Failure(f"line {row.number} does not have the header's {columns} cells, but {cells}: {cause}")
+        # Some programs end each row with a separator, but not the header.
+        self._width_max = self._width_max or max(self._header_width, cells)
+        if columns <= cells <= self._width_max and (cells == columns or extent(row.cells) <= columns):
+            return
+        cause = "some are missing" if cells < columns else f"a cell with {self._separator!r} in it needs quotes"
+        if self._has_quotes and cells < columns and '"' in self._lines.row_lines[0]:
+            cause += f". {_NO_QUOTES}"
+        elif cells > columns > 1 and row.cells[-1] == self._names[-1]:
+            cause = "it ends like the header, so a line break may be missing between two files that were joined"
+        elif not any(map(_NUMBER.match, row.cells)):
+            cause += f". If it is the header of another file, add --header-at {row.number}"
+        raise Failure(f"line {row.number} does not have the header's {columns} cells, but {cells}: {cause}")
 
     def _record(self, row: Row) -> Line:
         options = self._options
@@ -203,16 +311,21 @@ class CsvReader:
                 continue
             if index or INDEX_NAME in cells:
                 raise Failure(f"line {row.number} has a value in column {index + 1}: give it a name in the header")
-            if not self._has_named_index:
-                self._has_named_index = True
-                self._notice(f"the first column has no name, so its field is {INDEX_NAME}")
+            self._notice_once("index", f"the first column has no name, so its field is {INDEX_NAME}")
             cells = {INDEX_NAME: row.cells[0], **cells}
         return cells
 
     def _typed(self, row: Row, name: str, cell: str | None, kinds: frozenset[str] | None) -> Any:
         if cell is None or kinds is None:
             return cell
+        options = self._options
         try:
-            return typed_cell(cell, kinds, decimal=self._options.decimal, doubts_points=self._separator != ",")
+            return typed_cell(
+                cell,
+                kinds,
+                decimal=options.decimal,
+                doubts_points=self._separator != ",",
+                time_numbers=options.time_numbers,
+            )
         except ValueError as error:
             raise Failure(f"line {row.number}, column {name}: {error}") from None

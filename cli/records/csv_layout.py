@@ -5,6 +5,7 @@ the header, or in which two columns have the same name.
 """
 
 import csv
+import re
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -17,6 +18,8 @@ BLANKS: Final = " \t\r\n\xa0\x1a"
 
 The last one is Ctrl-Z, with which old Windows programs end a file.
 """
+_SEPARATING_COMMA: Final = re.compile(r"(?<!\d),(?! )|,(?![\d ])")
+"""Matches a comma that is neither between two digits nor before a blank."""
 
 
 class Row(NamedTuple):
@@ -33,12 +36,13 @@ def extent(cells: Sequence[str]) -> int:
     return count
 
 
-def sample_rows(lines: Sequence[str], first_number: int, separator: str) -> list[Row]:
+def sample_rows(lines: Sequence[str], first_number: int, separator: str, *, has_quotes: bool) -> list[Row]:
     """Parse the lines with this separator, and return the rows that are not empty.
 
     Misplaced quotes are not an error here, because the separator being tried may be the wrong one.
     """
-    reader = csv.reader(lines, delimiter=separator, skipinitialspace=True)
+    quoting: Final = csv.QUOTE_MINIMAL if has_quotes else csv.QUOTE_NONE
+    reader = csv.reader(lines, delimiter=separator, skipinitialspace=True, quoting=quoting)
     rows, number = [], first_number
     for cells in reader:
         if extent(cells):
@@ -47,18 +51,37 @@ def sample_rows(lines: Sequence[str], first_number: int, separator: str) -> list
     return rows
 
 
-def choose_separator(lines: Sequence[str]) -> str:
+def choose_separator(lines: Sequence[str], first_number: int, *, has_quotes: bool) -> str:
     """Return the separator that gives most rows the same number of cells; a comma if the file has one column."""
     scores: dict[str, float] = {}
-    for separator in SEPARATORS:
-        rows = sample_rows(lines, 1, separator)
+    samples = {one: sample_rows(lines, first_number, one, has_quotes=has_quotes) for one in SEPARATORS}
+    for separator, rows in samples.items():
         widths = Counter(len(row.cells) for row in rows if len(row.cells) > 1)
         if widths and (len(rows[0].cells) > 1 or widths.total() * 2 > len(rows)):
             scores[separator] = max(widths.values()) / len(rows)
     best = [separator for separator, score in scores.items() if score == max(scores.values())]
+    if best == [","]:
+        best += [separator for separator in SEPARATORS[1:] if _has_commas_in_cells(samples[separator])]
     if len(best) > 1:
-        raise Failure(f"the columns may be separated by {best[0]!r} or by {best[1]!r}: say which with --separator")
+        number = next(row.number for row in samples[best[1]] if len(row.cells) > 1)
+        raise Failure(
+            f"line {number}: the columns may be separated by {best[0]!r} or by {best[1]!r}: say which with --separator"
+        )
     return best[0] if best else ","
+
+
+def _has_commas_in_cells(rows: Sequence[Row]) -> bool:
+    """Whether the file may well have the separator with which these rows were parsed, although commas fit it better.
+
+    Commas can win by chance, since every decimal comma counts for them and a title or a row of totals counts against
+    the true separator. The other separator must divide half of the rows. It must also divide the first row, or leave
+    only such commas as numbers and sentences have.
+    """
+    divided = [row for row in rows if len(row.cells) > 1]
+    if not divided or len(divided) * 2 < len(rows):
+        return False
+    plausible = sum(not any(map(_SEPARATING_COMMA.search, row.cells)) for row in divided)
+    return divided[0] is rows[0] or plausible * 2 > len(divided)
 
 
 def check_for_title(rows: Sequence[Row]) -> None:

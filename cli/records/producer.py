@@ -12,11 +12,13 @@ from __future__ import annotations
 
 import http.client
 import time
+from bisect import bisect_left
 from collections import defaultdict
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Literal, cast
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, cast
 
-from cli.client.http_client import HttpClient, OutcomeUnknown, RequestFailure
+from cli.client.http_client import HttpClient, NoAnswer, OutcomeUnknown, RequestFailure
+from cli.records.resumption import ResumePoint
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.session import CALLS
 from wire.compression import Compression
@@ -34,7 +36,8 @@ if TYPE_CHECKING:
 Acks = Literal["all", "-1", "0", "1"]
 
 RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
-TOO_LARGE: Final = http.client.REQUEST_ENTITY_TOO_LARGE
+ABOUT_RECORDS: Final = (http.client.BAD_REQUEST, http.client.REQUEST_ENTITY_TOO_LARGE, http.client.UNPROCESSABLE_ENTITY)
+"""The statuses of a batch that is too large, or that has a record which the topic does not take."""
 ABOVE_QUOTA: Final = http.client.TOO_MANY_REQUESTS
 UNAVAILABLE: Final = http.client.SERVICE_UNAVAILABLE
 NO_ROUTE: Final = 404
@@ -98,14 +101,11 @@ class PartitionReceipt:
 
 @dataclass(slots=True)
 class Receipts:
-    """Counts of the acknowledged records. `first_missing` is the number of the first line that was not acknowledged."""
+    """Counts of the acknowledged records."""
 
     partitions: dict[int, PartitionReceipt] = field(default_factory=dict)
     records: int = 0
     bytes: int = 0
-    first_missing: int = 1
-    after_missing: int = 0
-    """How many records after line `first_missing` were acknowledged. Resuming at that line writes them again."""
 
     def add(self, partition: int, lines: Run, answer: RecordBatchResponse | None) -> None:
         """Count an acknowledged batch; `answer` is None if its offsets are unknown."""
@@ -119,11 +119,33 @@ class Receipts:
         self.bytes += sum(lines.sizes())
 
 
+class Doubt(NamedTuple):
+    """A batch whose outcome is unknown. Either all of its records are in the partition, or none is."""
+
+    partition: int
+    lines: Run
+
+
+class _RecordRefusal(Failure):
+    """The cluster has refused the record with this line number, and would take others."""
+
+    def __init__(self, number: int, noun: str, failure: RequestFailure) -> None:
+        super().__init__(f"{noun} {number}: {failure.message}", failure.exit_code)
+        self.number = number
+
+
 class Producer:
     """Writes the records of one `kraft produce` command to its topic, and counts them in `receipts`."""
 
-    def __init__(self, client: HttpClient, options: ProduceOptions) -> None:
+    def __init__(self, client: HttpClient, options: ProduceOptions, start: ResumePoint) -> None:
+        """`start` names the records that an earlier command has written, and which the caller leaves out."""
         self.receipts = Receipts()
+        self.is_resumed = start != ResumePoint()
+        self.doubt: Doubt | None = None
+        """The batch that is under way, or that was under way when `write` failed and may have been written."""
+        self._finished = start
+        """The point after the last run that was written completely."""
+        self._unfinished: Run | None = None
         self._client = client
         self._options = options
         listed = client.api.list_partitions(options.topic)["data"]
@@ -131,7 +153,7 @@ class Producer:
         self._partitions = self._choose(listed)
         # start at a random partition: small inputs must not all go to partition 0
         self._turn = time.monotonic_ns() // 1000 % len(self._partitions)
-        self._acknowledged: list[Run] = []  # the parts of the run that is being written
+        self._acknowledged: list[Run] = []  # the parts of the unfinished run
         self._identity = self._get_identity()
 
     def _choose(self, listed: Sequence[PartitionData]) -> list[int]:
@@ -148,17 +170,33 @@ class Producer:
         return [requested]
 
     def write(self, run: Run) -> None:
-        """Write one run; its batches are acknowledged when this returns."""
-        placed = self._place(run)
+        """Write one run; its batches are acknowledged when this returns.
+
+        If one record is refused, all records before it are written before its Failure is raised.
+        """
         self._acknowledged.clear()
-        try:
-            if None in placed:
-                self._write_unkeyed(placed[None])
-            for partition, lines in placed.items():
-                if partition is not None:
+        self._unfinished = run
+        refusal: _RecordRefusal | None = None
+        for partition, all_lines in self._place(run).items():
+            lines = all_lines if refusal is None else all_lines[: bisect_left(all_lines.numbers, refusal.number)]
+            try:
+                if lines and partition is None:
+                    self._write_unkeyed(lines)
+                elif lines and partition is not None:
                     self._send(partition, lines)
-        finally:
-            self._note_missing(run)
+            except _RecordRefusal as earlier:
+                refusal = earlier
+        if refusal is not None:
+            raise refusal
+        self._finished = ResumePoint.from_line(run.numbers[-1] + 1, self._finished.later)
+        self._unfinished = None
+
+    def resume_point(self, *, with_doubtful: bool = False) -> ResumePoint:
+        """Return which records of the input are acknowledged. With `with_doubtful`, those in `doubt` count too."""
+        if self._unfinished is None:
+            return self._finished
+        parts = [*self._acknowledged, *([self.doubt.lines] if with_doubtful and self.doubt else [])]
+        return self._finished.after(self._unfinished.numbers, (number for part in parts for number in part.numbers))
 
     def _place(self, run: Run) -> dict[int | None, Run]:
         """Divide the run by partition. The key None has the records that may go to any partition in `_partitions`."""
@@ -180,16 +218,6 @@ class Producer:
         if line.partition is not None and not self._options.by_key:
             return self._check_partition(line.partition, line)
         return None if line.key is None else partition_for_key(line.key, self._partitions_count)
-
-    def _note_missing(self, run: Run) -> None:
-        """Record in `receipts` from which line to resume, after this run was written completely or in part."""
-        receipts = self.receipts
-        if sum(map(len, self._acknowledged)) == len(run):
-            receipts.first_missing, receipts.after_missing = run.numbers[-1] + 1, 0
-            return
-        acknowledged = {number for part in self._acknowledged for number in part.numbers}
-        first = receipts.first_missing = next(number for number in run.numbers if number not in acknowledged)
-        receipts.after_missing = sum(number > first for number in acknowledged)
 
     def _check_partition(self, partition: int, line: Line) -> int:
         if partition < self._partitions_count:
@@ -220,26 +248,34 @@ class Producer:
                 self._turn -= 1
 
     def _send(self, partition: int, lines: Run, *, wait_for_leader: bool = True) -> None:
-        """Write the records to the partition and count them. If the batch is too large, send it as two halves."""
+        """Write the records to the partition and count them.
+
+        If the batch is refused for its size or its content, send it as two halves, until one record is to blame.
+        """
+        self.doubt = Doubt(partition, lines)
         try:
             answer = self._post(partition, lines, wait_for_leader=wait_for_leader)
         except RequestFailure as failure:
-            if failure.status != TOO_LARGE or len(lines) == 1:
-                raise _with_lines(failure, lines, self._options.noun) from None
+            if failure.outcome_is_unknown:
+                raise
+            self.doubt = None
+            if failure.status not in ABOUT_RECORDS:
+                raise
+            if len(lines) == 1:
+                raise _RecordRefusal(lines.numbers[0], self._options.noun, failure) from None
             middle = len(lines) // 2
             self._send(partition, lines[:middle])
             return self._send(partition, lines[middle:])
-        except OutcomeUnknown as failure:
-            raise OutcomeUnknown(f"{failure.message} ({_lines_text(lines, self._options.noun)})") from None
         except Failure as failure:
-            if self._identity is None:
-                raise
-            doubt = f"{_lines_text(lines, self._options.noun)} may or may not have been written"
-            raise Failure(f"{failure.message}; {doubt}", failure.exit_code) from None
+            # A batch without a producer id is sent once, and then only these two errors mean that it may have arrived.
+            if self._identity is None and not isinstance(failure, OutcomeUnknown | NoAnswer):
+                self.doubt = None
+            raise
+        self._acknowledged.append(lines)
+        self.doubt = None
         if self._identity is not None:
             self._identity.advance(partition, len(lines))
         self.receipts.add(partition, lines, answer)
-        self._acknowledged.append(lines)
         return None
 
     def _post(self, partition: int, lines: Run, *, wait_for_leader: bool) -> RecordBatchResponse | None:
@@ -290,15 +326,3 @@ class Producer:
                 return None
             raise
         return ProducerIdentity(answer["producer_id"], answer["producer_epoch"])
-
-
-def _with_lines(failure: RequestFailure, lines: Run, noun: str) -> RequestFailure:
-    """Add the numbers of the lines to the failure's message."""
-    doubt = "; they may or may not have been written" if failure.outcome_is_unknown else ""
-    failure.message = failure.problem = f"{_lines_text(lines, noun)}: {failure.message}{doubt}"
-    return failure
-
-
-def _lines_text(lines: Run, noun: str) -> str:
-    first, last = lines.numbers[0], lines.numbers[-1]
-    return f"{noun} {first}" if first == last else f"{noun}s {first} to {last}"

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from cli.records.cell_types import cell_types, typed_cell
+from cli.records.time_cells import TIME_TYPES
 
 AVRO = {
     "type": "record",
@@ -44,8 +45,8 @@ message R {
 message Later { string id = 1; }"""
 
 
-def spelled(cell, kinds, decimal=None, *, doubts_points=False):
-    typed = typed_cell(cell, frozenset(kinds), decimal=decimal, doubts_points=doubts_points)
+def spelled(cell, kinds, decimal=None, *, doubts_points=False, time_numbers=None):
+    typed = typed_cell(cell, frozenset(kinds), decimal=decimal, doubts_points=doubts_points, time_numbers=time_numbers)
     return None if typed is msgspec.UNSET else msgspec.json.encode(typed).decode()
 
 
@@ -53,9 +54,9 @@ def spelled(cell, kinds, decimal=None, *, doubts_points=False):
     ("schema_type", "text"), [("AVRO", json.dumps(AVRO)), ("JSON", json.dumps(JSON_SCHEMA)), ("PROTOBUF", PROTOBUF)]
 )
 def test_each_kind_of_schema_gives_its_types(schema_type, text):
-    cells = {"id": " 007.0", "zip": "01234", "price": "+.50", "paid": "TRUE", "tags": "[1, 2]", "day": "20240131"}
+    cells = {"id": " 007.0", "zip": "01234", "price": "+.50", "paid": "TRUE", "tags": "[1, 2]", "day": "2024-01-31"}
     fields = cell_types(schema_type, text).fields
-    assert ["7", '"01234"', "0.50", "true", "[1,2]", '"20240131"'] == [
+    assert ["7", '"01234"', "0.50", "true", "[1,2]", '"2024-01-31"'] == [
         spelled(cells[name], fields[name]) for name in cells
     ]
 
@@ -75,3 +76,48 @@ def test_a_number_that_countries_read_differently_needs_its_decimal_mark():
     ]
     assert ["1234", "1.234", '"1,5"'] == [spelled(cell, ["number"], ".") for cell in ("1,234", "1.234", "1,5")]
     assert ["1.234", "0", '"-"', '"1_000"'] == [spelled(cell, ["number"]) for cell in ("1.234", "0", "-", "1_000")]
+
+
+def avro_time(logical_type):
+    return cell_types("AVRO", json.dumps(["null", {"type": "long", "logicalType": logical_type}])).whole
+
+
+@pytest.mark.parametrize("logical_type", TIME_TYPES)
+def test_a_number_is_never_guessed_to_be_a_time(logical_type):
+    cells = ["45688", "1738310400", "1701011200", "202501310800", "20250131080000", "0830", "0.5", "-1"]
+    for cell in cells if logical_type == "date" else [*cells, "20250131"]:
+        with pytest.raises(ValueError, match="--time-numbers"):
+            spelled(cell, avro_time(logical_type))
+    assert '"2025-01-31T08:00:00Z"' == spelled("2025-01-31T08:00:00Z", avro_time(logical_type))
+
+
+@pytest.mark.parametrize(
+    ("cell", "logical_type", "meaning", "stored"),
+    [
+        ("1738310400000", "timestamp-millis", None, 1738310400000),
+        ("1738310400000000.0", "local-timestamp-micros", None, 1738310400000000),
+        ("20250131", "date", None, 20119),
+        ("1738310400.5", "timestamp-millis", "seconds", 1738310400500),
+        ("86400000", "timestamp-micros", "millis", 86400000000),
+        ("20250131080000", "timestamp-millis", "yyyymmdd", 1738310400000),
+        ("45688.3333333333", "timestamp-millis", "spreadsheet", 1738310400000),
+        ("45688", "date", "spreadsheet", 20119),
+        ("0.5", "time-millis", "spreadsheet", 43200000),
+    ],
+)
+def test_a_number_whose_meaning_is_known_becomes_that_time(cell, logical_type, meaning, stored):
+    assert str(stored) == spelled(cell, avro_time(logical_type), time_numbers=meaning)
+
+
+@pytest.mark.parametrize(
+    ("cell", "logical_type", "meaning"),
+    [
+        ("1738310400000", "timestamp-millis", "seconds"),
+        ("45688.5", "date", "spreadsheet"),
+        ("20251331", "timestamp-millis", "yyyymmdd"),
+        ("90000", "time-millis", "seconds"),
+    ],
+)
+def test_a_number_that_does_not_fit_its_stated_meaning_is_refused(cell, logical_type, meaning):
+    with pytest.raises(ValueError, match="--time-numbers"):
+        spelled(cell, avro_time(logical_type), time_numbers=meaning)

@@ -2,6 +2,7 @@
 
 import csv
 import io
+import tracemalloc
 
 from cli.records.record_format import ConsumedRecords
 from cli.records.table_output import RECORD_COLUMNS, CsvTable, with_json_values
@@ -34,10 +35,11 @@ def test_formulas_stay_text_and_numbers_are_unchanged(kraft, cluster):
 
 
 def test_fields_become_columns_and_later_fields_stay_in_the_value():
-    table, said = CsvTable(exact_cells=False, is_for_terminal=False), []
+    table, said = CsvTable(exact_cells=False, is_for_terminal=False, is_whole=False, has_byte_order_mark=False), []
     first = records_of(b'{"n": 1.50, "Key": "", "=x": "=y"}', b'{"n":null,"deep":{"a": [1]}}', b"text", None)
     later = records_of(b'{"n":-5,"new":1e400}', b"\xff", b"a\0", headers=[("h", b"v")])
-    printed = table.format(with_json_values(first)) + table.format(with_json_values(later)) + table.finish(said.append)
+    printed = table.format(with_json_values(first)) + table.format(with_json_values(later))
+    printed += b"".join(table.finish(said.append))
     headers = '"[{""name"": ""h"", ""value"": ""v""}]"'
     assert [
         f"{HEADER},n,value.Key,'=x,deep",
@@ -52,6 +54,30 @@ def test_fields_become_columns_and_later_fields_stay_in_the_value():
     assert ("2 cells" in said[0], "fields of 1 record" in said[1]) == (True, True)
 
 
+def test_an_export_that_ends_has_the_columns_of_all_its_records(kraft, cluster):
+    cluster.add_topic("a", 2)
+    cluster.add_record("a", 0, '{"name":"Müller\\nKöln"}')
+    cluster.add_record("a", 1, '{"late":1}')
+    for span in (("--from-beginning",), ("-o", "start", "-n", "2")):
+        ended = kraft("consume", "a", *span, "--format", "csv", "--json-values", "--bom")
+        assert (True, "") == (ended.out.startswith("\ufefftopic_name,"), ended.err)
+        rows = csv.DictReader(io.StringIO(ended.out[1:], newline=""))
+        assert {("Müller\nKöln", "", ""), ("", "1", "")} == {(row["name"], row["late"], row["value"]) for row in rows}
+
+
+def test_a_whole_table_keeps_its_rows_out_of_memory():
+    table = CsvTable(exact_cells=False, is_for_terminal=False, is_whole=True, has_byte_order_mark=False)
+    tracemalloc.start()
+    try:
+        for number in range(100):
+            assert b"" == table.format(with_json_values(records_of(b'{"f%d":"%b"}' % (number, b"x" * 200_000))))
+        widths = {line.count(b",") for piece in table.finish(print) for line in piece.splitlines()}
+        peak_bytes = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert ({len(RECORD_COLUMNS) + 99}, True) == (widths, peak_bytes < 5_000_000)
+
+
 def test_json_values_are_printed_as_json_on_one_line(kraft, cluster):
     fill(cluster, '{\n  "n": 1.50\n}', "no JSON", '{"a":1} {"b":2}', '"\\ud800"')
     ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson", "--json-values")
@@ -64,6 +90,6 @@ def test_json_values_are_printed_as_json_on_one_line(kraft, cluster):
 def test_an_empty_topic_has_a_header_and_options_without_effect_are_refused(kraft, cluster):
     fill(cluster)
     assert f"{HEADER}\n" == kraft("consume", "a", "--from-beginning", "--format", "csv").out
-    for options in (("--json-values",), ("--exact-cells",), ("--format", "csv", "-f", "%v")):
+    for options in (("--json-values",), ("--exact-cells",), ("--bom",), ("--format", "csv", "-f", "%v")):
         assert 2 == kraft("consume", "a", "--from-beginning", *options).code
     assert 2 == kraft("topic", "list", "--format", "csv").code

@@ -80,10 +80,9 @@ def test_a_failure_reports_the_acknowledged_records_and_where_to_resume(kraft, c
     ended = kraft("produce", "a", "--acks", "1", "--timeout", "4", stdin=stdin)
     assert 5 == ended.code
     assert "the leader is gone" in ended.err
-    assert "20,000 records acknowledged; resume at line 20001 (tail -n +20001)" in ended.err
+    assert "20,000 records acknowledged; resume at line 20001 (--resume-at 20001)" in ended.err
     cluster.rules.clear()
-    first = int(ended.err.split("tail -n +")[1].split(")")[0])
-    assert 0 == kraft("produce", "a", stdin=b"".join(stdin.splitlines(keepends=True)[first - 1 :])).code
+    assert 0 == kraft("produce", "a", "--resume-at", "20001", stdin=stdin).code
     assert [str(i) for i in range(3 * RUN_RECORDS)] == cluster.values("a")
 
 
@@ -149,7 +148,8 @@ def test_an_unknown_outcome_is_reported(kraft, cluster):
     cluster.rules.append(lambda _, target: unavailable("unknown") if "/records" in target else None)
     ended = kraft("produce", "a", "--timeout", "2", stdin=b"x\ny\n")
     assert 5 == ended.code
-    assert "lines 1 to 2: the leader is gone; they may or may not have been written" in ended.err
+    assert "the leader is gone" in ended.err
+    assert "lines 1 to 2 may or may not have been written to partition 0" in ended.err
 
 
 def test_a_producer_whose_topic_was_restored_gets_another_id(kraft, cluster):

@@ -21,7 +21,8 @@ def reader_of(kind, source, notices, **options):
     if kind == "json":
         return JsonReader(source, key_field=options.get("key_field"), key_is_json=False, notice=notices.append)
     unset = dict.fromkeys(("separator", "decimal", "null_marker", "key_field", "value_types", "key_types"))
-    return CsvReader(source, CsvOptions(**unset | {"skip_lines": 0} | options), notices.append)
+    unset |= {"time_numbers": None, "quotes": None, "skip_lines": 0, "header_lines": (), "has_one_header": False}
+    return CsvReader(source, CsvOptions(**unset | options), notices.append)
 
 
 @pytest.fixture(params=[1, 1 << 20], ids=["byte by byte", "at once"])
@@ -88,6 +89,94 @@ def test_a_title_is_refused_with_the_option_that_skips_it(read, title):
     lines, _ = read("csv", title + TABLE, skip_lines=skipped, key_field="id")
     assert (ROWS, [b"007", b"8"]) == (values(lines), [line.key for line in lines])
     assert [skipped + 2, skipped + 4] == [line.number for line in lines]
+
+
+@pytest.mark.parametrize("separator", "\t|,;")
+def test_stray_quotes_never_join_rows_in_silence(read, separator):
+    rows = [("1", '"Heroes', "1977"), ("2", "Low", "1977"), ("3", 'Blue Monday 12"', "1983"), ("4", '"Low"', "1990")]
+    content = "".join(separator.join(row) + "\n" for row in [("id", "title", "year"), *rows])
+    lines, said = read("csv", content)
+    assert ("line 2: a quote joins the lines up to 4" in said, "--no-quotes" in said) == (True, True), said
+    assert (0 if separator in "\t|" else 2) == len(lines)
+    lines, said = read("csv", content, quotes=False)
+    assert (rows, "") == ([tuple(row.values()) for row in values(lines)], said)
+    lines, said = read("csv", content, quotes=True)
+    assert (2, "") == (len(lines), said)
+
+
+def test_quotes_that_a_cell_between_tabs_does_not_need_are_reported_once(read):
+    assert 1 == read("csv", 'id\ttitle\n1\t"Heroes"\n2\t"Low"\n')[1].count("the quotes around a cell are removed")
+    assert "" == read("csv", '"id"\t"title"\n1\t"Heroes"\n')[1], "R puts quotes around all text"
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        "Preisliste, Mai 2025\nArtikel;Preis, netto\nTee;1,50\nKuchen;2,75\n",
+        "Artikel;Preis, netto;Menge\nTee;1,50;2\nKuchen;2,75;3\nSumme;4,25\n",
+        "Name,Vorname;Ort;Jahr\nMüller,Hans;Köln;1990\nMeier,Eva;Bonn\n",
+        "Stand, 2025\nArtikel\tPreis, netto\nTee\t1,50\n",
+    ],
+)
+def test_commas_that_may_belong_to_cells_are_not_taken_for_the_separator(read, content):
+    lines, said = read("csv", content)
+    assert ([], True, True) == (lines, said.startswith("line "), "say which with --separator" in said), said
+
+
+def test_commas_separate_a_file_whose_cells_have_other_separators(read):
+    for cell in ("a;b", '"1;2"', "a|b"):
+        lines, said = read("csv", f"id,tags\n1,{cell}\n2,{cell}\n3,{cell}\n")
+        assert ([cell.strip('"')] * 3, "") == ([row["tags"] for row in values(lines)], said)
+
+
+def test_the_rows_of_a_joined_file_follow_its_own_order_of_columns(read):
+    lines, said = read("csv", 'id,name\n1,tea\n\ufeff"name","id"\ncake,2\nid,name\n3,soup\n', key_field="id")
+    assert [(b"1", "tea"), (b"2", "cake"), (b"3", "soup")] == [
+        (one.key, json.loads(one.value)["name"]) for one in lines
+    ]
+    assert "line 3 repeats the header, in another order" in said
+
+
+@pytest.mark.parametrize(
+    ("second", "is_refused"),
+    [
+        ("id,title,price\n2,Low,9", True),
+        ("ID,Name,Price\n2,Low,9", True),
+        ("id,title,year\n2,Low,9", True),
+        ("id,name\n2,Low", True),
+        ("id,name,price,tax\n2,Low,9,1\n3,High,9,1\n4,Top,9,1", True),
+        ("sku,title\n2,Low", True),
+        ("\ufeffsku,title,year\n2,Low,9", True),
+        ("sku,title,year\n2,Low,9", False),
+    ],
+)
+def test_another_header_never_becomes_a_record_in_silence(read, second, is_refused):
+    content = f"id,name,price\n1,tea,5\n{second}\n"
+    lines, said = read("csv", content)
+    assert (said.startswith("line 3 "), "--header-at 3" in said) == (True, True), said
+    assert (1 if is_refused else 3) == len(lines)
+    lines, said = read("csv", content, header_lines={3})
+    header, *rows = (line.split(",") for line in second.removeprefix("\ufeff").splitlines())
+    assert ([dict(zip(header, row, strict=True)) for row in rows], "") == (values(lines[1:]), said)
+
+
+def test_rows_that_only_resemble_a_header_are_read(read):
+    assert "" == read("csv", "id,size,note\n1,2,x\nNA,NA,y\nA7,3,z\n2,,id\n")[1]
+    assert "" == read("csv", "city,country\nBonn,Germany\nLyon,France\n")[1]
+    lines, said = read("csv", "name,type,note\nid,int,key\nname,type,other\n", has_one_header=True)
+    assert (2, "") == (len(lines), said)
+    assert "a line break may be missing" in read("csv", "id,name\n1,tea\n2,cakeid,name\n3,soup\n4,rice\n")[1]
+
+
+def test_an_export_is_not_read_back_without_its_keys(kraft, cluster):
+    for topic in "ab":
+        cluster.add_topic(topic, 1)
+    cluster.add_record("a", 0, "tea", key="k1")
+    export = kraft("consume", "a", "--from-beginning", "--format", "csv").out.encode()
+    refused = kraft("produce", "b", "--input", "csv", stdin=export)
+    assert (1, True, True) == (refused.code, "--input ndjson" in refused.err, "--key-field key" in refused.err)
+    assert "becomes a new value" in kraft("produce", "b", "--input", "csv", "--key-field", "key", stdin=export).err
+    assert ["k1"] == [record["key"]["data"] for record in cluster.topics["b"][0]]
 
 
 def test_json_keeps_its_spelling_as_an_array_or_as_lines(read):

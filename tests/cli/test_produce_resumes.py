@@ -1,0 +1,133 @@
+"""However an import is stopped, following its message writes each row once, and in order within each key."""
+
+import json
+import os
+import random
+import re
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from cli.records import line_runs, line_source, text_input
+from cli.records.resumption import ResumePoint, numbers_text
+from tests.waiting import wait_until
+
+SEED = int(os.environ.get("KRAFT_TEST_SEED", "1"))
+FULL = (507, {"error_code": 50701, "message": "the disk is full", "outcome": "not_written"})
+UNKNOWN = (500, {"error_code": 500, "message": "internal error", "outcome": "unknown"})
+TOO_LARGE = (413, {"error_code": 413, "message": "a record is too large", "outcome": "not_written"})
+
+
+def file_of(kind, rows):
+    """Return the options and the input for rows of an id, a key and a text."""
+    if kind == "csv":
+        return ("--input", "csv"), "id,key,text\n" + "".join(f'{n},{key},"{text}"\n' for n, key, text in rows)
+    documents = [json.dumps({"id": n, "key": key, "text": text}) for n, key, text in rows]
+    if kind == "json":
+        return ("--input", "json"), f"[{','.join(documents)}]"
+    return (), "".join(f"{row[1]}:" * (kind == "pairs") + f"{one}\n" for row, one in zip(rows, documents, strict=True))
+
+
+class Accidents:
+    """Refuses each batch with an oversized row, and makes some of the others fail in a way that the seed draws."""
+
+    def __init__(self, cluster, chance):
+        self.left_count = 4
+        self.has_signalled = False
+        self.was_last_doubt_written = False
+        self._answer, self._chance = cluster.answer, chance
+        cluster.answer = self.answer
+
+    def answer(self, method, target, body):
+        if method != "POST" or "/records" not in target:
+            return self._answer(method, target, body)
+        if b"OVERSIZED" in body:
+            return TOO_LARGE
+        if not self.left_count or self.has_signalled or self._chance.random() > 0.15:
+            return self._answer(method, target, body)
+        self.left_count -= 1
+        accident = self._chance.choice(["full", "unknown and written", "unknown and lost", "signal"])
+        if accident == "signal":
+            self.has_signalled = True
+            os.kill(os.getpid(), self._chance.choice([signal.SIGINT, signal.SIGTERM]))
+            return self._answer(method, target, body)
+        self.was_last_doubt_written = accident == "unknown and written"
+        if self.was_last_doubt_written:
+            self._answer(method, target, body)
+        return FULL if accident == "full" else UNKNOWN
+
+
+@pytest.mark.parametrize("round_number", range(3))
+@pytest.mark.parametrize(
+    ("kind", "has_keys"), [("csv", True), ("csv", False), ("json", True), ("pairs", True), ("lines", False)]
+)
+def test_an_import_that_is_stopped_at_random_rows_resumes_exactly(
+    kraft, cluster, monkeypatch, kind, has_keys, round_number
+):
+    chance = random.Random(f"{SEED} {kind} {has_keys} {round_number}")
+    for module in (line_runs, line_source, text_input):
+        monkeypatch.setattr(module, "RUN_RECORDS", 40)
+    cluster.add_topic("a", chance.randint(2, 5))
+    accidents = Accidents(cluster, chance)
+    rows = [[n, f"k{chance.randrange(12)}", chance.choice(["tea", "two\nlines"])] for n in range(150)]
+    oversized = sorted(chance.sample(range(len(rows)), 2))
+    for n in oversized:
+        rows[n][2] = "OVERSIZED"
+    keys = ("-K", ":") if kind == "pairs" else ("--key-field", "key") if has_keys else ()
+    resume, acknowledged = (), 0
+    for _ in range(10):
+        accidents.has_signalled = False
+        options, text = file_of(kind, rows)
+        ended = kraft("produce", "a", *options, *keys, *resume, stdin=text.encode())
+        if ended.code == 0:
+            break
+        acknowledged += int(re.search(r"(\d+) records? acknowledged", ended.err)[1])
+        if advice := re.search(r"\((--resume-at) (\S+)\)", ended.err):
+            resume = advice.groups()
+        if "may or may not have been written" in ended.err and accidents.was_last_doubt_written:
+            resume = re.search(r"go on with (--resume-at) (\S+) instead", ended.err).groups()
+            acknowledged = len(cluster.values("a"))
+        assert acknowledged == len(cluster.values("a")), ended.err
+        if "too large" in ended.err:
+            mended = oversized.pop(0)
+            assert set(range(mended)) <= {int(json.loads(value)["id"]) for value in cluster.values("a")}
+            rows[mended][1:] = f"mended-{chance.random()}", "tea"  # another key, so perhaps another partition
+    assert 0 == ended.code, ended.err
+    written = [json.loads(value) for value in cluster.values("a")]
+    assert list(range(len(rows))) == sorted(int(row["id"]) for row in written)
+    for key in {row["key"] for row in written} if has_keys else ():
+        ids = [int(row["id"]) for row in written if row["key"] == key]
+        assert sorted(ids) == ids
+
+
+def test_a_resume_point_that_was_copied_in_part_is_refused(kraft):
+    point = ResumePoint(7, frozenset(random.Random(SEED).sample(range(8, 10_008), 5_000)))
+    text = str(point)
+    assert (point, True) == (ResumePoint.parse(text), len(text) < 1_800)
+    for damaged in (text[:-3], text[:900] + text[904:], "7:", "0", "x"):
+        assert 2 == kraft("produce", "a", "--resume-at", damaged).code
+
+
+def test_many_scattered_lines_are_named_in_a_bounded_text():
+    assert "lines 2 to 4, 9" == numbers_text([2, 3, 4, 9], "line")
+    assert numbers_text(range(2, 10_001, 2), "line").endswith("58, 60 and 4,970 more up to 10000")
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+def test_a_signal_ends_a_waiting_import_with_its_report(cluster, away, number):
+    cluster.add_topic("a", 1)
+    command = [sys.executable, "-P", "-m", "kraft_bundle", "produce", "a", "-b", cluster.address]
+    with subprocess.Popen(
+        command,
+        stdin=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        preexec_fn=lambda: signal.signal(number, signal.SIG_DFL),  # noqa: PLW1509 - it takes no lock
+    ) as process:
+        process.stdin.write(b"one\ntwo\n")
+        process.stdin.flush()
+        wait_until(lambda: len(cluster.values("a")) == 2, "both lines are written")
+        process.send_signal(number)
+        assert b"2 records acknowledged; resume at line 3 (--resume-at 3)" in process.stderr.read()
+    assert 130 == process.returncode
