@@ -23,7 +23,7 @@ from cli.mirroring.progress import MirrorProgress, summary_text
 from cli.mirroring.source import Source
 from cli.mirroring.source_connection import Address
 from cli.mirroring.source_login import read_registry_access, read_source_login
-from cli.mirroring.target import THREADS_MAX, Target
+from cli.mirroring.target import THREADS_MAX, Target, TargetReplacedError
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import KraftCommand, command, current
 from cli.terminal.rendering import count, print_document, print_rows
@@ -147,8 +147,14 @@ def mirror(
         registry=_registry(registry_url, config),
         timeout_s=current().timeout_s or DEFAULT_TIMEOUT_S,
     )
-    source = Source(addresses, read_source_login(config))
-    asyncio.run(_mirror(source, _target(), choices, needs_topics=pattern is not None))
+    login = read_source_login(config)
+    while True:
+        try:
+            asyncio.run(_mirror(Source(addresses, login), _target(), choices, needs_topics=pattern is not None))
+        except TargetReplacedError as error:
+            click.echo(f"kraft: {error}: the mirror begins again there", err=True)
+        else:
+            return
 
 
 def _selection(pattern: re.Pattern[str] | None) -> Callable[[str], object]:

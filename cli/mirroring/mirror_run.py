@@ -129,6 +129,7 @@ class MirrorRun:
 
     async def run_on(self) -> None:
         """Follow the source until the task is cancelled. The first attempt at ACLs and schemas precedes any record."""
+        self._start(self._every(GROUPS_S, self.target.check_is_same))
         for subject, step in self._steps.items():
             await self._attempt(subject, step)
             self._start(

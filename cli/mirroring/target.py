@@ -25,6 +25,10 @@ THREADS_MAX: Final = 128
 T = TypeVar("T")
 
 
+class TargetReplacedError(Exception):
+    """Another cluster has taken the operator's addresses. What the run knows about its copies does not apply there."""
+
+
 class _Lane:
     """A pool of up to `CLIENTS` HTTP clients that all try the server `first` first. Clients are created on demand."""
 
@@ -57,7 +61,7 @@ class Target:
 
     def __init__(self, invocation: Invocation) -> None:
         """Ask the cluster for its nodes, so that the mirror can go on if the servers that the operator gave go away."""
-        self._model = model = HttpClient.of(invocation)
+        self._model = model = HttpClient.of_one_cluster(invocation)
         brokers = list_brokers(model)
         given = {endpoint_text({"host": server.host, "port": server.port}): server for server in model.servers}
         self._given: dict[int | None, Server | None] = {
@@ -68,6 +72,11 @@ class Target:
         model.close()
         self._lanes: dict[int | None, _Lane] = {}
         self._others = _Lane(model, None)
+
+    async def check_is_same(self) -> None:
+        """Raise TargetReplacedError if a request has found another cluster at the addresses that the operator gave."""
+        if self._model.cluster.replacement is not None:
+            raise TargetReplacedError(self._model.cluster.replacement)
 
     def lane(self, leader_id: int | None) -> _Lane:
         """Return the pool of clients for the partitions that a broker of this cluster leads.

@@ -20,7 +20,7 @@ import time
 from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
 from urllib.parse import quote, unquote
 
-from kraft_log.core.retries import NoAnswerError
+from kraft_log.core.retries import NoAnswerError, NotANodeError
 from kraft_log.core.runtime import Address
 
 if TYPE_CHECKING:
@@ -42,10 +42,6 @@ S = TypeVar("S", bound=Address)
 S_contra = TypeVar("S_contra", bound=Address, contravariant=True)
 
 
-class NotANodeError(NoAnswerError):
-    """An address has answered, but not as a node of the client's cluster. The request was not carried out."""
-
-
 class Question(Protocol[S_contra]):
     async def __call__(self, server: S_contra, timeout_s: float) -> Answer:
         """Ask the server for its list of clusters, with `UNKNOWN` in the header. Raises NoAnswerError."""
@@ -61,6 +57,8 @@ class ClusterCheck(Generic[S]):
         self.follows = True
         """Whether the client goes on with another cluster that has taken the given addresses, or finds no server."""
         self.changes_count = 0
+        self.replacement: str | None = None
+        """A sentence about the last time that another cluster has taken the given addresses, if that has happened."""
         self._given = {_place(server): server for server in given}
         self._on_change = on_change
         self._confirmed_s: dict[tuple[str, int], float] = {}
@@ -144,24 +142,23 @@ class ClusterCheck(Generic[S]):
         Without that condition, the client would go back and forth between two clusters. And a node that has lost its
         disk and formed a cluster of its own would draw the client away from the other nodes.
         """
-        if not self.follows:
-            return False
         for other in self._given.values():
             if _place(other) != _place(server):
                 with contextlib.suppress(NoAnswerError):
                     if (there := _identity_in(await ask(other, LOOK_S))) is not None and not _differ(there, former):
                         return False
-        with self._changing:
-            if self.identity != former or (found != UNKNOWN and not _differ(found, former)):
-                return True  # another request has followed already, or the address has changed back
-            self.identity, self._confirmed_s, self._next_look_s = found, {}, math.inf
-            self.changes_count += 1
         other_cluster = "another cluster" if found == UNKNOWN else f"cluster {_cluster_id(found)}"
         if _cluster_id(found) == _cluster_id(former):
             other_cluster = "another cluster with the same id, which was formed separately"
-        self._on_change(
-            f"{server} led to cluster {_cluster_id(former)}, and now leads to {other_cluster}: going on there"
-        )
+        with self._changing:
+            if self.identity != former or (found != UNKNOWN and not _differ(found, former)):
+                return True  # another request has followed already, or the address has changed back
+            self.replacement = f"{server} led to cluster {_cluster_id(former)}, and now leads to {other_cluster}"
+            if not self.follows:
+                return False
+            self.identity, self._confirmed_s, self._next_look_s = found, {}, math.inf
+            self.changes_count += 1
+        self._on_change(f"{self.replacement}: going on there")
         return True
 
 

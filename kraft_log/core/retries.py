@@ -48,6 +48,10 @@ class NoAnswerError(Exception):
         """Whether retrying is useless, because the node's certificate is not trusted."""
 
 
+class NotANodeError(NoAnswerError):
+    """An address has answered, but not as a node of the client's cluster. The request was not carried out."""
+
+
 class Next(NamedTuple):
     """What to do before the next attempt."""
 
@@ -154,6 +158,8 @@ class Attempts:
             message = f"no answer from {silence.server} to a request that it may have carried out: {silence.reason}"
         else:
             message = f"no answer from {silence.server}: {silence.reason}"
+        if strays := [one for one in self._silences if isinstance(one, NotANodeError) and one.reason != silence.reason]:
+            message += f"; {strays[0].server} was skipped, because {strays[0].reason}"
         error = (OutcomeUnknown if self.is_in_doubt else Refused if silence.is_final else Unavailable)(message)
         error.__cause__ = silence
         return error

@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 import functools
+import signal
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,6 +17,7 @@ from cli.monitor.cluster_view import ClusterView
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
 from tests.cli.copying.sites import running_site
+from tests.cli.mirroring.conftest import running_mirror
 from tests.waiting import until
 
 
@@ -142,3 +145,24 @@ async def test_top_shows_no_numbers_of_a_twin_and_begins_again_when_it_follows(t
         assert report["nodes"][0]["memory_bytes"]
     finally:
         await asyncio.to_thread(view.close)
+
+
+@pytest.mark.long
+async def test_a_mirror_copies_everything_again_into_the_cluster_that_takes_its_address(twins, tmp_path):
+    far, near, tunnel = twins
+
+    def has_the_commit(site):
+        return any(one.topic == "__consumer_offsets" and one.high_watermark for one in site.node.replicas())
+
+    async with running_site(tmp_path / "source") as source:
+        await source.create("t")
+        await source.fill(3)
+        await source.commit("g", 2)
+        async with running_mirror(source, SimpleNamespace(servers=f"127.0.0.1:{tunnel.port}"), tmp_path) as mirror:
+            for site in (far, near):
+                tunnel.lead_to(site)
+                await until(lambda site=site: has_the_commit(site) and site.replica().high_watermark == 3)
+                assert await source.read() == await site.read()
+                assert [("g", "t", 0)] == [*await site.offsets()]
+            await mirror.says("the mirror begins again there")
+            assert 0 == await mirror.end(signal.SIGTERM)
