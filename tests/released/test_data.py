@@ -259,6 +259,42 @@ def test_the_backup_and_the_store_of_a_release_restore_whole(tmp_path, number, f
 @pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("number", FORMATS)
+def test_r8_the_backups_of_a_released_cluster_go_on_before_and_after_its_upgrade(tmp_path: Path, number: int):
+    """The first two formats had no backups, so theirs begin after the upgrade."""
+    released, url = Released(tmp_path, number), str(tmp_path / "backup")
+
+    def back_up() -> dict[str, Any]:
+        return json.loads(released.kraft("backup", url, "--keep", "1", "--format", "json"))
+
+    try:
+        if number in FORMATS[2:]:
+            first = back_up()
+            assert ([1], []) == (first["deleted_checkpoints"], first["spared_checkpoints"])
+            assert first["new_bytes"] < first["size_bytes"] / 2
+        released.kraft("--yes", "cluster", "upgrade")
+        before = back_up()
+        released.kraft("down")
+        released.kraft("up")
+        released.kraft("produce", "orders", "order 0", "-p", "0")
+        after = back_up()
+        assert ([before["checkpoint"]], []) == (after["deleted_checkpoints"], after["spared_checkpoints"])
+        assert 0 < after["new_bytes"] < after["size_bytes"] / 2
+    finally:
+        released.kraft("down")
+    successor = Released(tmp_path / "successor", number, new_cluster=True)
+    try:
+        successor.kraft("--yes", "restore", url, "-r", "1", "--allow-expiry")
+        successor.manifest["partitions"].pop("orders-0")
+        assert_records_are_whole(successor, list(successor.manifest["partitions"]))
+        assert "order 0" in successor.kraft("consume", "orders", "--from-beginning")
+        successor.kraft("backup", url, "--take-over")
+    finally:
+        successor.kraft("down")
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("number", FORMATS)
 def test_an_idempotent_producer_goes_on_beside_transactions_after_the_upgrade(tmp_path: Path, number: int):
     released = Released(tmp_path, number)
     try:

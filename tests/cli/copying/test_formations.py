@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from archive.checkpoints import checkpoint_key, encode_checkpoint, read_checkpoint
 from archive.folder_store import FolderStore
 from broker.configuration.meta_properties import new_cluster_id
+from tests.broker.remote.recipes import copy_directories, recover_from
 from tests.cli.copying.failures import files_in
 from tests.cli.copying.kept_checkpoints import check_all, numbers_in
 from tests.cli.copying.sites import records, running_site
@@ -36,12 +37,6 @@ async def put_back(site, saved):
     await site.cluster.members[1].stop()
     shutil.rmtree(directory)
     shutil.copytree(saved, directory)
-    await site.start_again()
-
-
-async def save_stopped(site, saved):
-    await site.cluster.members[1].stop()
-    shutil.copytree(site.cluster.directories[1], saved)
     await site.start_again()
 
 
@@ -103,7 +98,7 @@ async def test_r8_the_last_checkpoint_of_each_history_stays_when_older_directori
     await source.create("t")
     await source.fill(2)
     await kraft(source, "backup", folder)
-    await save_stopped(source, tmp_path / "saved")
+    await copy_directories(source, tmp_path / "saved")
     await source.create("late")  # only the metadata shows that this is lost
     await source.fill(2, "late")
     for _ in range(2):
@@ -147,7 +142,7 @@ async def test_r8_records_that_a_snapshot_of_a_running_node_lacks_stay_in_the_ba
 
 async def test_r8_a_copy_that_backs_up_to_the_same_url_pushes_out_no_last_checkpoint(kraft, source, folder, tmp_path):
     await source.create("t")
-    await save_stopped(source, tmp_path / "original")
+    await copy_directories(source, tmp_path / "original")
     shutil.copytree(tmp_path / "original", tmp_path / "copy")
     for night in range(4):
         name = "copy" if night % 2 else "original"
@@ -156,8 +151,18 @@ async def test_r8_a_copy_that_backs_up_to_the_same_url_pushes_out_no_last_checkp
         await kraft(source, "backup", folder, "--keep", 1)
         assert [night, night + 1][not night :] == numbers_in(folder)
         shutil.rmtree(tmp_path / name)
-        await save_stopped(source, tmp_path / name)
+        await copy_directories(source, tmp_path / name)
     await check_all(kraft, folder)
+
+
+async def test_r8_a_recovered_cluster_is_the_same_cluster(kraft, source, folder):
+    await source.create("t")
+    await source.fill(2)
+    older_metadata = await copy_directories(source, source.cluster.directories[1] / "older", "metadata")
+    await kraft(source, "backup", folder)
+    await recover_from(source, older_metadata)
+    assert "0 B new" in (await kraft(source, "backup", folder, "--keep", 1)).out
+    assert [1, 2] == numbers_in(folder)  # checkpoint 1 may have topics that the older metadata lacks
 
 
 async def test_the_backup_of_an_older_release_goes_on_after_recoveries(kraft, source, folder):

@@ -37,7 +37,8 @@ AFTERMATH_S = 5.0
 COMMAND = re.compile(r"`(kraft [^`]+)`")
 ONLY_SHOWS = re.compile(r"^kraft (status|log |\w+ (list|describe))")
 DESTRUCTIVE = re.compile(
-    r"quorum recover(?!.*--dry-run)|--unclean|--take-over(?! --after-rehearsal)|transaction abort|topic delete"
+    r"quorum recover(?!.*--dry-run)|--unclean|transaction abort|topic delete"
+    r"|restore .*--take-over(?! --after-rehearsal)"
 )
 DELETION = re.compile(r"`kraft topic delete ([^`]+)`")
 RESTART = "Restart the node"

@@ -77,21 +77,22 @@ class Backups:
             if topic not in result.document["topics"]:
                 del self._claims[self.newest]
 
-    def complete(self, *options: str) -> None:
+    def complete(self, *options: str) -> Result:
         """Back up until that ends with 0; the first run may be interrupted."""
         results = [self.attempt(*options, may_be_interrupted=True)]
         while results[-1].code != 0:
             assert len(results) <= RUNS_MAX, f"a well cluster can't be backed up: {results[-1]}"
             self._advisor.wait(lambda: self._advisor.is_well, "the cluster is well")
             results.append(self.attempt(*options))
+        return results[-1]
 
     def keep(self, count: int) -> None:
         """Run `--keep`, which may delete all claims but the newest ones."""
-        self.complete("--keep", str(count))
+        spared = self.complete("--keep", str(count)).document["spared_checkpoints"]
         rows = self._second.run("restore", str(self.url), "--list", "--format", "json").document
         listed = {row["checkpoint"] for row in rows}
         # An interrupted run may have written a complete checkpoint, which counts among those that are kept.
-        kept = [row["checkpoint"] for row in rows if row["is_complete"]]
+        kept = [row["checkpoint"] for row in rows if row["is_complete"] and row["checkpoint"] not in spared]
         assert len(kept) <= count, f"--keep {count} has left the complete checkpoints {kept}"
         newest = self.newest
         self._claims = {number: at_s for number, at_s in self._claims.items() if number in listed or number == newest}

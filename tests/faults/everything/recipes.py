@@ -12,11 +12,12 @@ import time
 from collections.abc import Callable, Iterator
 from uuid import uuid4
 
+from kraft_log import Client, Unavailable
 from tests.faults import slow_disks
 from tests.faults.battlefield import calls_can_fail
 from tests.faults.everything import commands
 from tests.faults.everything.clients import Group
-from tests.faults.everything.evidence import STATE, TOPICS
+from tests.faults.everything.evidence import EVENTS, STATE, TOPICS
 from tests.faults.everything.world import AHEAD, AWAKE, GROUPS, PROTOCOLS, World
 from tests.faults.harness import Cluster, Node
 from tests.faults.history import Outcome, Send
@@ -318,6 +319,54 @@ def keep_backups(world: World) -> None:
     world.backups.keep(2)
 
 
+def twin(world: World) -> None:
+    """While the cluster is stopped, an empty one with the same id and store has a node's port and runs the backup."""
+    given, replaced = world.chance.sample(world.nodes, 2)
+    world.backups.verify()  # the twin may delete all but the last checkpoint
+    world.backups.complete()
+    nightly = ("backup", str(world.backups.url), "--keep", "1")
+    with world.applications_stopped(), Client(f"{given.host}:{given.port}", timeout_s=10) as client:
+        client.api.list_topics()  # it learns the other nodes
+        world.stop(*world.nodes)
+        with _running_twin(world, replaced) as node:
+
+            def run(*words: str) -> commands.Result:
+                return commands.run(f"{node.host}:{node.port}", *words, journal=world.advisor.journal)
+
+            assert 0 == run("topic", "create", *TOPICS).code
+            with contextlib.suppress(Unavailable):
+                receipt = client.send(EVENTS, "stray")
+                raise AssertionError(f"the twin has acknowledged a record of the stopped cluster: {receipt} (N1)")
+            assert 4 == (refused := run(*nightly)).code, f"the twin's backup is not refused: {refused} (R8)"
+            # An operator overrules the refusal by mistake. The checker restores the cluster's last checkpoint later.
+            for options in (("--take-over",), ()):
+                assert 0 == (result := run(*nightly, *options)).code, str(result)
+        world.start(*world.nodes)
+        world.wait_ready()
+    world.wait_well()
+    assert 4 == (refused := world.backups.attempt()).code, f"the twin's URL is not refused: {refused} (R8)"
+    world.backups.complete("--take-over")
+
+
+@contextlib.contextmanager
+def _running_twin(world: World, replaced: Node) -> Iterator[Node]:
+    """A cluster of one node that is formed from the id, the store and the HTTP port in the file of `replaced`."""
+    other = Cluster(world.cluster.directory / "twin", 1, [f"remote.storage.url={world.store}"])
+    try:
+        backups.stop(node := other[1])
+        backups.wipe(node)
+        taken = r"(?m)^(?:cluster\.id|(?:advertised\.)?http\.listeners)=.*\n"
+        own = re.sub(taken, "", node.config_file.read_text())
+        node.config_file.write_text(own + "".join(re.findall(taken, replaced.config_file.read_text())))
+        node.port = replaced.port
+        node.start(*FORMAT)
+        node.wait_ready()
+        yield node
+    finally:
+        other.close()
+    shutil.rmtree(other.directory)
+
+
 def open_transaction(world: World) -> None:
     """A backup runs while a transaction is open, with committed records behind it."""
     topic, began_s = world.chance.choice(TOPICS), time.monotonic()
@@ -398,7 +447,7 @@ RECIPES: dict[str, Callable[[World], None]] = {
     for recipe in (
         *(killed, rejecting_link, new_disk, slow_disk, lost_majority, lost_directories, second_quorum),
         *(restore_everything, restore_data, restore_metadata, restore_two, moved, drill),
-        *(restore_topic, keep_backups, open_transaction),
+        *(restore_topic, keep_backups, twin, open_transaction),
         *(failing_store, lost_object, lost_cluster, rehearsal),
     )
 }
