@@ -17,6 +17,7 @@ from cli.client.cluster_partitions import (
     list_partitions,
     parse_broker_ids,
 )
+from cli.client.hidden_replicas import count_hidden_replicas
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.voters import can_change_voters, mark_drained, release_votes, voter_ids
 from cli.partitions.partition_move import parse_throttle, plan, run_moves
@@ -150,6 +151,12 @@ def drain_brokers(
 ) -> list[MoveRow]:
     """Move all replicas off these brokers, also of partitions created meanwhile; returns the moves."""
     check_brokers(list_brokers(client), broker_ids, must_serve=False)
+    if hidden_count := count_hidden_replicas(client, broker_ids):
+        raise Failure(
+            f"{count(hidden_count, 'replica')} there can't be moved, so nothing was changed: a drain needs DESCRIBE on "
+            "all topics, also on the internal ones",
+            ExitCode.DENIED,
+        )
     done: list[MoveRow] = []
 
     def planned_moves() -> list[Move] | None:
@@ -187,9 +194,10 @@ def unregister(client: HttpClient, broker_id: int, *, timeout_s: float) -> None:
     A broker that was just stopped may not be fenced yet, so wait up to `timeout_s` for that.
     """
     deadline = time.monotonic() + timeout_s
-    if held := list_partitions(client, broker_id=broker_id):
+    # The broker's own count includes the topics that the user may not see.
+    if held := sum(found["replicas_count"] for found in list_brokers(client) if found["broker_id"] == broker_id):
         raise Failure(
-            f"broker {broker_id} holds {count(len(held), 'replica')}: kraft broker drain {broker_id}", ExitCode.CONFLICT
+            f"broker {broker_id} holds {count(held, 'replica')}: kraft broker drain {broker_id}", ExitCode.CONFLICT
         )
     while True:
         brokers = {found["broker_id"]: found for found in list_brokers(client)}

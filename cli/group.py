@@ -104,7 +104,9 @@ def list_groups(*, state: str | None, kind: str | None) -> None:
         print_rows(invocation, _LIST_COLUMNS, rows)
     else:
         invocation.notice(
-            "No groups." if state or kind else client.empty_text("groups", ": kraft consume TOPIC -g GROUP")
+            client.among_visible("No groups.")
+            if state or kind
+            else client.empty_text("groups", ": kraft consume TOPIC -g GROUP")
         )
 
 

@@ -94,7 +94,9 @@ def list_all(*, topics: tuple[str, ...], broker_id: int | None, internal: bool, 
             rows |= {key_of(row): row for row in found if row["topic_name"] not in hidden}
     if not rows and not invocation.is_machine_readable:
         is_any = not chosen and broker_id is None
-        invocation.notice(client.empty_text("partitions", ".") if is_any else _empty_text(chosen, broker_id))
+        invocation.notice(
+            client.empty_text("partitions", ".") if is_any else client.among_visible(_empty_text(chosen, broker_id))
+        )
         return
     print_rows(invocation, COLUMNS, [rows[key] for key in sorted(rows)])
 

@@ -1,6 +1,6 @@
 """`kraft topic`: create, list, describe, configure, grow and delete topics."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 import click
@@ -98,7 +98,7 @@ def create(
     created = []
     for name in names:
         described, existed = _create(client, request | {"topic_name": name}, if_not_exists=if_not_exists)
-        created.append({**without_links(described), **({"existed": True} if existed else {})})
+        created.append({**described, **({"existed": True} if existed else {})})
         if not invocation.is_machine_readable:
             done = "exists already" if existed else "could be created" if validate_only else ""
             click.echo(f"Topic {name} {done}." if done else f"Created topic {name}.")
@@ -106,30 +106,26 @@ def create(
         print_rows(invocation, (), created)
 
 
-def _create(client: HttpClient, request: NewTopic, *, if_not_exists: bool) -> tuple[TopicData, bool]:
+def _create(client: HttpClient, request: NewTopic, *, if_not_exists: bool) -> tuple[Mapping[str, object], bool]:
     """Create the topic, and return it together with whether it already existed."""
     name = request["topic_name"]
     try:
-        return client.api.create_topic(request), False
+        return without_links(client.api.create_topic(request)), False
     except RequestFailure as failure:
         if failure.outcome_is_unknown:
             raise Failure(
                 f"{failure.message}; topic {name} may have been created: kraft topic list", failure.exit_code
             ) from None
         existing = _existing(client, name) if failure.error_code == BAD_REQUEST else None
-        if existing is None:
+        if existing is None and not failure.document.get("topic_exists"):
             raise
         if if_not_exists:
-            return existing, True
+            return without_links(existing) if existing else {"topic_name": name}, True  # the user may not describe it
         raise Failure(f"topic {name} exists already", ExitCode.CONFLICT) from None
 
 
 def _existing(client: HttpClient, name: str) -> TopicData | None:
-    """Return the topic, or None if it does not exist.
-
-    This request is needed because a refused creation has the same error code for an existing topic as for other
-    mistakes.
-    """
+    """Return the topic, or None if it does not exist or the user may not describe it."""
     try:
         return client.api.get_topic(name)
     except RequestFailure:

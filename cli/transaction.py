@@ -93,7 +93,11 @@ def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit
     if rows or invocation.is_machine_readable:
         show()
     elif not unanswered:
-        nothing = "No such transactional ids." if only_open or text else client.empty_text("transactional ids", ".")
+        nothing = (
+            client.among_visible("No such transactional ids.")
+            if only_open or text
+            else client.empty_text("transactional ids", ".")
+        )
         invocation.notice("No transaction hangs." if hanging else nothing)
     if total > len(rows):
         click.echo(f"These are {len(rows):,} of {total:,}{'' if hanging else ': give TEXT, or --limit'}.", err=True)

@@ -31,6 +31,8 @@ class Error(TypedDict):
     """
     field: NotRequired[str]
     """The field of the request that was refused: `replication_factor`, if a topic can't get that many replicas."""
+    topic_exists: NotRequired[bool]
+    """True if a topic was not created because a topic of that name exists already."""
     record_errors: NotRequired[list[RecordError]]
     """The invalid records that made a write fail, if that write had to store either all of its records or none."""
     schema_error_code: NotRequired[int]
@@ -2044,6 +2046,11 @@ class DeadLetterList(TypedDict):
     """Up to about 1,000 letters, sorted by partition and offset. The list may be empty even though more follow."""
     cursor: str | None
     """The value to send as `cursor` to get the next letters, or null at the end of the topic."""
+    is_filtered: bool
+    """Whether access control is on, so that the letters of topics that the client may not describe are left out.
+
+    It does not say whether there are such letters.
+    """
 
 
 class ShareGroupEntry(TypedDict):

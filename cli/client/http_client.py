@@ -26,9 +26,9 @@ from kraft_log import errors
 from kraft_log.api import Api
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import Answer, Call, Options, T
-from kraft_log.core.cluster_check import ClusterCheck, NotANodeError
+from kraft_log.core.cluster_check import ClusterCheck
 from kraft_log.core.requester import Requester, read_answer
-from kraft_log.core.retries import NoAnswerError
+from kraft_log.core.retries import NoAnswerError, NotANodeError
 
 if TYPE_CHECKING:
     from kraft_log.api_types import Error
@@ -176,6 +176,13 @@ class HttpClient:
         if login is None or login.user == ADMIN:
             return f"No {things} yet{advice}"
         return f"There are no {things} that {login.user} may see."
+
+    def among_visible(self, sentence: str) -> str:
+        """Return a sentence that says that a search has found nothing, limited to what the user may see."""
+        login = self.server.access.login
+        if login is None or login.user == ADMIN:
+            return sentence
+        return f"{sentence.removesuffix('.')}, as far as {login.user} may see."
 
     def ask(self, call: Call[T], **options: Unpack[Options]) -> T:
         """Send a `Call` that the caller has built or changed, and return its parsed answer as `api` would."""

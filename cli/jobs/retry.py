@@ -8,6 +8,7 @@ import click
 
 from cli.client.completion import complete_groups
 from cli.client.http_client import HttpClient
+from cli.local.data_directory import ADMIN
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.plain_text import printable
@@ -94,7 +95,13 @@ def _list(invocation: Invocation, client: HttpClient, group: str, chosen: list[C
     names = set(map(_name, chosen))
     letters = [letter for letter in letters if not names or _name(letter) in names]
     _print_letters(invocation, letters)
-    invocation.notice("A dry run: nothing was changed." if letters else "No dead letter waits.")
+    login = client.server.access.login
+    # Older nodes do not say whether they filter.
+    if page.get("is_filtered", login is not None) and (login is None or login.user != ADMIN):
+        hidden = "Letters of topics that you may not describe are not shown."
+        invocation.notice(f"{'A dry run: nothing was changed.' if letters else 'You see no dead letter.'} {hidden}")
+    else:
+        invocation.notice("A dry run: nothing was changed." if letters else "No dead letter waits.")
 
 
 def _send_all(client: HttpClient, group: str, request: RetryRequest) -> tuple[int, list[DeadLetter], RetryResponse]:

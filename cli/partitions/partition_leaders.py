@@ -22,6 +22,7 @@ from cli.client.cluster_partitions import (
     partitions_of,
 )
 from cli.client.completion import complete_partitions
+from cli.client.hidden_replicas import note_hidden_replicas
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
@@ -77,6 +78,8 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
     request: Election = {"election": "PREFERRED" if preferred else "UNCLEAN" if unclean else "DESIGNATED"}
     if leader_id is not None:
         request["leader_id"] = leader_id
+    if not names:
+        note_hidden_replicas(client)
     if unclean:
         rows = _unclean_partitions(client, names)
         if not rows:

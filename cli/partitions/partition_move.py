@@ -27,6 +27,7 @@ from cli.client.cluster_partitions import (
     target_of,
 )
 from cli.client.completion import complete_topics
+from cli.client.hidden_replicas import note_hidden_replicas
 from cli.client.http_client import HttpClient
 from cli.partitions.plan_file import Plan, read_plan
 from cli.partitions.reassignment_watch import MoveRow, ReassignmentWatch
@@ -129,6 +130,8 @@ def move(
     to = () if to_text is None else parse_broker_ids(to_text, "--to")
     leaving = () if from_text is None else parse_broker_ids(from_text, "--from")
     rows = partitions_of(client, selections) if selections else list_partitions(client)
+    if not selections:
+        note_hidden_replicas(client, leaving)
     if wanted:
         moves = _moves_of_plan(client, rows, wanted)
     else:

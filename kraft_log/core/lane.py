@@ -282,7 +282,7 @@ class Lane:
         """
         session = self._session
         if self._is_spent or self._identity is None:
-            self._identity = await self._identities.after(self._identity, deadline_s)
+            self._identity = await session.before_write(self._topic, self._identities.after(self._identity, deadline_s))
             self._is_spent, self._sequence = False, 0
         # The node gives up a little before the client does, so that its answer says what has become of the records.
         left_s = deadline_s - time.monotonic()

@@ -204,7 +204,7 @@ class Producer:
                 return count
             if look_up is None:
                 topic.look_up_began_s = time.monotonic()
-                look_up = topic.look_up = Background(session.runtime, session.size(topic.name))
+                look_up = topic.look_up = Background(session.runtime, _look_up_size(session, topic.name))
             return await look_up.result()
         except KraftError as error:
             raise own_copy(error) from error.__cause__
@@ -223,6 +223,10 @@ class Producer:
         topics = list(self._topics.values())
         in_lanes = sum(lane.waiting_bytes for topic in topics for lane in list(topic.lanes.values()))
         return in_lanes + sum(topic.waiting_bytes for topic in topics)
+
+
+async def _look_up_size(session: Session, topic: str) -> int:
+    return await session.before_write(topic, session.size(topic))
 
 
 def _too_much_waits() -> Unavailable:

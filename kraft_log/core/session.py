@@ -19,7 +19,7 @@ from kraft_log.core.settings import LOOPBACK_HOSTS, Server, Settings
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Awaitable, Mapping, Sequence
 
     from kraft_log.api_types import NewTopic
     from kraft_log.core.calls import Answer, Call, Options, T
@@ -134,6 +134,23 @@ class Session:
             self._sizes[topic] = count, time.monotonic()
         return count
 
+    async def before_write(self, topic: str, preparation: Awaitable[T]) -> T:
+        """Await a request that prepares a write. If it is refused for lack of a right, raise the write's own refusal.
+
+        The right to write includes the rights for the preparations. To name one of those would send the user after a
+        right that does not help.
+        """
+        try:
+            return await preparation
+        except Refused as error:
+            if lacks_right(error.status, has_login=self._settings.has_login):
+                try:
+                    await self.request(empty_write(topic), retry=False, timeout_s=self.attempt_s)
+                except KraftError as refusal:
+                    if refusal.status == error.status:
+                        raise refusal from None
+            raise
+
     def forget_size(self, topic: str | None = None) -> None:
         """Drop the cached number of partitions of this topic, or of all topics, so that it is read again."""
         if topic is None:
@@ -157,11 +174,23 @@ class Session:
         except (Refused, OutcomeUnknown) as error:
             if not exist_ok or error.status not in (400, 403):  # the status of an existing topic, or of a missing right
                 raise
+            if error.details.get("topic_exists"):
+                return
             try:
-                # The status does not prove that the topic exists, so look it up.
+                # The topic may exist although the user may not create it, or the node is too old to say so.
                 await self.size(name)
             except Refused:
                 raise error from None
+
+
+def lacks_right(status: int | None, *, has_login: bool) -> bool:
+    """Whether a refusal with this status is about a missing right. An anonymous client gets 401 in place of 403."""
+    return status == 403 or (status == 401 and not has_login)
+
+
+def empty_write(topic: str) -> Call[object]:
+    """Return a write without records. A node refuses it in any case, but checks the client's right first."""
+    return CALLS.produce_records_batch(topic, {"entries": []})._replace(is_write=False, is_repeatable=True)
 
 
 def setting_text(value: object) -> str:

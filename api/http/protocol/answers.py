@@ -72,6 +72,8 @@ class Error(Answer):
     """
     field: str | UnsetType = UNSET
     """The field of the request that was refused: `replication_factor`, if a topic can't get that many replicas."""
+    topic_exists: bool | UnsetType = UNSET
+    """True if a topic was not created because a topic of that name exists already."""
     record_errors: list[RecordError] | UnsetType = UNSET
     """The invalid records that made a write fail, if that write had to store either all of its records or none."""
     schema_error_code: int | UnsetType = UNSET

@@ -223,6 +223,8 @@ def _from_code(refused: RefusedError, outcome: Outcome | None) -> ApiError:
         error.headers["Retry-After"] = str(math.ceil(refused.wait_ms / 1000))
     if refused.code is ErrorCode.INVALID_REPLICATION_FACTOR:
         error.details["field"] = "replication_factor"
+    if refused.code is ErrorCode.TOPIC_ALREADY_EXISTS:
+        error.details["topic_exists"] = True
     if isinstance(refused, InvalidRecordsError):
         error.details[RECORD_ERRORS] = [{"index": index, "message": message} for index, message in refused.records]
     return error

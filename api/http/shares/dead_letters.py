@@ -43,6 +43,7 @@ from broker.shares.calls import (
     ReviewLetters,
 )
 from kraft.background.backoff import Backoff
+from metadata.access.access_state import AccessControl
 from metadata.access.acls import Operation, ResourceType
 from metadata.group_configs import DEAD_LETTER_TOPIC, SHARE_LOCKS_MAX
 from metadata.image import SAFEGUARDS_METADATA_VERSION
@@ -89,6 +90,11 @@ class DeadLetterList(Answer):
     """Up to about 1,000 letters, sorted by partition and offset. The list may be empty even though more follow."""
     cursor: str | None
     """The value to send as `cursor` to get the next letters, or null at the end of the topic."""
+    is_filtered: bool
+    """Whether access control is on, so that the letters of topics that the client may not describe are left out.
+
+    It does not say whether there are such letters.
+    """
 
 
 class ChosenLetter(Struct, forbid_unknown_fields=True):
@@ -155,7 +161,10 @@ async def _list(received: GroupRequest) -> web.StreamResponse:
     cursor = _parse_cursor(query_of(received.request, DeadLetterQuery).cursor)
     review = _Review(received, LetterAction.LOOK)
     following = await review.review_all(cursor)
-    return json_reply(DeadLetterList(topic_name=review.topic_name, letters=review.kept, cursor=following))
+    is_filtered = received.context.node.authorizer.control is AccessControl.ON
+    return json_reply(
+        DeadLetterList(topic_name=review.topic_name, letters=review.kept, cursor=following, is_filtered=is_filtered)
+    )
 
 
 async def post_retry(request: web.Request) -> web.StreamResponse:
