@@ -23,6 +23,7 @@ from broker.async_purgatory import AsyncPurgatory
 from broker.clock import Clock  # noqa: TC001 - a public attribute's type
 from broker.clock_check import ClockCheck
 from broker.cluster_image import ClusterImage, OnImage
+from broker.comparing.replica_comparison import ReplicaComparison
 from broker.configuration.dynamic_config import DynamicConfig
 from broker.configuration.meta_properties import Formation, MetaProperties, forget_formation
 from broker.configuration.node_config import NodeConfig
@@ -192,7 +193,7 @@ class Node:
             machine=self.machine,
             clock_check=self.clock_check,
         )
-        elections = AutomaticElections(self)
+        elections, counts = AutomaticElections(self), directories.set_aside_counts
         preferred = PreferredHandover(self, self.handover, self._reconciler)
         parts = [
             Part("settings", self.dynamic_config.on_image_change),
@@ -201,6 +202,7 @@ class Node:
             Part("quorum", partial(update_peers, self.quorum), close=self.quorum.stop),
             Part("purgatory", close=self.purgatory.close),
             Part("log maintenance", run=directories.maintain, close=directories.close),
+            Part("counting of set-aside records", run=counts.run, close=counts.close),
             Part("freeing of full disks", run=directories.space.run),
             Part("tokens", close=None if self.tokens is None else self.tokens.close),
             Part("passwords", close=self.passwords.close),
@@ -244,6 +246,7 @@ class Node:
             parts.hanging_watch,
             parts.calls,
         )
+        self.replica_comparison = ReplicaComparison(self, parts.calls)
 
     @property
     def image(self) -> Image:

@@ -1,4 +1,7 @@
-"""`kraft log`: inspect partition files on disk, without a node. It never changes them."""
+"""`kraft log`: inspect partition files on disk, without a node. It never changes them.
+
+Only the comparison of replicas in `kraft log verify` needs a running cluster.
+"""
 
 import os
 import sys
@@ -9,8 +12,14 @@ from typing import Any, Final
 import click
 
 from broker.configuration.config import ConfigError, load_config
+from cli.client.bootstrap import local_servers
 from cli.client.completion import complete_topics
+from cli.client.http_client import HttpClient
+from cli.client.login import chosen_access
+from cli.diagnosis.replica_comparison import COLUMNS as COMPARISON_COLUMNS
+from cli.diagnosis.replica_comparison import compare_replicas, describe_problems, replicated_partitions
 from cli.local.data_directory import display_path, read_cluster
+from cli.local.node_process import running_pid
 from cli.records.log_dump import dump_batches
 from cli.records.log_export import Export
 from cli.records.record_format import json_document
@@ -18,6 +27,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current, data_directory_option
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import Column, Columns, count, print_rows, size
+from kraft_log.api_types import ReplicaComparisonData
 from logstore.inspection import (
     FolderState,
     InspectedBatch,
@@ -37,10 +47,12 @@ from wire.identifiers import uuid_to_text
 
 COMMANDS: Final = {
     "dirs": ("cli.log:dirs", "List partitions on disk with sizes and offsets."),
-    "verify": ("cli.log:verify", "Check every byte of partitions on disk."),
+    "verify": ("cli.log:verify", "Check every byte of partitions on disk, and compare replicas."),
     "dump": ("cli.log:dump", "Print the batches and records of a partition."),
     "export": ("cli.log:export", "Print records on disk as JSON lines that kraft produce can read."),
 }
+COMPARISON_TIMEOUT_S: Final = 10.0
+"""How long `verify` tries a request. It is short, because the command is often used while the cluster is unwell."""
 
 log_directory_option = click.option(
     "--log-dir",
@@ -125,25 +137,49 @@ _VERIFY_COLUMNS: Final[Columns[dict[str, Any]]] = (
     Column("VERDICT", lambda row: _with_state(row, row["verdict"])),
     Column("LOG-DIR", lambda row: display_path(Path(row["log_dir"]))),
 )
+_REPLICAS_COLUMN: Final[Column[dict[str, Any]]] = Column(
+    "REPLICAS", lambda row: "DIFFERENT" if row["replicas"] == "different" else row["replicas"]
+)
 
 
 @command(only_prints=True)
 @click.argument("topics", metavar="[TOPIC...]", nargs=-1, shell_complete=complete_topics)
 @data_directory_option
 @log_directory_option
-def verify(*, topics: tuple[str, ...], data_directory: str, log_directories: tuple[str, ...]) -> None:
-    """Check every byte of partitions on disk: CRCs, offsets, epochs, indexes.
+@click.option(
+    "--replicas",
+    "only_compares",
+    is_flag=True,
+    help="Only have the running cluster compare the replicas. This reads no local file, so it works from any machine.",
+)
+def verify(
+    *, topics: tuple[str, ...], only_compares: bool, data_directory: str, log_directories: tuple[str, ...]
+) -> None:
+    """Check every byte of partitions on disk: CRCs, offsets, epochs, indexes. Compare their replicas too.
 
-    Exit code 1 means damage. An incomplete last batch, from a crash or a write in progress, is only a note.
+    In-sync replicas must have the same records, and in a compacted topic the same last value of each key. The running
+    nodes compare them, each by reading its whole log. Without --replicas, they are asked only if a node of --data-dir
+    runs and --log-dir is not given.
+
+    Exit code 1 means damage, or replicas that differ. With --replicas, it also means that some could not be compared.
+    An incomplete last batch, from a crash or a write in progress, is only a note.
     """
     invocation = current()
+    if only_compares:
+        if log_directories:
+            raise click.UsageError("--replicas asks the running cluster, and reads no folder: leave --log-dir out.")
+        _verify_replicas(topics)
+        return
     storage = PosixStorage()
     logs = _find_logs(_directories(data_directory, log_directories), topics)
     verified = [verify_log(storage, found) for found in logs]
     if not verified and not invocation.is_machine_readable:
         invocation.notice("No partitions on disk.")
         return
-    print_rows(invocation, _VERIFY_COLUMNS, [_verdict(found) for found in verified])
+    compared = [] if log_directories else _compare_if_running(Path(data_directory), logs)
+    verdicts = {(result["topic_name"], result["partition_id"]): result["verdict"] for result in compared}
+    columns = (*_VERIFY_COLUMNS, _REPLICAS_COLUMN) if compared else _VERIFY_COLUMNS
+    print_rows(invocation, columns, [_verdict(found, verdicts) for found in verified])
     findings = [finding for found in verified for finding in found.findings]
     if not invocation.is_machine_readable:
         for finding in findings:
@@ -151,8 +187,49 @@ def verify(*, topics: tuple[str, ...], data_directory: str, log_directories: tup
             offset = f", offset {finding.offset:,}" if finding.offset >= 0 else ""
             click.echo(f"{finding.severity}: {place}{offset}: {finding.message}")
     damage = [finding for finding in findings if finding.severity is Severity.DAMAGE]
-    if damage:
-        raise Failure(f"{count(len(damage), 'place')} of damage found")
+    _report_comparisons(compared, [f"{count(len(damage), 'place')} of damage found"] if damage else [])
+
+
+def _verify_replicas(topics: Sequence[str]) -> None:
+    invocation = current()
+    client = HttpClient.of(invocation)
+    compared = compare_replicas(client, replicated_partitions(client, topics))
+    if compared or invocation.is_machine_readable:
+        print_rows(invocation, COMPARISON_COLUMNS, compared)
+    else:
+        invocation.notice("No partition has several replicas.")
+    unknown = sum(result["verdict"] == "unknown" for result in compared)
+    _report_comparisons(compared, [f"the replicas of {count(unknown, 'partition')} were not compared"] * bool(unknown))
+
+
+def _compare_if_running(data_directory: Path, logs: Sequence[InspectedLog]) -> list[ReplicaComparisonData]:
+    """Have the cluster in `data_directory` compare the replicas of these logs. Print why if it can't."""
+    invocation, cluster = current(), read_cluster(data_directory)
+    if cluster is None or not any(running_pid(node) for node in cluster.nodes):
+        if cluster is not None and len(cluster.nodes) > 1:
+            invocation.notice("The replicas were not compared, because the cluster does not run.")
+        return []
+    names = {(found.topic_name, found.partition) for found in logs if found.state is FolderState.LIVE}
+    try:
+        # The environment may name another cluster, whose replicas are not those on these disks.
+        servers = local_servers(cluster, chosen=chosen_access(invocation))
+        client = HttpClient(servers, timeout_s=invocation.timeout_s or COMPARISON_TIMEOUT_S)
+        click.get_current_context().call_on_close(client.close)
+        rows = replicated_partitions(client, ())
+        return compare_replicas(client, (row for row in rows if (row["topic_name"], row["partition_id"]) in names))
+    except Failure as failure:
+        invocation.notice(f"The replicas were not compared: {failure.message}")
+        return []
+
+
+def _report_comparisons(compared: Sequence[ReplicaComparisonData], failures: list[str]) -> None:
+    """Print the problems of these comparisons. Raise Failure if replicas differ, or if there are other `failures`."""
+    for text in describe_problems(compared):
+        click.echo(text, err=current().is_machine_readable)
+    if different := sum(result["verdict"] == "different" for result in compared):
+        failures = [*failures, f"the replicas of {count(different, 'partition')} differ"]
+    if failures:
+        raise Failure(", and ".join(failures))
 
 
 @command(only_prints=True)
@@ -324,7 +401,8 @@ def _with_state(row: Mapping[str, Any], text: str) -> str:
     return str(row["state"]) if text == "ok" else f"{row['state']}, {text}"
 
 
-def _verdict(found: VerifiedLog) -> dict[str, Any]:
+def _verdict(found: VerifiedLog, comparisons: Mapping[tuple[str, int], str]) -> dict[str, Any]:
+    key = found.log.topic_name, found.log.partition
     is_damaged = any(finding.severity is Severity.DAMAGE for finding in found.findings)
     return _row(found.log) | {
         "batches": found.batches,
@@ -335,6 +413,7 @@ def _verdict(found: VerifiedLog) -> dict[str, Any]:
             for producer_id, offset in found.open_transactions.items()
         ],
         "verdict": "DAMAGED" if is_damaged else "ok" if not found.findings else "ok, see notes",
+        "replicas": comparisons.get(key) if found.log.state is FolderState.LIVE else None,
         "findings": [finding._asdict() for finding in found.findings],
     }
 

@@ -440,6 +440,30 @@ class NamedOffsetCommit(TypedDict):
     group_id: str
 
 
+class ComparedReplica(TypedDict):
+    broker_id: int
+    keys_count: int
+    """How many keys have a value in the offsets that are or were compacted."""
+    records_count: int
+    """How many records the other offsets have."""
+    checksum: str
+    """It is equal for replicas that have the same records."""
+
+
+class ReplicaComparisonData(TypedDict):
+    topic_name: str
+    partition_id: int
+    verdict: Literal["different", "running", "same", "unknown"]
+    """Whether the in-sync replicas have the same records. Repeat the request while it is `running`."""
+    start_offset: int | None
+    """The first offset that was compared, which all of the replicas have on their disks."""
+    end_offset: int | None
+    """The offset after the last one that was compared."""
+    replicas: list[ComparedReplica]
+    message: NotRequired[str]
+    """Why some or all of the replicas were not compared."""
+
+
 class ConfirmationData(TypedDict):
     kind: Literal["KraftConfirmation"]
     had_moved: bool

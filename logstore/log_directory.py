@@ -44,7 +44,7 @@ from logstore.partition_log import PartitionLog
 from logstore.producer_expiry import EXPIRATION_MS, ProducerExpiry
 from logstore.producers.log_producers import SNAPSHOT_BATCHES_AT_CLOSE
 from logstore.segments.segments import Segments
-from logstore.set_aside import SET_ASIDE, expired_tails, free_path, set_aside_bytes
+from logstore.set_aside import SET_ASIDE, SegmentFile, expired_tails, free_path, measure
 from logstore.storage import TRANSIENT_ERRORS, Storage, parent_directory, replace_file
 from logstore.sync_probe import SyncProbe
 from wire.identifiers import uuid_to_text
@@ -386,9 +386,9 @@ class LogDirectory:
             self._disk.attempt(partial(self._storage.fsync_directory, folder))
         return path
 
-    def set_aside_bytes(self) -> int:
-        """Return the size of everything in `set-aside/`, for which it reads the size of each file. Raises OSError."""
-        return set_aside_bytes(self._storage, f"{self.path}/{SET_ASIDE}")
+    def measure_set_aside(self) -> tuple[int, list[SegmentFile]]:
+        """Return the size of everything in `set-aside/`, and the segment files there. Raises OSError."""
+        return measure(self._storage, f"{self.path}/{SET_ASIDE}")
 
     def _hide(self, log: PartitionLog) -> None:
         topic_id, partition = log.key

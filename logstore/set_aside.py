@@ -8,15 +8,19 @@ like a log directory.
 """
 
 import contextlib
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from itertools import count
 from typing import Final, Literal, NamedTuple
 
+from logstore.segments.segment import LOG_SUFFIX
 from logstore.storage import Storage
+from wire.record_batch import HEADER_BYTES, RecordBatch
 
 SET_ASIDE: Final = "set-aside"
 CUT_TAILS: Final = "cut-tails"
 TAILS_KEPT_MS: Final = 7 * 24 * 3600 * 1000
+COUNTED_AT_ONCE: Final = 1_000
 
 Reason = Literal["cut", "unknown", "duplicate"]
 """Why records are set aside, as the name of their folder shows it.
@@ -32,6 +36,13 @@ class Place(NamedTuple):
 
     path: str
     is_permanent: bool
+
+
+class SegmentFile(NamedTuple):
+    """A segment file with set-aside records. Its content never changes, so the path and size identify it."""
+
+    path: str
+    size_bytes: int
 
 
 def permanent_place(reason: Reason, now_ms: int) -> str:
@@ -68,12 +79,39 @@ def expired_tails(storage: Storage, directory: str, now_ms: int) -> list[str]:
     return [folder for path in expired for folder in (*_folders_in(storage, path), path)]
 
 
-def set_aside_bytes(storage: Storage, path: str) -> int:
-    """Return the total size of the files under `path`. Files that an operator deletes meanwhile do not count."""
-    status = storage.status(path)
-    if status is None or not status.is_directory:
-        return 0 if status is None else status.size_bytes
-    return sum(set_aside_bytes(storage, f"{path}/{name}") for name in _names_in(storage, path))
+def measure(storage: Storage, path: str) -> tuple[int, list[SegmentFile]]:
+    """Return the total size of the files under `path`, and those of them that are segment files.
+
+    Files that an operator deletes meanwhile do not count.
+    """
+    if (status := storage.status(path)) is None:
+        return 0, []
+    if not status.is_directory:
+        return status.size_bytes, [SegmentFile(path, status.size_bytes)] if path.endswith(LOG_SUFFIX) else []
+    parts = [measure(storage, f"{path}/{name}") for name in _names_in(storage, path)]
+    return sum(size_bytes for size_bytes, _ in parts), [file for _, files in parts for file in files]
+
+
+def count_records(storage: Storage, file: SegmentFile) -> Iterator[int]:
+    """Yield the numbers of records in a file, for `COUNTED_AT_ONCE` batches at a time. Markers do not count.
+
+    Only the headers are read, so the count ends at a header that is damaged. Raises OSError.
+    """
+    position = 0
+    while position < file.size_bytes:
+        handle, records_count = storage.open_read_only(file.path), 0
+        try:
+            for _ in range(COUNTED_AT_ONCE):
+                header = storage.pread(handle, HEADER_BYTES, position)
+                batch = RecordBatch(header, 0) if len(header) == HEADER_BYTES else None
+                if batch is None or not HEADER_BYTES <= batch.size_bytes <= file.size_bytes - position:
+                    position = file.size_bytes
+                    break
+                records_count += 0 if batch.is_control else max(0, batch.record_count)
+                position += batch.size_bytes
+        finally:
+            storage.close(handle)
+        yield records_count
 
 
 def free_path(storage: Storage, directory: str, place: str, folder_name: str) -> str:

@@ -102,6 +102,8 @@ class SetAsideRecords(Struct, frozen=True, kw_only=True):
     broker_id: bounds.BrokerIdField
     path: bounds.MessageField
     size_bytes: bounds.BytesField
+    records_count: bounds.BytesField | UnsetType = UNSET
+    """It is left out until the broker has counted the records, and before metadata version 6."""
 
 
 SetAside = Annotated[tuple[SetAsideRecords, ...], Meta(max_length=NAMED_MAX)]

@@ -15,11 +15,14 @@ from functools import partial
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from msgspec import UNSET
+
 from broker.clock_check import NOTHING_IS_OLD_MS
 from broker.configuration.node_config import NodeConfig
 from broker.disks.disk_space import DiskSpace, reported_path
 from broker.disks.kernel_syncs import KernelSyncs
 from broker.disks.proofs import Proofs
+from broker.disks.set_aside_counts import SetAsideCounts
 from broker.disks.sync_times import SyncTimes
 from broker.event_log import logger
 from broker.machine import Machine
@@ -128,6 +131,7 @@ class LogDirectories:
         self._sync_times: dict[LogDirectory, SyncTimes] = {}
         self._yields_if_slow = config.slow_disk_handover_enable
         self._measure_at_ms = 0.0
+        self.set_aside_counts = SetAsideCounts(machine, on_counted=self._measure_set_aside)
         self._config = config
         self._cluster_id = cluster_id
         self._loop = loop
@@ -428,9 +432,17 @@ class LogDirectories:
         began_ms, found = self._clock.monotonic_ms(), []
         for directory in self._opened:
             with contextlib.suppress(OSError):  # the next write or sync reports the error
-                if size_bytes := directory.set_aside_bytes():
-                    path = f"{directory.path}/{SET_ASIDE}"
-                    found.append(SetAsideRecords(broker_id=self._config.node_id, path=path, size_bytes=size_bytes))
+                size_bytes, files = directory.measure_set_aside()
+                if size_bytes:
+                    count = self.set_aside_counts.total(self._storages[directory.path], files)
+                    found.append(
+                        SetAsideRecords(
+                            broker_id=self._config.node_id,
+                            path=f"{directory.path}/{SET_ASIDE}",
+                            size_bytes=size_bytes,
+                            records_count=UNSET if count is None else count,
+                        )
+                    )
         self.set_aside = tuple(found)
         took_ms = self._clock.monotonic_ms() - began_ms
         self._measure_at_ms = began_ms + took_ms / MEASURING_SHARE if found else math.inf

@@ -7,7 +7,7 @@ reported only after `LASTING_MS`, because links break at every restart and broke
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from msgspec import UNSET
+from msgspec import UNSET, structs
 
 from broker.controller.controller_session import ControllerSession
 from broker.health.pending_checks import Check, pending_reasons
@@ -106,7 +106,7 @@ class Condition:
             full_disks=full_disks if full_disks and reports_disks else UNSET,
             disk_percent=self._disk_percent() if reports_disks else UNSET,
             disk_speeds=(self._disk_speeds() or UNSET) if compares_disks else UNSET,
-            set_aside=self._set_aside(),
+            set_aside=self._reported_set_aside(),
             store=self._store() or UNSET,
             unserved=self._unserved() or UNSET,
             is_nearly_full=self._is_nearly_full() or UNSET,
@@ -129,6 +129,11 @@ class Condition:
         is_current = self._has_summary and self._session.is_live(self._clock.monotonic_ms())
         troubles = self._troubles if is_current else None
         return list(pending_reasons(self._node.image, troubles, node_id=self._broker_id, own=self._pending_checks()))
+
+    def _reported_set_aside(self) -> tuple[SetAsideRecords, ...]:
+        if self._node.image.cluster_metadata_version >= PROGRESS_METADATA_VERSION:
+            return self._set_aside()
+        return tuple(structs.replace(one, records_count=UNSET) for one in self._set_aside())
 
     def on_answer(self, answer: HeartbeatAnswer) -> None:
         """Store the controller's summary."""

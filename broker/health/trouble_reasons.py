@@ -8,6 +8,8 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec import UNSET
+
 from metadata.broker_reports import (
     NO_TROUBLES,
     ClusterTroubles,
@@ -156,10 +158,17 @@ def set_aside_notices(troubles: ClusterTroubles, view: NodeView) -> list[str]:
     """One notice for each log directory with records that are set aside (S21)."""
     others = (one for one in troubles.set_aside if one.broker_id != view.node_id)
     return [
-        f"node {one.broker_id} has set aside {_size(one.size_bytes)} of records in {one.path}: `kraft log dirs` lists "
+        f"node {one.broker_id} has set aside {_amount_of(one)} in {one.path}: `kraft log dirs` lists "
         "them; delete that folder when you no longer need them"
         for one in sorted((*view.set_aside, *others), key=lambda one: one.broker_id)
     ]
+
+
+def _amount_of(aside: SetAsideRecords) -> str:
+    size = _size(aside.size_bytes) if aside.size_bytes >= 2**20 else f"{aside.size_bytes:,} bytes"
+    if aside.records_count is UNSET:
+        return f"{size} of records"
+    return f"{aside.records_count:,} {'record' if aside.records_count == 1 else 'records'} ({size})"
 
 
 def loss_notices(losses: Iterable[Loss]) -> Iterator[str]:

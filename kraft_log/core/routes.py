@@ -165,6 +165,15 @@ class Routes:
         return build("POST /v3/clusters/-/consumer-groups:commit", body=body)
 
     @route
+    def compare_replicas(self, topic: str, partition: int) -> Call[api_types.ReplicaComparisonData]:
+        """Find out whether the in-sync replicas of a partition have the same records.
+
+        Each replica reads its whole log. Repeat the request at the same node while the verdict is `running`. In a
+        compacted log, the last value of each key counts.
+        """
+        return build(f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/replicas:compare")
+
+    @route
     def confirm_places(self) -> Call[api_types.ConfirmationData]:
         """Confirm that a cluster with moved directories is not a copy, so that it uses its store again.
 

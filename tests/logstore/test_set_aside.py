@@ -8,9 +8,10 @@ import pytest
 
 from logstore.inspection import iterate_folder, list_logs
 from logstore.log_config import LogConfig
-from logstore.set_aside import TAILS_KEPT_MS, permanent_place, places, tail_place
+from logstore.set_aside import TAILS_KEPT_MS, count_records, permanent_place, places, tail_place
 from tests.logstore.owner import TOPIC_ID, Owner, append, batch, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
+from tests.logstore.transaction_harness import end, send
 from wire.errors import RefusedError
 
 CONFIG = LogConfig(segment_bytes=3 * len(batch([b"record-00"])), retention_ms=-1)
@@ -51,6 +52,18 @@ def test_s21_a_cut_keeps_exactly_the_records_that_leave_the_log(offset):
     assert ["data/set-aside/20270115T0800Z-cut"] == [place.path for place in places(storage, "data")]
 
 
+def test_set_aside_records_are_counted_without_markers_and_without_a_torn_end(monkeypatch):
+    monkeypatch.setattr("logstore.set_aside.COUNTED_AT_ONCE", 2)
+    storage, owner, log = a_log()
+    send(log, 7, b"a", b"b")
+    end(log, 7, commits=True)
+    append(log, [b"torn"])
+    log.truncate_to(1, place=permanent_place("cut", NOW_MS))
+    *files, last = sorted(owner.directory.measure_set_aside()[1])
+    files.append(last._replace(size_bytes=last.size_bytes - 1))
+    assert 7 + 2 == sum(sum(count_records(storage, file)) for file in files)
+
+
 @pytest.mark.parametrize("operation", ["pwrite", "fsync", "fsync_directory", "rename", "make_directory", "truncate"])
 @pytest.mark.parametrize("offset", [0, 1])
 def test_s21_no_interruption_of_a_cut_loses_a_record(operation, offset):
@@ -82,7 +95,7 @@ def test_s21_retention_deletes_old_tails_and_nothing_that_is_set_aside():
         owner.settle()
         assert left == sorted(kept(storage))
     assert [True] == [place.is_permanent for place in places(storage, "data")]
-    assert owner.directory.set_aside_bytes() > 6 * len(batch([b"record-00"]))
+    assert owner.directory.measure_set_aside()[0] > 6 * len(batch([b"record-00"]))
 
 
 @pytest.mark.parametrize("seed", range(10))

@@ -8,7 +8,7 @@ from api.http.access.needs import (
     SEE_TOPICS,
     WRITE_ANY_TOPIC,
 )
-from api.http.cluster import elections, reassignments, replication_throttle
+from api.http.cluster import elections, reassignments, replica_comparisons, replication_throttle
 from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
 from api.http.routing.route import Route
 from api.http.topics import partition_listing
@@ -58,6 +58,18 @@ def _cluster_wide() -> list[Route]:
             body_is_optional=True,
             example={"partitions": [{"topic_name": "orders", "partition_id": 0}]},
             answers={207: elections.ElectionOutcomes},
+        ),
+        Route(
+            "POST",
+            PARTITION + "/replicas:compare",
+            replica_comparisons.post_compare,
+            needs=ALTER_CLUSTER,
+            name="compareReplicas",
+            is_repeatable=True,
+            summary="Find out whether the in-sync replicas of a partition have the same records.",
+            about="Each replica reads its whole log. Repeat the request at the same node while the verdict is "
+            "`running`. In a compacted log, the last value of each key counts.",
+            answers={200: replica_comparisons.ReplicaComparisonData},
         ),
         Route(
             "POST",

@@ -1,0 +1,63 @@
+"""The route `POST .../partitions/{partition_id}/replicas:compare`, which compares the in-sync replicas' records."""
+
+from typing import Literal
+
+from aiohttp import web
+from msgspec import UNSET, UnsetType
+
+from api.http.protocol.answers import Answer
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import context_of
+from api.http.routing.paths import find_partition, find_topic
+from broker.comparing.replica_comparison import Comparison
+
+
+class ComparedReplica(Answer):
+    broker_id: int
+    keys_count: int
+    """How many keys have a value in the offsets that are or were compacted."""
+    records_count: int
+    """How many records the other offsets have."""
+    checksum: str
+    """It is equal for replicas that have the same records."""
+
+
+class ReplicaComparisonData(Answer):
+    topic_name: str
+    partition_id: int
+    verdict: Literal["same", "different", "unknown", "running"]
+    """Whether the in-sync replicas have the same records. Repeat the request while it is `running`."""
+    start_offset: int | None
+    """The first offset that was compared, which all of the replicas have on their disks."""
+    end_offset: int | None
+    """The offset after the last one that was compared."""
+    replicas: list[ComparedReplica]
+    message: str | UnsetType = UNSET
+    """Why some or all of the replicas were not compared."""
+
+
+async def post_compare(request: web.Request) -> web.Response:
+    context = context_of(request)
+    topic = await find_topic(context, request)
+    index = find_partition(request, topic)
+    result = await context.node.replica_comparison.compare(topic.topic_id, index)
+    found = result or Comparison("unknown")
+    replicas = [
+        ComparedReplica(
+            broker_id=broker_id,
+            keys_count=digest.keys_count,
+            records_count=digest.records_count,
+            checksum=f"{digest.checksum:016x}",
+        )
+        for broker_id, digest in found.digests
+    ]
+    answer = ReplicaComparisonData(
+        topic_name=topic.name,
+        partition_id=index,
+        verdict="running" if result is None else result.verdict,
+        start_offset=None if found.offsets is None else found.offsets.start_offset,
+        end_offset=None if found.offsets is None else found.offsets.end_offset,
+        replicas=replicas,
+        message=found.problem or UNSET,
+    )
+    return json_reply(answer)

@@ -1,0 +1,1 @@
+"""Compares the replicas of a partition by their records, for `kraft log verify`."""

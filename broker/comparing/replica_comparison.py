@@ -1,0 +1,149 @@
+"""Finds out whether the in-sync replicas of a partition give their readers the same records (S6, S25).
+
+Any broker asks the replicas which offsets they have, and then for a digest of the offsets that all of them have.
+Clients may write meanwhile, and each replica goes on compacting. That can make equal replicas look different for a
+moment, so a difference counts only when two comparisons have found it.
+"""
+
+import asyncio
+from functools import partial
+from typing import Final, Literal, NamedTuple
+from uuid import UUID
+
+from msgspec import Struct
+
+from broker.calls.broker_calls import BrokerCalls
+from broker.calls.messages import BrokerCall
+from broker.comparing.digests import Digest, OffsetRange, digest_of
+from broker.comparing.polled_work import PolledWork
+from broker.errors import OutcomeUnknownError
+from broker.node_context import NodeContext
+from broker.steps import Pace, gather
+from wire.errors import ErrorCode, RefusedError
+
+ATTEMPTS_MAX: Final = 5
+PAUSE_S: Final = 0.5
+
+Verdict = Literal["same", "different", "unknown"]
+
+
+class LogExtent(Struct, frozen=True):
+    """The offsets of a replica's log that readers of committed records may get."""
+
+    start_offset: int
+    end_offset: int
+    compacted_end_offset: int
+    """The offset below which compaction may have removed records, or have used records to replace others."""
+    compacts: bool
+
+
+class DescribeExtent(BrokerCall[LogExtent], frozen=True):
+    """Asks a broker for the extent of its replica. Releases before 0.4.0 refuse this call and the next."""
+
+    topic_id: UUID
+    partition: int
+
+
+class DigestLog(BrokerCall[Digest | None], frozen=True):
+    """Asks a broker for a digest of its replica. The answer is None while the broker works on it, so ask again."""
+
+    topic_id: UUID
+    partition: int
+    offsets: OffsetRange
+
+
+class Comparison(NamedTuple):
+    """The result of a comparison. `problem` says why some or all of the replicas were not compared."""
+
+    verdict: Verdict
+    offsets: OffsetRange | None = None
+    digests: tuple[tuple[int, Digest], ...] = ()
+    """(broker id, digest) of each replica that was compared."""
+    problem: str = ""
+
+
+class ReplicaComparison:
+    """Compares the replicas of partitions, and answers the calls of other brokers that do so."""
+
+    def __init__(self, node: NodeContext, calls: BrokerCalls) -> None:
+        self._node = node
+        self._calls = calls
+        self._comparisons = PolledWork[Comparison](node.tasks, "comparison of replicas")
+        self._digests = PolledWork[Digest | RefusedError](node.tasks, "digest of a log")
+        self._turn = asyncio.Lock()
+        """Lets one log be read at a time, which limits the memory for keys and the delay for clients."""
+        calls.incoming.serve(DescribeExtent, self._describe_extent)
+        calls.incoming.serve(DigestLog, self._digest_log)
+
+    async def compare(self, topic_id: UUID, partition: int) -> Comparison | None:
+        """Begin or continue a comparison, and return its result. Return None if it needs more time."""
+        return await self._comparisons.poll((topic_id, partition), partial(self._compare, topic_id, partition))
+
+    async def _compare(self, topic_id: UUID, partition: int) -> Comparison:
+        has_differed = False
+        for attempt in range(ATTEMPTS_MAX):
+            if attempt:
+                await asyncio.sleep(PAUSE_S)
+            state = self._node.image.partition(topic_id, partition)
+            if state is None or len(state.in_sync_replicas) < min(2, len(state.replicas)):
+                return Comparison("unknown", problem="fewer than two replicas are in sync")
+            try:
+                found = await self._compare_once(topic_id, partition, sorted(state.in_sync_replicas))
+            except (RefusedError, OutcomeUnknownError) as error:
+                found = Comparison("unknown", problem=error.message)
+                if error.code is not ErrorCode.OFFSET_OUT_OF_RANGE:  # else retention has just moved a log's start
+                    return found
+            if found.verdict == "same" or (found.verdict == "different" and has_differed):
+                left_out = [str(one) for one in state.replicas if one not in state.in_sync_replicas]
+                return found._replace(problem=f"not in sync: broker {', '.join(left_out)}" if left_out else "")
+            has_differed = has_differed or found.verdict == "different"
+        return Comparison("unknown", problem="compaction or retention changed the logs during each attempt")
+
+    async def _compare_once(self, topic_id: UUID, partition: int, broker_ids: list[int]) -> Comparison:
+        question = DescribeExtent(topic_id, partition)
+        offsets = _common_range(await gather(self._calls.call(broker_id, question) for broker_id in broker_ids))
+        call = DigestLog(topic_id, partition, offsets)
+        digests = await gather(self._await_digest(broker_id, call) for broker_id in broker_ids)
+        verdict: Verdict = "same"
+        if len(set(digests)) > 1:
+            extents = await gather(self._calls.call(broker_id, question) for broker_id in broker_ids)
+            # A replica that has compacted beyond the range lacks values that the others still count as the last ones.
+            is_outdated = any(extent.compacted_end_offset > offsets.compacted_end_offset for extent in extents)
+            verdict = "unknown" if is_outdated else "different"
+        return Comparison(verdict, offsets, tuple(zip(broker_ids, digests, strict=True)))
+
+    async def _await_digest(self, broker_id: int, call: DigestLog) -> Digest:
+        while (digest := await self._calls.call(broker_id, call)) is None:
+            pass  # each call waits for some time
+        return digest
+
+    # ---- this broker's replicas
+
+    async def _describe_extent(self, call: DescribeExtent) -> LogExtent:
+        log = self._node.replica(call.topic_id, call.partition).log
+        end_offset = log.readable_end_offset(committed_only=True)
+        return LogExtent(log.log_start_offset, end_offset, min(log.basis.end_offset, end_offset), log.config.compacts)
+
+    async def _digest_log(self, call: DigestLog) -> Digest | None:
+        found = await self._digests.poll(call, partial(self._digest, call))
+        if isinstance(found, RefusedError):
+            raise RefusedError(found.code, f"broker {self._node.broker_id}: {found.message}")
+        return found
+
+    async def _digest(self, call: DigestLog) -> Digest | RefusedError:
+        async with self._turn:
+            try:
+                log = self._node.replica(call.topic_id, call.partition).log
+                return await Pace().finish(digest_of(log, call.offsets))
+            except RefusedError as refused:
+                return refused
+            except OSError as error:
+                return RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"the log can't be read: {error}")
+
+
+def _common_range(extents: list[LogExtent]) -> OffsetRange:
+    """Return the offsets that all replicas have. Retention moves each replica's start independently."""
+    end_offset = min(extent.end_offset for extent in extents)
+    start_offset = min(end_offset, max(extent.start_offset for extent in extents))
+    compacted_end_offset = max(end_offset if extent.compacts else extent.compacted_end_offset for extent in extents)
+    return OffsetRange(start_offset, max(start_offset, min(compacted_end_offset, end_offset)), end_offset)
