@@ -81,6 +81,7 @@ FOUND_IN_SECONDS = (
     "old_epochs_commit_anything", "sessions_forgotten_after_failover",
     "commits_stay_beyond_a_cut", "the_store_is_compared_by_epochs", "older_metadata_forgets_the_store",
     "a_second_quorum_serves_on", "the_session_is_a_lease", "lies_are_forgotten", "no_broker_epoch_check_at_a_join",
+    "compacted_logs_survive_a_cut",
 )  # fmt: skip
 FIRST_SEEDS = {
     "revocations_forgotten_after_failover": 25,
@@ -98,6 +99,7 @@ FIRST_SEEDS = {
     "the_store_is_compared_by_epochs": 22,
     "older_metadata_forgets_the_store": 31,
     "a_second_quorum_serves_on": 1,
+    "compacted_logs_survive_a_cut": 2,
     "a_coordinator_trusts_its_session": 2,
 }
 """Where the hunts begin that would otherwise run many seeds before one finds the bug."""

@@ -12,6 +12,7 @@ from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.everything.faults import MachineFaults
 from tests.simulation.everything.ledger import COMPACTED, TIERED, TOPICS, Record, require_none
 from tests.simulation.everything.recipes import Plan, Recipes
+from tests.simulation.everything.replicas import Replicas
 from tests.simulation.queues.course import DEAD_LETTERS
 from tests.simulation.queues.course import SETTINGS as QUEUE_SETTINGS
 from tests.simulation.queues.workers import GROUP as QUEUE
@@ -32,6 +33,7 @@ class EverythingCourse(Course):
         self._advice = Advice(cluster, nemesis)
         self._recipes = Recipes(cluster, self._clients, self._advice)
         self._backups = Backups(cluster, self._clients, self._advice)
+        self._replicas = Replicas(cluster, self._advice)
 
     def outcomes(self) -> Counter[str]:
         return self._clients.outcomes + self._advice.followed
@@ -57,6 +59,8 @@ class EverythingCourse(Course):
         # The operator may just have followed advice. The other nodes learn of that with their next heartbeat.
         await self._advice.until(self._cluster.is_well, "well in the end")
         await self._advice.insist("kraft status")
+        await self._replicas.check()
+        await self._replicas.check_command()
 
     async def _begin(self, *, is_stored_late: bool) -> None:
         cluster, advice = self._cluster, self._advice
@@ -96,6 +100,7 @@ class EverythingCourse(Course):
         self._recipes.in_checkpoint = set()
         ledger.check_kept(kept, served)
         self._check_notices(served)
+        await self._replicas.check()
         self._clients.start_groups()
         await self._check_readers(owed)
 

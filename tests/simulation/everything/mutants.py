@@ -7,6 +7,8 @@ from broker.formation import second_quorum
 from broker.groups.cuts import Cuts
 from broker.remote.remote_storage import RemoteStorage
 from broker.replication import stored_records
+from logstore.log.compaction_state import NO_BASIS
+from logstore.partition_log import PartitionLog
 from tests.simulation.kinds import EVERYTHING
 from tests.simulation.mutant import Mutants
 
@@ -37,4 +39,10 @@ def older_metadata_forgets_the_store() -> Iterator[None]:
 @mutant("a first node with an empty disk goes on as a second cluster", "V14", kind=EVERYTHING)
 def a_second_quorum_serves_on() -> Iterator[None]:
     with patch.object(second_quorum, "claim_to_obey", lambda *_: None):
+        yield
+
+
+@mutant("a log is only truncated although the cut goes below what it has compacted", "S25", kind=EVERYTHING)
+def compacted_logs_survive_a_cut() -> Iterator[None]:
+    with patch.object(PartitionLog, "basis", NO_BASIS):
         yield

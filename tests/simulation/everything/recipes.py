@@ -17,6 +17,7 @@ from tests.simulation.everything.advice import TRIES_MAX, UNSERVED_S, Advice
 from tests.simulation.everything.clients import BURST, Clients
 from tests.simulation.everything.cluster import REHEARSAL, STORE, WholeCluster
 from tests.simulation.everything.ledger import TIERED, Record
+from tests.simulation.everything.replicas import Replicas
 from tests.simulation.nemesis import TOO_LITTLE_BYTES
 from tests.simulation.operator.backups import Backup, move_data_away
 
@@ -38,6 +39,8 @@ WEIGHTS: Final = {
     "a file of the store is lost": 2,
     "the store fails": 1,
 }
+COMPACTIONS: Final = ("compaction before a recovery", "compaction before an unclean election")
+COMPACTION_SHARE: Final = 0.3
 
 Recipe = Callable[[], Awaitable[None]]
 
@@ -52,7 +55,11 @@ class Plan(NamedTuple):
     @classmethod
     def of(cls, seed: int, *, has_grown: bool) -> "Plan":
         rng, weights = Random(f"{seed} plan"), WEIGHTS | {FIRST_DISK: 6 * has_grown}
-        return cls(rng.choices(list(weights), list(weights.values()), k=rng.choice((2, 2, 3))), rng.random() < 0.4)
+        recipes = rng.choices(list(weights), list(weights.values()), k=rng.choice((2, 2, 3)))
+        is_stored_late = rng.random() < 0.4
+        if rng.random() < COMPACTION_SHARE:
+            recipes[2:] = [rng.choice(COMPACTIONS)]
+        return cls(recipes, is_stored_late)
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,11 +80,14 @@ class Recipes:
         self._cluster = cluster
         self._clients = clients
         self._advice = advice
+        self._replicas = Replicas(cluster, advice)
 
     async def follow(self, name: str) -> None:
         recipes: dict[str, Recipe] = {
             "two of three are lost": self._lose_majority,
             "the last replica is lost": self._lose_last_replicas,
+            COMPACTIONS[0]: self._recover_after_compaction,
+            COMPACTIONS[1]: self._elect_after_compaction,
             "replace a disk": self._replace_disk,
             FIRST_DISK: self._lose_first_disk,
             "restore everything": self._restore_everything,
@@ -224,6 +234,41 @@ class Recipes:
                 move_data_away(cluster.machines[node_id])
             self._free_space()
             self._start(others)
+
+    # ---- docs/guides/compaction.md
+
+    async def _compact_without_one(self) -> tuple[int, int, int]:
+        """Stop a voter, and let the others compact. Return that voter, one that has compacted, and the third."""
+        await self._advice.until(self._cluster.is_well, "three voters")
+        behind, compacted, third = voters = self.rng.sample(self._voters(), 3)
+        await self._replicas.write_old_prices(voters)
+        await self._stop([behind])
+        await self._replicas.replace_a_price(compacted)
+        return behind, compacted, third
+
+    async def _recover_after_compaction(self) -> None:
+        cluster, (survivor, *lost) = self._cluster, await self._compact_without_one()
+        await self._stop(lost, is_gentle=False)
+        self._start([survivor])
+        self._advice.lost = {*lost}
+        await self._advice.until(lambda: cluster.is_ready() and {*lost}.isdisjoint(self._voters()), "recovered")
+        self._advice.lost = set()
+        for node_id in lost:
+            self._start([node_id])
+            await self._advice.until(cluster.is_ready, "a node back")
+
+    async def _elect_after_compaction(self) -> None:
+        """The operator does not wait for the only complete replica, which returns after the election."""
+        cluster, (behind, compacted, emptied) = self._cluster, await self._compact_without_one()
+        with cluster.ledger.destructive_step():
+            await self._stop([compacted, emptied])
+            move_data_away(cluster.machines[emptied])
+            self._start([behind, emptied])
+            await self._advice.until(
+                lambda: cluster.is_ready() and cluster.watch.image.brokers[compacted].fenced, "two nodes ready"
+            )
+            await self._advice.type("kraft partition transfer-leader --unclean")
+            self._start([compacted])
 
     # ---- docs/operate/directory-copies.md
 
