@@ -18,6 +18,7 @@ from cli.records.line_source import NEWLINE, LineFormat, Parser, one_by_one, run
 from cli.records.producer import Acks, ProduceOptions, Producer, Receipts
 from cli.records.resumption import ResumePoint, numbers_text
 from cli.records.text_encoding import check_encoding
+from cli.records.write_right import naming_write_right
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.plain_text import printable
@@ -238,7 +239,8 @@ def produce(
             parser = parser._replace(skips_blank_lines=True)
         source = _source(value, files, parser, delimiter=reading.delimiter, encoding=reading.encoding, topic=topic)
     client = HttpClient.of(invocation)
-    producer = Producer(client, options, resume_at or ResumePoint())
+    with naming_write_right(client, topic):
+        producer = Producer(client, options, resume_at or ResumePoint())
     encoders = _encoders(client, options, {"key": key_subject, "value": value_subject})
     source = source or _file_source(reading, encoders)
     if resume_at is not None:

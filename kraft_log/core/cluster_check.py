@@ -145,7 +145,7 @@ class ClusterCheck(Generic[S]):
         for other in self._given.values():
             if _place(other) != _place(server):
                 with contextlib.suppress(NoAnswerError):
-                    if (there := _identity_in(await ask(other, LOOK_S))) is not None and not _differ(there, former):
+                    if _proves(await ask(other, LOOK_S), former):
                         return False
         other_cluster = "another cluster" if found == UNKNOWN else f"cluster {_cluster_id(found)}"
         if _cluster_id(found) == _cluster_id(former):
@@ -178,6 +178,17 @@ def _identity_in(answer: Answer) -> str | None:
         return answer.headers.get("kraft-cluster") or quote(answer.document()["data"][0]["cluster_id"], safe="")
     except (ValueError, LookupError, TypeError):
         return None
+
+
+def _proves(answer: Answer, identity: str) -> bool:
+    """Whether a server's answer to the `Question` shows that it is a node of this cluster.
+
+    A node that has no metadata names no formation, and proves nothing. An older node can only show its cluster id.
+    """
+    found = _identity_in(answer)
+    if found is None or _differ(found, identity):
+        return False
+    return "/" in found or "/" not in identity or "kraft-cluster" not in answer.headers
 
 
 def _differ(first: str, second: str) -> bool:

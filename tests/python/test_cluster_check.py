@@ -15,6 +15,8 @@ WRITE = Call("POST", "/records", is_write=True, is_repeatable=False)
 OURS, TWIN, OTHER = "shop/first", "shop/second", "other/third"
 OLDER, OTHER_OLDER = "shop", "other"
 """Nodes of older releases have no formation, and ignore the header."""
+EMPTY = "shop?"
+"""A node of this release that has no metadata."""
 
 
 class Addresses(BlockingRuntime):
@@ -28,6 +30,8 @@ class Addresses(BlockingRuntime):
         self.asked_ports.append(attempt.server.port)
         if (own := self.clusters.get(attempt.server.port)) is None:
             raise NoAnswerError(attempt.server, "refused", is_sent=False)
+        if own == EMPTY:
+            return Answer(503 if attempt.call.is_write else 200, {"kraft-cluster": "shop"}, b"{}")
         cluster_id, expected = own.partition("/")[0], attempt.headers["Kraft-Cluster"]
         if "/" in own and expected not in ("-", cluster_id, own):
             return Answer(421, {}, b'{"error_code": 42101}')
@@ -121,6 +125,13 @@ def test_a_client_stays_while_one_of_its_own_addresses_leads_to_its_cluster(capl
     addresses.clusters[1] = TWIN  # it has lost its disk, and formed a cluster of its own
     write(session)
     assert ([(1, OURS), (2, OURS)], []) == (addresses.written_to, caplog.messages)
+
+
+def test_a_node_that_has_given_up_its_second_cluster_does_not_hold_the_client():
+    addresses, session = connect({1: TWIN, 2: OURS}, "127.0.0.1:1,127.0.0.1:2", finds_nodes=False)
+    addresses.clusters[1] = EMPTY
+    run(session.request(WRITE, timeout_s=2))
+    assert [(1, TWIN), (2, OURS)] == addresses.written_to
 
 
 def test_a_login_that_the_new_cluster_refuses_is_reported():

@@ -53,6 +53,7 @@ async def test_a_refused_write_names_the_right_to_write_and_the_topic(kraft, sou
             await asyncio.to_thread(team.send, name, "a")
         with pytest.raises(Refused, match=refusal):
             await asyncio.to_thread(team.send_many, name, ["a"])
+        assert refusal in (await as_team("produce", name, "a", code=6)).err
     await kraft(source, "acl", "grant", "team", "write", "t")
     assert 0 == (await asyncio.to_thread(team.send, "t", "a")).offset
 
