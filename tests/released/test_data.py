@@ -30,8 +30,10 @@ from tests.ports import free_ports
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
 FORMATS = (1, 2, 3, 4)
-NEXT_IN_ORDERS = record_batches.Producer(2001, 0, 117)
-"""Where the last producer of orders-0 stopped, in all formats."""
+NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
+    4: record_batches.Producer(2, 0, 117)
+}
+"""Where the last producer of orders-0 stopped, by format."""
 
 
 class Released:
@@ -43,6 +45,7 @@ class Released:
             archive.extractall(folder, filter="data")
         self.manifest: dict[str, Any] = json.loads((folder / "manifest.json").read_text(encoding="utf-8"))
         self.data = folder / "kraft-data"
+        self.next_in_orders = NEXT_IN_ORDERS[number]
         segments = sorted(self.data.glob("node-1/data/state-0.*/*.log"))
         self.state_batches = [batch for segment in segments for batch in record_batches.parse(segment.read_bytes())]
         if new_cluster:
@@ -152,9 +155,9 @@ def test_settings_and_committed_offsets_are_there(released):
     assert committed == {(one.topic, one.partition): one.offset for one in listed.result(30).topic_partitions}
 
 
-def order(number: int) -> bytes:
+def order(released: Released, number: int) -> bytes:
     """A further batch of the last producer of orders-0."""
-    producer = NEXT_IN_ORDERS._replace(base_sequence=NEXT_IN_ORDERS.base_sequence + number)
+    producer = released.next_in_orders._replace(base_sequence=released.next_in_orders.base_sequence + number)
     return record_batches.encode((f"order {number}",), timestamp_ms=0, producer=producer)
 
 
@@ -165,7 +168,7 @@ def test_the_retries_of_an_idempotent_producer_are_recognised_and_a_gap_is_refus
         retry = record_batches.encode(values, timestamp_ms=0, producer=batch.producer, key=b"k")
         assert batch.base_offset == released.produce("state", retry)
     with pytest.raises(StepError, match="OUT_OF_ORDER_SEQUENCE_NUMBER"):
-        released.produce("orders", order(1))
+        released.produce("orders", order(released, 1))
 
 
 def assert_transactions_are_whole(released: Released) -> None:
@@ -299,7 +302,7 @@ def test_an_idempotent_producer_goes_on_beside_transactions_after_the_upgrade(tm
     released = Released(tmp_path, number)
     try:
         end = released.manifest["partitions"]["orders-0"]["end"]
-        assert end == released.produce("orders", order(0))
+        assert end == released.produce("orders", order(released, 0))
         released.kraft("--yes", "cluster", "upgrade")
         producer = Producer(released.client | {"transactional.id": "till", "log_level": 0})
         producer.init_transactions(60)
@@ -310,8 +313,8 @@ def test_an_idempotent_producer_goes_on_beside_transactions_after_the_upgrade(tm
             finish(60)
         released.kraft("down")
         released.kraft("up")
-        assert end == released.produce("orders", order(0))
-        last = released.produce("orders", order(1))
+        assert end == released.produce("orders", order(released, 0))
+        last = released.produce("orders", order(released, 1))
         with contextlib.closing(Consumer(released.client | {"group.id": "reader"})) as consumer:
             consumer.assign([TopicPartition("orders", 0, 0)])
             values = [message.value() for message in read(consumer, until=last + 1)]
