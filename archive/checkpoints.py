@@ -13,10 +13,12 @@ from typing import Annotated, Final
 from uuid import UUID
 
 from msgspec import Meta, Raw, Struct, msgpack
+from msgspec.structs import replace
 
 from archive.frames import damaged_file, decode_frame, encode_frame
 from archive.group_offsets import GroupOffset
 from archive.names import FileName
+from archive.schedules import SchedulePage
 from archive.store import Store
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Acl
@@ -156,6 +158,8 @@ class Checkpoint(Struct, frozen=True, kw_only=True):
 
     A restore must not use them. The next checkpoint may, once it has the records that this checkpoint lacks.
     """
+    earlier_schedules_reason: str = ""
+    """Why the section `SCHEDULES` only repeats that of an earlier checkpoint, or "" if it is up to date."""
     pattern: str | None = None
     """The expression that selected the topics, if only some were backed up. Release 0.2.0 did not record it."""
     settings: Mapping[str, str] = {}
@@ -175,6 +179,21 @@ SCHEMAS: Final = "schemas"
 """The name of the section with a `schemas.copies.RegistryCopy`. The section is missing if the registry is empty."""
 GROUP_SETTINGS: Final = "group settings"
 """The name of the section that has the settings of groups, by group id."""
+SCHEDULES: Final = "schedules"
+"""The name of the section with a list of `SchedulePage`. The section is missing if no schedule is pending."""
+
+
+def schedule_pages_of(checkpoint: Checkpoint) -> list[SchedulePage]:
+    """Return the pending schedules of the checkpoint's topics."""
+    if (section := checkpoint.sections.get(SCHEDULES)) is None:
+        return []
+    topic_ids = {topic.topic_id for topic in checkpoint.topics}
+    return [page for page in msgpack.decode(section, type=list[SchedulePage]) if page.topic_id in topic_ids]
+
+
+def with_schedule_pages(checkpoint: Checkpoint, pages: list[SchedulePage]) -> Checkpoint:
+    sections = {name: section for name, section in checkpoint.sections.items() if name != SCHEDULES}
+    return replace(checkpoint, sections=sections | ({SCHEDULES: Raw(msgpack.encode(pages))} if pages else {}))
 
 
 def group_settings_of(checkpoint: Checkpoint) -> dict[str, dict[str, str]]:

@@ -51,7 +51,8 @@ def is_half_restored(topic: TopicCopy) -> bool:
 
 
 def is_complete(checkpoint: Checkpoint) -> bool:
-    return not checkpoint.has_earlier_groups and not any(topic.stale_partitions for topic in checkpoint.topics)
+    has_earlier_state = checkpoint.has_earlier_groups or checkpoint.earlier_schedules_reason
+    return not has_earlier_state and not any(topic.stale_partitions for topic in checkpoint.topics)
 
 
 # ---- the groups
@@ -159,6 +160,8 @@ def lack_lines(checkpoint: Checkpoint) -> list[str]:
     if checkpoint.has_earlier_groups:
         groups = "groups will read records again: they have earlier offsets, or begin at the start of a partition"
         lines.insert(min(1, len(lines)), groups)  # near the top, because a long list is cut
+    if reason := checkpoint.earlier_schedules_reason:
+        lines.insert(min(1, len(lines)), f"the pending schedules are those of an earlier checkpoint: {reason}")
     return lines
 
 

@@ -9,6 +9,7 @@ from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
 from broker.groups.cut_watch import CutWatch
 from broker.groups.host import GroupHost
 from broker.node_context import NodeContext
+from broker.schedules.host import ScheduleHost
 from broker.schemas.host import RegistryHost
 from broker.shares.service import Shares
 from broker.transactions.hanging import HangingWatch
@@ -19,7 +20,7 @@ from broker.transactions.search import TransactionSearch
 
 
 class Coordinators:
-    """Builds and holds this broker's coordinators of groups, queues, transactions and schemas, and their helpers.
+    """Builds and holds this broker's coordinators of groups, queues, transactions, schemas and schedules.
 
     Each is built after the parts that it needs.
     """
@@ -38,9 +39,13 @@ class Coordinators:
         self._orphans = Orphans(node, self.transaction_search, self.participant, self.calls, self.hanging_watch)
         self.schema_host = RegistryHost(node, self.calls)
         self.schemas = self.schema_host.client
+        self.schedules = ScheduleHost(
+            node, self.calls, authorizer=authorizer, producer_ids=self.producer_ids, schemas=self.schemas
+        )
 
     def resign(self) -> None:
         """Stop coordinating, so that waiting clients look for the next coordinator."""
         self.groups.resign()
         self.transactions.resign()
         self.schema_host.resign()
+        self.schedules.resign()

@@ -220,6 +220,7 @@ class Node:
             Part("hanging transactions", self.hanging_watch.on_image_change, self.hanging_watch.run),
             Part("share groups", self.shares.on_image_change, close=self.shares.close),
             Part("schemas", schemas.on_image_change, close=schemas.close),
+            Part("schedules", self.coordinators.schedules.on_image_change, close=self.coordinators.schedules.close),
             Part("tiered storage", self.remote.on_image_change, close=self.remote.close),
             Part("controller", self._controller.on_image_change),  # it runs from `start_quorum` on
             Part("unclean elections", elections.on_image_change, elections.run),
@@ -407,6 +408,7 @@ class Node:
             hanging_transactions=lambda: self.hanging_watch.summary,
             queues=lambda: self.shares.troubles,
             moved_groups=lambda: self.coordinators.cut_watch.moved_groups(),  # noqa: PLW0108 - it is built later
+            overdue_schedules=lambda: self.coordinators.schedules.overdue(),  # noqa: PLW0108 - it is built later
             full_disks=self._directories.space.full_disks,
             disk_speeds=self._directories.disk_speeds,
             disk_percent=self._directories.fullest_percent,

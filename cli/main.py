@@ -28,6 +28,7 @@ COMMANDS = {
     "produce": ("cli.produce:produce", "Write lines from stdin to a topic."),
     "consume": ("cli.consume:consume", "Print the records of topics."),
     "work": ("cli.work:work", "Run a command or a function for each job of a queue."),
+    "schedule": ("cli.schedule:schedule", "Create, list, show and cancel records for later."),
     "schema": ("cli.schemas.commands:schema", "Register, check and list schemas."),
     "group": ("cli.group:group", "List, describe, configure, seek and delete groups."),
     "transaction": ("cli.transaction:transaction", "List, describe and abort transactions."),

@@ -1,5 +1,6 @@
 """`kraft produce`: the console producer. It reports exactly which records were acknowledged."""
 
+import datetime as dt
 import os
 import shlex
 import stat
@@ -17,6 +18,7 @@ from cli.records.line_runs import Run
 from cli.records.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
 from cli.records.producer import Acks, ProduceOptions, Producer, Receipts
 from cli.records.resumption import ResumePoint, numbers_text
+from cli.records.scheduling import parse_header, time_options, timing_of, with_distance
 from cli.records.text_encoding import check_encoding
 from cli.records.write_right import naming_write_right
 from cli.terminal.failure import ExitCode, Failure
@@ -176,6 +178,7 @@ def _parse_resume_point(_: click.Context, __: click.Parameter, text: str | None)
     show_default=True,
     help="Compression of the record batches.",
 )
+@time_options
 def produce(
     *,
     topic: str,
@@ -189,12 +192,15 @@ def produce(
     compression: str,
     value_subject: str | None,
     key_subject: str | None,
+    delay: float | None,
+    at: dt.datetime | None,
     **of_input: Any,
 ) -> None:
     """Write records to TOPIC: the lines of stdin, or VALUE, or files.
 
     \b
       kraft produce orders hello              one record
+      kraft produce orders hi --delay 10m     a record that comes in ten minutes
       kraft produce orders < lines.txt        one record per line, byte for byte
       kraft produce orders -K : < pairs.txt   one key:value per line
       kraft produce orders --schema < a.json  JSON lines, as Avro or Protobuf
@@ -215,13 +221,15 @@ def produce(
     invocation = current()
     reading = InputOptions(**of_input)
     _check_options(reading)
+    if (timing := timing_of(delay, at)) and (acks not in ("all", "-1") or compression != "none"):
+        raise click.UsageError("--acks and -z do not go with --delay or --at, because the cluster writes the records.")
     noun = "element" if reading.input_format == "json" else "line" if reading.delimiter is None else "record"
     options = ProduceOptions(
         topic=topic,
         partition=partition,
         acks=acks,
         compression=Compression[compression.upper()],
-        headers=tuple(_header(text) for text in headers),
+        headers=tuple(parse_header(text) for text in headers),
         by_key=by_key,
         noun="file" if files else noun,
     )
@@ -240,7 +248,7 @@ def produce(
         source = _source(value, files, parser, delimiter=reading.delimiter, encoding=reading.encoding, topic=topic)
     client = HttpClient.of(invocation)
     with naming_write_right(client, topic):
-        producer = Producer(client, options, resume_at or ResumePoint())
+        producer = _new_producer(client, options, resume_at or ResumePoint(), timing)
     encoders = _encoders(client, options, {"key": key_subject, "value": value_subject})
     source = source or _file_source(reading, encoders)
     if resume_at is not None:
@@ -250,7 +258,18 @@ def produce(
     with StatusLine(invocation, reads=source.descriptor) as status_line:
         _write_all(producer, source, status_line, options)
     is_plain = reading.input_format not in FILE_INPUTS and resume_at is None
-    _report(invocation, topic, producer.receipts, time.monotonic() - began_s, is_plain=is_plain)
+    if due := getattr(producer, "first_due", None):
+        _report_schedules(invocation, topic, producer.receipts, due)
+    else:
+        _report(invocation, topic, producer.receipts, time.monotonic() - began_s, is_plain=is_plain)
+
+
+def _new_producer(client: HttpClient, options: ProduceOptions, start: ResumePoint, timing: dict[str, Any]) -> Producer:
+    if not timing:
+        return Producer(client, options, start)
+    from cli.records.later_producer import LaterProducer  # noqa: PLC0415 - plain lines start sooner without it
+
+    return LaterProducer(client, options, start, timing)
 
 
 class InputOptions(NamedTuple):
@@ -425,7 +444,12 @@ def _state_lines(producer: Producer, noun: str) -> Iterator[str]:
         yield f"{acknowledged}; resume at {noun} {point.first}, without the {later} (--resume-at {point})"
     else:
         yield f"{acknowledged}; resume at {noun} {point.first} (--resume-at {point})"
-    if (doubt := producer.doubt) is not None:
+    if (doubt := producer.doubt) is not None and doubt.partition < 0:
+        yield (
+            f"{numbers_text(doubt.lines.numbers, noun)} may or may not have been scheduled, each by itself, and the "
+            "next attempt schedules them again. `kraft schedule list` shows how many schedules the topic has"
+        )
+    elif doubt is not None:
         named = numbers_text(doubt.lines.numbers, noun)
         yield (
             f"{named} may or may not have been written to partition {doubt.partition}, as one batch, which the next "
@@ -470,11 +494,12 @@ def _report(invocation: Invocation, topic: str, receipts: Receipts, seconds: flo
     print_document(invocation, document, [text])
 
 
-def _header(text: str) -> tuple[str, bytes | None]:
-    name, equals, value = text.partition("=" if "=" in text else ":")
-    if not equals or not name:
-        raise click.UsageError(f"-H {text}: expected name=value.")
-    return name, os.fsencode(value)
+def _report_schedules(invocation: Invocation, topic: str, receipts: Receipts, first_due: str) -> None:
+    document = {"topic_name": topic, "records": receipts.records, "bytes": receipts.bytes, "first_due": first_due}
+    subject = "It is" if receipts.records == 1 else "The first is"
+    text = f"Scheduled {count(receipts.records, 'record')} for {topic}. {subject} due at {with_distance(first_due)}."
+    if not invocation.quiet or invocation.is_machine_readable:
+        print_document(invocation, document, [text])
 
 
 def _unescape(option: str, text: str) -> bytes:

@@ -7,7 +7,7 @@ from functools import partial
 import click
 from msgspec.structs import replace
 
-from archive.checkpoints import Checkpoint, checkpoint_numbers
+from archive.checkpoints import Checkpoint, checkpoint_numbers, with_schedule_pages
 from archive.completeness import is_half_restored, lack_lines, names_restore
 from archive.store import MissingFileError, Store, StoreError
 from archive.store_url import FolderUrl, S3Url
@@ -36,6 +36,7 @@ from cli.copying.cluster_state import read_cluster_state
 from cli.copying.earlier_backups import note_how_backups_go_on
 from cli.copying.left_groups import groups_behind, left_by_earlier_run, running_groups
 from cli.copying.restore_outcome import RestoreOutcome
+from cli.copying.schedule_copies import restore_schedules, schedules_to_restore
 from cli.copying.schema_restore import schemas_to_restore, with_only_highest_id, with_schemas_of, without_schemas
 from cli.copying.take_over import take_back, take_over
 from cli.copying.topic_restore import TopicChoices, TopicRestore
@@ -54,6 +55,8 @@ class _Source:
     choice: CheckpointChoice
     pattern: re.Pattern[str] | None
     has_schemas: bool = True
+    has_schedules: bool | None = None
+    """Whether to restore the pending schedules, or None if the options do not say."""
 
 
 @command()
@@ -108,6 +111,12 @@ class _Source:
 )
 @click.option("--without-schemas", is_flag=True, help="Do not restore schemas, and leave the schema registry as it is.")
 @click.option(
+    *("--with-schedules/--without-schedules", "has_schedules"),
+    default=None,
+    help="Whether to restore the pending schedules, which then write their records.  "
+    "[default: yes, except with --prefix]",
+)
+@click.option(
     *("--list", "lists"),
     is_flag=True,
     help="Restore nothing, but list the checkpoints, with what each lacks and what has changed in it.",
@@ -129,6 +138,7 @@ def restore(
     takes_over: bool,
     is_after_rehearsal: bool,
     without_schemas: bool,
+    has_schedules: bool | None,
     lists: bool,
     dry_run: bool,
 ) -> None:
@@ -156,7 +166,9 @@ def restore(
         )
     if is_after_rehearsal and (not takes_over or settings or replication_factor or allow_expiry or choice):
         raise click.UsageError("--after-rehearsal restores nothing: it goes with --take-over, and no other option.")
-    source = _Source(url, choice or CheckpointChoice(), pattern, has_schemas=not without_schemas)
+    source = _Source(
+        url, choice or CheckpointChoice(), pattern, has_schemas=not without_schemas, has_schedules=has_schedules
+    )
     choices = TopicChoices(
         prefix=prefix, configs=_configs(settings), replication_factor=replication_factor, allows_expiry=allow_expiry
     )
@@ -220,8 +232,10 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
     # Listed before the choice, so that a checkpoint that is written meanwhile makes the cluster refuse a take-over.
     newest_number = max(await checkpoint_numbers(store), default=0) if takes_over else 0
     checkpoint = await _choose(store, source, choices.prefix)
+    pages = schedules_to_restore(checkpoint, is_wanted=source.has_schedules, is_renamed=bool(choices.prefix))
     if choices.prefix:
         checkpoint = with_only_highest_id(replace(checkpoint, groups={}, settings={}, access=None))
+    checkpoint = with_schedule_pages(checkpoint, pages)
     if not source.has_schemas:
         checkpoint = without_schemas(checkpoint)
     elif source.pattern is not None:
@@ -280,7 +294,7 @@ async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choice
 
 
 async def _write(client: HttpClient, topics: TopicRestore, outcome: RestoreOutcome, present: Checkpoint | None) -> None:
-    """Restore the records, then the groups' offsets and the quotas, and finally make the topics writable.
+    """Restore the records, the schedules, the groups' offsets and the quotas, and finally make the topics writable.
 
     Each item that the cluster refuses is noted in `outcome`.
     """
@@ -290,6 +304,7 @@ async def _write(client: HttpClient, topics: TopicRestore, outcome: RestoreOutco
             groups = groups_behind(checkpoint, read_cluster_state(client, is_whole=False))
         else:
             outcome.problems += await topics.write_records()
+            outcome.problems += await restore_schedules(client, checkpoint, topics.prefix)
         outcome.refused_groups = await state_restore.restore_groups(client, groups)
         if present is not None and present.access is not None and checkpoint.access is not None:
             outcome.problems += state_restore.restore_quotas(client, checkpoint.access, present.access)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from kraft_log.async_client import AsyncBatch, AsyncClient, AsyncConsumer
     from kraft_log.client import Batch, Client, Consumer
     from kraft_log.errors import KraftError, OutcomeUnknown, Progress, Refused, Reject, Retry, Unavailable
-    from kraft_log.records import Job, Message, Receipt, Record
+    from kraft_log.records import Job, Message, Receipt, Record, Schedule, ScheduledMessage
 
 __all__ = [
     "AsyncBatch",
@@ -40,13 +40,15 @@ __all__ = [
     "Refused",
     "Reject",
     "Retry",
+    "Schedule",
+    "ScheduledMessage",
     "Unavailable",
 ]
 
 _MODULES = {
     **dict.fromkeys(("AsyncBatch", "AsyncClient", "AsyncConsumer"), "async_client"),
     **dict.fromkeys(("Batch", "Client", "Consumer"), "client"),
-    **dict.fromkeys(("Job", "Message", "Receipt", "Record"), "records"),
+    **dict.fromkeys(("Job", "Message", "Receipt", "Record", "Schedule", "ScheduledMessage"), "records"),
 }
 
 if not TYPE_CHECKING:  # a type checker would otherwise accept every misspelt name

@@ -303,6 +303,11 @@ class NewAcls(TypedDict):
     data: Sequence[NewAcl]
 
 
+class Cancellation(TypedDict):
+    is_cancelled: bool
+    """True if the schedule was pending and will write no further record. False if it was delivered or never existed."""
+
+
 class AclMetadata(TypedDict):
     self: str
     """The URL of the ACL list, with a filter that selects only this ACL."""
@@ -564,6 +569,23 @@ class KeptOffsets(TypedDict):
     """The group's offsets that differ from those in the request, or that were set in this cluster."""
 
 
+class TopicScheduleCounts(TypedDict):
+    topic_name: str
+    pending_count: int
+    next_due: str
+    """The time of the topic's next schedule, or of its oldest overdue schedule, as RFC 3339 text in UTC."""
+    overdue_count: int
+    """How many schedules were due more than ten seconds ago."""
+    obstacle: str | None
+    """Why the oldest overdue schedule is not delivered, or null if none is overdue or the cluster is catching up."""
+
+
+class ScheduleCountList(TypedDict):
+    kind: Literal["KraftScheduleCountList"]
+    metadata: ListMetadata
+    data: list[TopicScheduleCounts]
+
+
 class CheckpointData(TypedDict):
     """A checkpoint in the cluster's store."""
 
@@ -620,6 +642,82 @@ class ProducerData(TypedDict):
     cluster_id: str
     producer_id: int
     producer_epoch: int
+
+
+class ProduceRequestHeader(TypedDict):
+    """A header of a record. Its value is given in base64."""
+
+    name: str
+    value: NotRequired[str | None]
+
+
+class ProduceRequestData(TypedDict):
+    """A key or value."""
+
+    type: NotRequired[Literal["AVRO", "BINARY", "JSON", "JSONSCHEMA", "PROTOBUF", "STRING"]]
+    """How `data` is given: `STRING` as text, `JSON` as any JSON, and `BINARY` as base64.
+
+    With one of the other types, `data` is JSON that the node encodes with a schema of that type. A schema is also
+    used if `type` is left out. The default is the latest schema of the subject `TOPIC-key` or `TOPIC-value`.
+    """
+    data: Any
+    """The content of the key or value. With null, the record has a null key or value."""
+    schema_id: NotRequired[int | None]
+    subject: NotRequired[str | None]
+    """The subject from which to take the schema, instead of `TOPIC-key` or `TOPIC-value`."""
+    schema_version: NotRequired[int | None]
+    """The version of the subject to use, instead of the latest version."""
+    schema: NotRequired[str | None]
+    """The text of the schema to use, which is registered if the subject does not have it yet. It needs `type`."""
+
+
+class NewSchedule(TypedDict):
+    """A record and its time. Give one of `delay_s`, `at`, `every_s` and `cron`.
+
+    `every_s` also goes with `delay_s` or `at`, which then names its first time.
+    """
+
+    id: NotRequired[str | None]
+    """The schedule's id within its topic, which replaces a pending schedule with that id.
+
+    A repeating schedule needs an id. For any other schedule the node makes one up.
+    """
+    delay_s: NotRequired[float | None]
+    """The seconds from now until the record is written, or is first written."""
+    at: NotRequired[str | None]
+    """When the record is written, or is first written: RFC 3339 text with an offset. A time in the past means now."""
+    every_s: NotRequired[float | None]
+    """The seconds between the times of a repeating schedule, at least 1."""
+    cron: NotRequired[str | None]
+    """The times of a repeating schedule as minute, hour, day of the month, month and day of the week."""
+    timezone: NotRequired[str | None]
+    """The time zone of `cron`, such as `Europe/Berlin`. It may be left out if the line names only minutes."""
+    partition_id: NotRequired[int | None]
+    """The partition to write to. If it is left out, the key chooses the partition when the record is due."""
+    headers: NotRequired[Sequence[ProduceRequestHeader] | None]
+    key: NotRequired[ProduceRequestData | None]
+    value: NotRequired[ProduceRequestData | None]
+
+
+class ScheduleReceipt(TypedDict):
+    """Says that a schedule is stored on all in-sync replicas of its coordinator."""
+
+    id: str
+    due: str
+    """The schedule's next time, as RFC 3339 text in UTC."""
+    is_replacement: bool
+    """Whether the topic had a pending schedule with this id, which will not write its record any more."""
+    missed_count: int
+    """How many times a repeating schedule has left out, if it was declared again unchanged. Otherwise 0."""
+
+
+class NewSchedules(TypedDict):
+    entries: Sequence[NewSchedule]
+
+
+class ScheduleReceipts(TypedDict):
+    data: list[ScheduleReceipt]
+    """A receipt for each entry of the request, in the same order."""
 
 
 class ReplicasAssignment(TypedDict):
@@ -1663,6 +1761,34 @@ class ApiRoot(TypedDict):
     clusters: Relationship
 
 
+class ScheduleWithRecord(TypedDict):
+    """A pending schedule with its record."""
+
+    kind: Literal["KraftScheduleWithRecord"]
+    metadata: ResourceMetadata
+    cluster_id: str
+    topic_name: str
+    id: str
+    due: str
+    """The schedule's next time, as RFC 3339 text in UTC."""
+    every_s: float | None
+    cron: str | None
+    timezone: str | None
+    partition_id: int | None
+    """The partition that the client has named, or null if the partition is chosen when the record is due."""
+    owner: str
+    """The principal that has made the schedule. It needs WRITE on the topic at each delivery."""
+    size_bytes: int
+    """The size of the record's key, value and headers."""
+    missed_count: int
+    """How many times a repeating schedule has left out, because a later time was already due."""
+    obstacle: str | None
+    """Why the record is not written although it is due, or null. The coordinator keeps trying."""
+    key: FetchedData | None
+    value: FetchedData | None
+    headers: list[FetchedHeader]
+
+
 class SchemaString(TypedDict):
     """A registered schema with its id."""
 
@@ -2044,6 +2170,37 @@ class ReplicaDataList(TypedDict):
     data: list[ReplicaData]
 
 
+class ScheduleData(TypedDict):
+    """A pending schedule."""
+
+    kind: Literal["KraftSchedule"]
+    metadata: ResourceMetadata
+    cluster_id: str
+    topic_name: str
+    id: str
+    due: str
+    """The schedule's next time, as RFC 3339 text in UTC."""
+    every_s: float | None
+    cron: str | None
+    timezone: str | None
+    partition_id: int | None
+    """The partition that the client has named, or null if the partition is chosen when the record is due."""
+    owner: str
+    """The principal that has made the schedule. It needs WRITE on the topic at each delivery."""
+    size_bytes: int
+    """The size of the record's key, value and headers."""
+    missed_count: int
+    """How many times a repeating schedule has left out, because a later time was already due."""
+    obstacle: str | None
+    """Why the record is not written although it is due, or null. The coordinator keeps trying."""
+
+
+class ScheduleList(TypedDict):
+    kind: Literal["KraftScheduleList"]
+    metadata: ListMetadata
+    data: list[ScheduleData]
+
+
 class SubjectVersion(TypedDict):
     subject: str
     version: int
@@ -2232,33 +2389,6 @@ class PolledPartition(TypedDict):
 
 class PolledPartitions(TypedDict):
     partition_data_list: list[PolledPartition]
-
-
-class ProduceRequestHeader(TypedDict):
-    """A header of a record. Its value is given in base64."""
-
-    name: str
-    value: NotRequired[str | None]
-
-
-class ProduceRequestData(TypedDict):
-    """A key or value."""
-
-    type: NotRequired[Literal["AVRO", "BINARY", "JSON", "JSONSCHEMA", "PROTOBUF", "STRING"]]
-    """How `data` is given: `STRING` as text, `JSON` as any JSON, and `BINARY` as base64.
-
-    With one of the other types, `data` is JSON that the node encodes with a schema of that type. A schema is also
-    used if `type` is left out. The default is the latest schema of the subject `TOPIC-key` or `TOPIC-value`.
-    """
-    data: Any
-    """The content of the key or value. With null, the record has a null key or value."""
-    schema_id: NotRequired[int | None]
-    subject: NotRequired[str | None]
-    """The subject from which to take the schema, instead of `TOPIC-key` or `TOPIC-value`."""
-    schema_version: NotRequired[int | None]
-    """The version of the subject to use, instead of the latest version."""
-    schema: NotRequired[str | None]
-    """The text of the schema to use, which is registered if the subject does not have it yet. It needs `type`."""
 
 
 class ProduceRequest(TypedDict):
@@ -2589,6 +2719,11 @@ class NamedShareGroupRestore(TypedDict):
     only_forward: NotRequired[bool]
     """If true, a partition is changed only if that moves its first unfinished offset forward."""
     group_id: str
+
+
+class RestoredSchedules(TypedDict):
+    restored_count: int
+    """How many schedules were added. The others have ids that the topic already uses."""
 
 
 class ShareGroupRestore(TypedDict):

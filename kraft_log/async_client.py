@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import os
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 
 from kraft_log.api import AsyncApi
+from kraft_log.core import scheduler
 from kraft_log.core.async_runtime import AsyncRuntime
 from kraft_log.core.batch import OpenBatch
 from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.member import Member, check_batch_limits, check_timeout
 from kraft_log.core.parts import Parts, topic_names
-from kraft_log.core.reader import Reader
+from kraft_log.core.reader import Item, Pages, Reader
 from kraft_log.core.settings import BaseClient
 from kraft_log.core.worker import Worker
-from kraft_log.records import Message
+from kraft_log.records import Message, Schedule, ScheduledMessage
 
 if TYPE_CHECKING:
+    import datetime as dt
     from collections.abc import (
         AsyncIterable,
         AsyncIterator,
@@ -111,6 +113,40 @@ class AsyncClient(BaseClient):
         """
         return await self._parts.producer.send_many(topic, messages, schema=schema)
 
+    async def schedule(
+        self,
+        topic: str,
+        value: object,
+        *,
+        key: object = None,
+        headers: Mapping[str, object] | None = None,
+        partition: int | None = None,
+        id: str | None = None,  # noqa: A002 - the word that users expect
+        delay_s: float | None = None,
+        at: dt.datetime | None = None,
+        every_s: float | None = None,
+        cron: str | None = None,
+        timezone: str | None = None,
+        schema: bool = False,
+    ) -> Schedule:
+        """Have the cluster write a record later, exactly once and never early. See `Client.schedule`."""
+        message = ScheduledMessage(value, key, headers, partition, id, delay_s, at, every_s, cron, timezone)
+        return await scheduler.schedule(self._parts.session, topic, message, schema=schema)
+
+    async def schedule_many(
+        self, topic: str, messages: Iterable[ScheduledMessage], *, schema: bool = False
+    ) -> list[Schedule]:
+        """Schedule many records in large requests, and return their schedules. See `Client.schedule_many`."""
+        return await scheduler.schedule_many(self._parts.session, topic, messages, schema=schema)
+
+    async def cancel_schedule(self, topic: str, id: str) -> bool:  # noqa: A002 - as in `schedule`
+        """Cancel a schedule. Return True if it was pending, so that it will write no further record."""
+        return await scheduler.cancel(self._parts.session, topic, id)
+
+    def schedules(self, topic: str) -> AsyncIterator[Schedule]:
+        """Return an async iterator over a topic's pending schedules, the next one first."""
+        return _Items(scheduler.ScheduleReader(self._parts.session, topic))
+
     def read(
         self,
         topic: str,
@@ -124,7 +160,7 @@ class AsyncClient(BaseClient):
 
         The iterator stops at the topic's present end. With `follow`, it keeps waiting for new records.
         """
-        return _Records(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
+        return _Items(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
 
     def consume(
         self,
@@ -177,17 +213,20 @@ class AsyncClient(BaseClient):
         ).run()
 
 
-class _Records:
-    """The iterator that `read` returns. An async generator would end for good if a wait in it were cancelled."""
+class _Items(Generic[Item]):
+    """The iterator that `read` and `schedules` return.
 
-    def __init__(self, reader: Reader) -> None:
+    An async generator would end for good if a wait in it were cancelled.
+    """
+
+    def __init__(self, reader: Pages[Item]) -> None:
         self._reader = reader
-        self._reversed_page: list[Record] = []
+        self._reversed_page: list[Item] = []
 
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> Record:
+    async def __anext__(self) -> Item:
         while not self._reversed_page:
             if (page := await self._reader.next_page()) is None:
                 raise StopAsyncIteration

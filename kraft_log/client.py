@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import os
 import socket
-from typing import TYPE_CHECKING, Literal, Self
+from typing import TYPE_CHECKING, Generic, Literal, Self
 
 from kraft_log.api import Api
+from kraft_log.core import scheduler
 from kraft_log.core.batch import OpenBatch
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.member import Member, check_batch_limits, check_timeout
 from kraft_log.core.parts import Parts, topic_names
-from kraft_log.core.reader import Reader
+from kraft_log.core.reader import Item, Pages, Reader
 from kraft_log.core.settings import BaseClient
-from kraft_log.records import Message
+from kraft_log.records import Message, Schedule, ScheduledMessage
 
 if TYPE_CHECKING:
+    import datetime as dt
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from kraft_log.core.reader import Start
@@ -107,6 +109,54 @@ class Client(BaseClient):
         """
         return run(self._parts.producer.send_many(topic, messages, schema=schema))
 
+    def schedule(
+        self,
+        topic: str,
+        value: object,
+        *,
+        key: object = None,
+        headers: Mapping[str, object] | None = None,
+        partition: int | None = None,
+        id: str | None = None,  # noqa: A002 - the word that users expect
+        delay_s: float | None = None,
+        at: dt.datetime | None = None,
+        every_s: float | None = None,
+        cron: str | None = None,
+        timezone: str | None = None,
+        schema: bool = False,
+    ) -> Schedule:
+        """Have the cluster write a record later, exactly once and never early. Return when the schedule is stored.
+
+        Give the time as `delay_s`, or as a datetime with a time zone in `at`. A time in the past means now. With
+        `every_s`, or with a `cron` line and its `timezone`, the record is written again and again until you cancel it.
+        `every_s` begins after one interval, unless `delay_s` or `at` names its first time.
+
+        A schedule replaces the topic's pending schedule with the same `id`. A repeating schedule needs an id, and keeps
+        its next time if you declare it again with the same times. The other arguments are those of `send`.
+        """
+        message = ScheduledMessage(value, key, headers, partition, id, delay_s, at, every_s, cron, timezone)
+        return run(scheduler.schedule(self._parts.session, topic, message, schema=schema))
+
+    def schedule_many(
+        self, topic: str, messages: Iterable[ScheduledMessage], *, schema: bool = False
+    ) -> list[Schedule]:
+        """Schedule many records in large requests, and return their schedules in the same order.
+
+        The call stops at the first failure, and the error's `progress` then says which messages are scheduled.
+        """
+        return run(scheduler.schedule_many(self._parts.session, topic, messages, schema=schema))
+
+    def cancel_schedule(self, topic: str, id: str) -> bool:  # noqa: A002 - as in `schedule`
+        """Cancel a schedule. Return True if it was pending, so that it will write no further record.
+
+        The result is False if the record was written already, or if the topic has no schedule with this id.
+        """
+        return run(scheduler.cancel(self._parts.session, topic, id))
+
+    def schedules(self, topic: str) -> Iterator[Schedule]:
+        """Return an iterator over a topic's pending schedules, the next one first."""
+        return _Items(scheduler.ScheduleReader(self._parts.session, topic))
+
     def read(
         self,
         topic: str,
@@ -125,7 +175,7 @@ class Client(BaseClient):
         read. The start and the end are looked up when you ask for the first record. With `schema`, a key or value that
         was encoded with a schema arrives as JSON.
         """
-        return _Records(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
+        return _Items(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
 
     def consume(
         self,
@@ -214,20 +264,20 @@ def _owner() -> tuple[int, type]:
     return os.getpid(), socket.socket
 
 
-class _Records:
-    """The iterator that `read` returns, which can continue after an error.
+class _Items(Generic[Item]):
+    """The iterator that `read` and `schedules` return, which can continue after an error.
 
     A generator would end for good once it has raised, and a second loop would mistake that for the topic's end.
     """
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, reader: Pages[Item]) -> None:
         self._reader = reader
-        self._reversed_page: list[Record] = []
+        self._reversed_page: list[Item] = []
 
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> Record:
+    def __next__(self) -> Item:
         while not self._reversed_page:
             if (page := run(self._reader.next_page())) is None:
                 raise StopIteration

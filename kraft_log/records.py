@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime as dt  # noqa: TC003 - msgspec and tools read the types of fields at run time
 from collections.abc import Mapping  # noqa: TC003 - inspect.signature(Message) evaluates the annotations
 from typing import Any, Final, NamedTuple, TypeVar, overload
 
@@ -32,6 +33,40 @@ class Receipt(NamedTuple):
     topic: str
     partition: int
     offset: int
+
+
+class ScheduledMessage(Struct, frozen=True):
+    """A record and its time for `schedule_many`. The fields are the arguments of `schedule`."""
+
+    value: object
+    key: object = None
+    headers: Mapping[str, object] | None = None
+    partition: int | None = None
+    id: str | None = None
+    delay_s: float | None = None
+    at: dt.datetime | None = None
+    every_s: float | None = None
+    cron: str | None = None
+    timezone: str | None = None
+
+
+class Schedule(Struct, frozen=True, kw_only=True, gc=False):
+    """A record that the cluster has stored, and will write to its topic later."""
+
+    topic: str
+    id: str
+    """The schedule's id within its topic, by which you can replace or cancel it."""
+    due: dt.datetime
+    """The schedule's next time, in UTC."""
+    every_s: float | None = None
+    cron: str | None = None
+    timezone: str | None = None
+    is_replacement: bool = False
+    """Whether this call of `schedule` has replaced a pending schedule, which will write no further record."""
+    missed_count: int = 0
+    """How many times a repeating schedule has left out, because a later time was already due."""
+    obstacle: str | None = None
+    """Why the record is not written although it is due, or None. The cluster keeps trying."""
 
 
 class Header(Struct, gc=False, frozen=True):

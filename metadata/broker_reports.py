@@ -189,6 +189,21 @@ class UnreachedPort(Struct, frozen=True, kw_only=True):
 UnreachedPorts = Annotated[tuple[UnreachedPort, ...], Meta(max_length=NAMED_MAX)]
 
 
+class OverdueSchedules(Struct, frozen=True, kw_only=True):
+    """The schedules of one topic whose records are late at one broker's coordinators."""
+
+    topic: bounds.TopicNameField
+    count: bounds.CountField
+    late_ms: bounds.SignedInt64Field
+    """How long ago the oldest of them was due."""
+    reason: bounds.MessageField = ""
+    """Why that schedule is not delivered. It is empty while the coordinator only works off a backlog."""
+
+
+OVERDUE_NAMED_MAX: Final = 20
+OverdueTopics = Annotated[tuple[OverdueSchedules, ...], Meta(max_length=NAMED_MAX)]
+
+
 class BrokerReport(Struct, frozen=True, kw_only=True):
     """One broker's report, sent with each heartbeat."""
 
@@ -205,6 +220,7 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     """The broker's full log directories. The field is left out if there are none, and before metadata version 4."""
     queues: QueueTroubles | UnsetType = UNSET
     moved_groups: MovedGroups | UnsetType = UNSET
+    overdue_schedules: OverdueTopics | UnsetType = UNSET
     set_aside: SetAside = ()
     store: StoreReport | UnsetType = UNSET
     unserved: Unserved | UnsetType = UNSET
@@ -248,6 +264,7 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     hanging_transactions: HangingByCause = ()
     queues: QueueTroubles | UnsetType = UNSET
     moved_groups: MovedGroups | UnsetType = UNSET
+    overdue_schedules: OverdueTopics | UnsetType = UNSET
     full_disks: FullDisks | UnsetType = UNSET
     set_aside: SetAside = ()
     stores: Annotated[tuple[StoreReport, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
@@ -325,6 +342,7 @@ def troubles_of(
     overwhelmed = (by for by, report in reports.items() if is_overwhelmed(report))
     pending_checks = tuple((by, check) for by in sorted(reports) for check in reports[by].pending_checks or ())
     moved_groups = tuple(group for by in sorted(reports) for group in reports[by].moved_groups or ())
+    overdue_schedules = tuple(one for by in sorted(reports) for one in reports[by].overdue_schedules or ())
     handicaps = handicaps_of(reports)
     ports = (port for port in handicaps.unreached_ports or () if port.broker_id in current and port.owner_id in running)
     return structs.replace(
@@ -335,6 +353,7 @@ def troubles_of(
         overwhelmed=tuple(sorted(overwhelmed)[:NAMED_MAX]),
         queues=tuple(one for by in sorted(reports) for one in reports[by].queues or ())[:QUEUES_NAMED_MAX] or UNSET,
         pending_checks=pending_checks[:NAMED_MAX] or UNSET,
+        overdue_schedules=overdue_schedules[:NAMED_MAX] or UNSET,
         moved_groups=moved_groups[:MOVED_NAMED_MAX] or UNSET,
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
         set_aside=tuple(one for by in sorted(reports) for one in reports[by].set_aside)[:NAMED_MAX],

@@ -22,8 +22,16 @@ SCHEMAS_TOPIC: Final = "__schemas"
 
 A user's topic may have this name too, so the registry's topic is recognised by its id (`is_schema_log`).
 """
-_SCHEMA_LOG_MARK: Final = 0x736368656D618000
-"""The upper 64 bits of the id of the registry's topic. They have UUID version 8, unlike any random id (RFC 9562)."""
+SCHEDULES_TOPIC: Final = "__schedules"
+"""The usual name of the internal topic of schedules, which is recognised by its id too (`is_schedule_log`)."""
+SCHEDULE_SHARDS: Final = 6
+"""The number of that topic's partitions, which can never change, because it decides where a schedule is.
+
+Six coordinators spread evenly over two, three or six nodes, and a list has to ask each of them.
+"""
+ID_MARKS: Final = {SCHEMAS_TOPIC: 0x736368656D618000, SCHEDULES_TOPIC: 0x7363686564758000}
+"""The upper 64 bits of the ids of these topics. They have UUID version 8, unlike any random id (RFC 9562)."""
+_MARKS: Final = frozenset(ID_MARKS.values())
 _LEGAL: Final = re.compile(r"[a-zA-Z0-9._-]+")
 
 
@@ -50,32 +58,42 @@ def _problem(name: str) -> str | None:
 
 
 def is_schema_log(topic_id: UUID) -> bool:
-    return topic_id.int >> 64 == _SCHEMA_LOG_MARK
+    return topic_id.int >> 64 == ID_MARKS[SCHEMAS_TOPIC]
+
+
+def is_schedule_log(topic_id: UUID) -> bool:
+    return topic_id.int >> 64 == ID_MARKS[SCHEDULES_TOPIC]
+
+
+def has_internal_id(topic_id: UUID) -> bool:
+    """Whether this is the id of an internal topic that is recognised by its id, and not by its name."""
+    return topic_id.int >> 64 in _MARKS
 
 
 def schema_log_in(image: Image) -> Topic | None:
     return next((topic for topic_id, topic in image.topics.items() if is_schema_log(topic_id)), None)
 
 
-def new_schema_log(image: Image, random_id: UUID) -> tuple[UUID, str]:
-    """Return the id and the first free name for the schema registry's topic.
+def new_marked_topic(image: Image, usual_name: str, random_id: UUID) -> tuple[UUID, str]:
+    """Return the id and the first free name for the internal topic that has this usual name in `ID_MARKS`.
 
-    Raises RefusedError(TOPIC_ALREADY_EXISTS) if the registry has a topic already.
+    Raises RefusedError(TOPIC_ALREADY_EXISTS) if the cluster has that internal topic already.
     """
-    if (existing := schema_log_in(image)) is not None:
-        raise RefusedError(ErrorCode.TOPIC_ALREADY_EXISTS, f"the schema registry has its log, {existing.name!r}")
-    names = (SCHEMAS_TOPIC if number == 1 else f"{SCHEMAS_TOPIC}_{number}" for number in count(1))
+    mark = ID_MARKS[usual_name]
+    if existing := next((topic for topic_id, topic in image.topics.items() if topic_id.int >> 64 == mark), None):
+        raise RefusedError(ErrorCode.TOPIC_ALREADY_EXISTS, f"the internal topic exists already, as {existing.name!r}")
+    names = (usual_name if number == 1 else f"{usual_name}_{number}" for number in count(1))
     name = next(name for name in names if name not in image.topic_ids and name not in image.dotted_names)
-    return UUID(int=_SCHEMA_LOG_MARK << 64 | random_id.int & (1 << 64) - 1), name
+    return UUID(int=mark << 64 | random_id.int & (1 << 64) - 1), name
 
 
 def is_internal(topic: Topic) -> bool:
-    return topic.name in INTERNAL_TOPICS or is_schema_log(topic.topic_id)
+    return topic.name in INTERNAL_TOPICS or has_internal_id(topic.topic_id)
 
 
 def check_not_internal(name: str, action: str, topic_id: UUID | None = None) -> None:
     """Raise RefusedError(INVALID_TOPIC_EXCEPTION) for an internal topic; `action` is a verb for the message."""
-    if name in INTERNAL_TOPICS or name in RESERVED_TOPICS or (topic_id is not None and is_schema_log(topic_id)):
+    if name in INTERNAL_TOPICS or name in RESERVED_TOPICS or (topic_id is not None and has_internal_id(topic_id)):
         raise RefusedError(
             ErrorCode.INVALID_TOPIC_EXCEPTION,
             f"topic_name {name!r} is an internal topic, which a client may not {action}",

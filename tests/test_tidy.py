@@ -67,7 +67,7 @@ VAGUE_WORDS_LEFT = {
 """How often vague words occur in the Python files of a package and in its tests: only lower these numbers. Those
 left in `api`, `cli` and `metadata` are names that are stored, sent or printed as headings."""
 IMPURE_CALLS = {"open", "print", "input", "uuid1", "uuid4", "now", "utcnow", "today", "fromtimestamp"}
-CITED_INVARIANT = re.compile(r"(?<![\w\\-])[STLGMQCVRH][1-9]\d?(?![\w:]\d|\w)")
+CITED_INVARIANT = re.compile(r"(?<![\w\\%-])[DSTLGMQCVRH][1-9]\d?(?![\w:]\d|\w)")
 POSTPONED = re.compile(r"\b(" + "|".join(("TO" + "DO", "FIX" + "ME", "X" + "XX", "HA" + "CK")) + r")\b")
 
 
@@ -429,7 +429,7 @@ def test_no_further_route_answers_differently_when_a_node_asks():
 
 
 def test_a_cited_invariant_is_defined():
-    defined = re.findall(r"^### ([STLGMQCVRH]\d+): ", text_of(Path("docs/internals/invariants.md")), re.MULTILINE)
+    defined = re.findall(r"^### ([DSTLGMQCVRH]\d+): ", text_of(Path("docs/internals/invariants.md")), re.MULTILINE)
     assert len(defined) == len(set(defined)), "docs/internals/invariants.md defines a number twice"
 
     def undefined() -> Iterator[str]:

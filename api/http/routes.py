@@ -36,6 +36,7 @@ def routes() -> list[Route]:
         overviews,
         records,
         remote_storage,
+        schedules,
         schemas,
         shares,
         transactions,
@@ -43,7 +44,7 @@ def routes() -> list[Route]:
     )
 
     early = (records, shares, topics, clusters, brokers, replication, groups)
-    tables = (*early, overviews, transactions, access, copying, remote_storage, instances, schemas, v2)
+    tables = (*early, overviews, transactions, access, copying, remote_storage, instances, schedules, schemas, v2)
     return [route for table in (*tables, documents, console) for route in table.routes()]
 
 

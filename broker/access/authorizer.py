@@ -47,6 +47,7 @@ class Authorizer:
         self._allow_if_no_acl = allow_if_no_acl
         self._rules = AclRules(state().acls, allow_if_no_acl=allow_if_no_acl)
         self._observed = state()
+        self._guarded_topic: str | None = None
         self._observers: list[Callable[[], None]] = []
         self.is_off = self.control is AccessControl.OFF
         """Whether access control is off. Everything is allowed then, so a listener can skip its checks."""
@@ -58,6 +59,12 @@ class Authorizer:
     def observe(self, on_change: Callable[[], None]) -> None:
         """Call `on_change` after each change of ACLs or users, so that long requests can check rights again."""
         self._observers.append(on_change)
+
+    def guard_topic(self, name: str | None) -> None:
+        """Let only administrators read the topic `name`, because it holds records of all other topics."""
+        if name != self._guarded_topic:
+            self._guarded_topic = name
+            self.changes += 1
 
     def on_image_change(self, *_: object) -> None:
         before, state = self._observed, self._state()
@@ -103,6 +110,8 @@ class Authorizer:
         control = state.control or self._configured_control
         if control is AccessControl.OFF or identity.is_node or identity.principal in self._super_users:
             return True
+        if name == self._guarded_topic and operation is Operation.READ and resource_type is ResourceType.TOPIC:
+            operation, resource_type, name = Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME
         rules = self._rules if self._rules.acls is state.acls else self._current_rules()
         if rules.allows(identity.principal, identity.host, operation, resource_type, name):
             return True
@@ -127,6 +136,8 @@ class Authorizer:
         """Return what the ACLs and `super.users` say about the operation, even while access control is not enforced."""
         if self.is_super_user(identity):
             return Decision(is_allowed=True)
+        if name == self._guarded_topic and operation is Operation.READ and resource_type is ResourceType.TOPIC:
+            operation, resource_type, name = Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME
         return self._current_rules().decide(identity.principal, identity.host, operation, resource_type, name)
 
     def refusals(self) -> list[Refusal]:

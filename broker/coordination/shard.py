@@ -82,6 +82,7 @@ class Shard(ABC, Generic[Core]):
     """Drives the core of one partition during one leader epoch. A subclass decodes the partition's records."""
 
     events: ClassVar[LogEvents]
+    batch_bytes: ClassVar[int] = BATCH_BYTES
 
     def __init__(self, replica: Replica, core: Core, node: NodeContext, *, write_timeout_ms: int) -> None:
         self.replica = replica
@@ -299,7 +300,7 @@ class Shard(ABC, Generic[Core]):
         for key, value in write.records:
             batch.append((key, value, (), wall_ms))
             size_bytes += len(key) + len(value or b"")
-            if size_bytes >= BATCH_BYTES:
+            if size_bytes >= self.batch_bytes:
                 buffer += _build_batch(batch, write.producer)
                 batch, size_bytes = [], 0
         if batch:

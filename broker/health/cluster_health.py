@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from broker.health.schedule_reasons import overdue_schedule_reasons, schedule_loss_notices
 from broker.health.slow_disk_reasons import known_disk_speeds, recovering_disk_notices, slow_disk_reasons
 from broker.health.trouble_reasons import (
     NodeView,
@@ -105,6 +106,7 @@ def health_of(
         *found.reasons(),
         *store_reasons(stores, can_take_over=_can_take_over(image, [*found.leaderless, *found.under_min_in_sync])),
         *disk_reasons,
+        *overdue_schedule_reasons(troubles),
         *unserved_reasons(troubles, view),
         *clock_reasons(troubles, view),
     ]
@@ -123,6 +125,7 @@ def health_of(
         found.on_one_machine,
         [
             *loss_notices(image.losses),
+            *schedule_loss_notices(image),
             *set_aside_notices(troubles, view),
             *recovering_disk_notices(speeds),
             *refused_link_notices(view),

@@ -24,6 +24,7 @@ from metadata.broker_reports import (
     FullDisk,
     HangingTransactions,
     MovedGroup,
+    OverdueSchedules,
     QueueTrouble,
     SetAsideRecords,
     StoreReport,
@@ -49,6 +50,7 @@ class Condition:
         hanging_transactions: Callable[[], tuple[HangingTransactions, ...]] = tuple,
         queues: Callable[[], tuple[QueueTrouble, ...]] = tuple,
         moved_groups: Callable[[], tuple[MovedGroup, ...]] = tuple,
+        overdue_schedules: Callable[[], tuple[OverdueSchedules, ...]] = tuple,
         full_disks: Callable[[], tuple[FullDisk, ...]] = tuple,
         disk_speeds: Callable[[], tuple[DiskSpeed, ...]] = tuple,
         disk_percent: Callable[[], int] = int,
@@ -74,6 +76,7 @@ class Condition:
         self._hanging_transactions = hanging_transactions
         self._queues = queues
         self._moved_groups = moved_groups
+        self._overdue_schedules = overdue_schedules
         self._full_disks = full_disks
         self._disk_speeds = disk_speeds
         self._set_aside = set_aside
@@ -103,6 +106,7 @@ class Condition:
             hanging_transactions=self._hanging_transactions(),
             queues=self._queues() or UNSET,
             moved_groups=self._moved_groups() or UNSET,
+            overdue_schedules=self._overdue_schedules() or UNSET,
             full_disks=full_disks if full_disks and reports_disks else UNSET,
             disk_percent=self._disk_percent() if reports_disks else UNSET,
             disk_speeds=(self._disk_speeds() or UNSET) if compares_disks else UNSET,

@@ -17,10 +17,20 @@ from uuid import UUID
 from msgspec import Raw, Struct, msgpack
 from msgspec.structs import replace
 
-from archive.checkpoints import SCHEMAS, Checkpoint, PartitionCopy, TopicCopy, create_checkpoint, read_checkpoint
+from archive.checkpoints import (
+    SCHEMAS,
+    Checkpoint,
+    PartitionCopy,
+    TopicCopy,
+    create_checkpoint,
+    read_checkpoint,
+    schedule_pages_of,
+    with_schedule_pages,
+)
 from archive.completeness import hold_groups_back, lack_lines, may_lack_results, with_gaps
 from archive.folder_store import FolderStore
 from archive.names import TOPICS_PREFIX, parse_key
+from archive.schedules import SchedulePage
 from archive.store import StoreError
 from broker.calls.messages import BrokerCall
 from broker.copying.cluster_state import cluster_state, offsets_in
@@ -34,6 +44,7 @@ from broker.remote.context import Key, RemoteContext
 from broker.remote.leaders import Leaders
 from broker.remote.losses import Losses
 from broker.remote.ownership import Ownership
+from broker.remote.pending_schedules import read_schedule_pages
 from broker.remote.sweep import Settled, Sweep
 from broker.steps import collect
 from kraft.background.backoff import pause_after_s, wait_for_event
@@ -245,6 +256,7 @@ class Checkpoints:
             last = await read_checkpoint(self._ownership.store, previous.number)
             topic_ids = {topic.name: topic.topic_id for topic in last.topics}
             offsets = {group_id: list(committed) for group_id, committed in last.groups.items()}
+        pages, schedules_reason = await self._current_schedules(previous.number)
         tails = await self._complete_tails()
         token = await announce(context, previous.number + 1)
         image = context.image
@@ -255,6 +267,7 @@ class Checkpoints:
         elif may_lack_results(checkpoint):
             checkpoint = hold_groups_back(checkpoint, await read_checkpoint(self._ownership.store, previous.number))
         checkpoint = await self._with_schemas(checkpoint, previous.number)
+        checkpoint = replace(with_schedule_pages(checkpoint, pages), earlier_schedules_reason=schedules_reason)
         await publish(context, self._ownership, checkpoint, is_new_store=False)
         self.on_checkpoint()
         written = _summary(checkpoint)
@@ -275,6 +288,13 @@ class Checkpoints:
                 return await collect_all_offsets(self._context.image, self._context.coordinators.calls)
             await asyncio.sleep(OFFSETS_PAUSE_S)
         return None
+
+    async def _current_schedules(self, previous_number: int) -> tuple[list[SchedulePage], str]:
+        """Return the pending schedules and "", or else those of the previous checkpoint and the reason for that."""
+        try:
+            return await read_schedule_pages(self._context.coordinators.schedules), ""
+        except RefusedError as refused:
+            return schedule_pages_of(await read_checkpoint(self._ownership.store, previous_number)), refused.message
 
     async def _with_schemas(self, checkpoint: Checkpoint, previous_number: int) -> Checkpoint:
         """Add the registry's schemas to the checkpoint.

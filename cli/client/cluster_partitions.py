@@ -28,8 +28,11 @@ Resource = TypeVar("Resource", bound=Mapping[str, object])
 State = Literal["unavailable", "under-min-isr", "under-replicated", "reassigning"]
 PAGE: Final = 10_000
 INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state"})
-SCHEMAS_TOPIC: Final = "__schemas"
-"""The name of the schema registry's topic. It is repeated from metadata/topic_names.py, which is slow to import."""
+MARKED_TOPICS: Final = ("__schemas", "__schedules")
+"""The usual names of the internal topics that only a node can recognise, because a user's topic may have these names.
+
+They are repeated from metadata/topic_names.py, which is slow to import.
+"""
 internal_option = click.option("--internal", is_flag=True, help="Include internal topics.")
 
 
@@ -147,13 +150,12 @@ def is_internal(topic: TopicData) -> bool:
 def internal_among(client: HttpClient, names: Iterable[str]) -> set[str]:
     """Return which of these names, all of existing topics, are internal topics.
 
-    A name that begins with `__schemas` costs a request, because only a node knows whether that topic is the log of the
-    schema registry.
+    A name that begins like one of `MARKED_TOPICS` costs a request, because only a node knows whether it is internal.
     """
     return {
         name
         for name in set(names)
-        if name in INTERNAL_TOPICS or (name.startswith(SCHEMAS_TOPIC) and client.api.get_topic(name)["is_internal"])
+        if name in INTERNAL_TOPICS or (name.startswith(MARKED_TOPICS) and client.api.get_topic(name)["is_internal"])
     }
 
 

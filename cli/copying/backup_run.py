@@ -41,6 +41,7 @@ from cli.copying.earlier_backups import UNFINISHED, EarlierBackups, covers, read
 from cli.copying.hidden_names import check_nothing_is_hidden
 from cli.copying.partition_backup import SAVE_S, PartitionBackup, UnsettledError
 from cli.copying.partition_routes import PartitionRoutes
+from cli.copying.schedule_copies import with_schedules
 from cli.copying.schema_restore import with_schemas
 from cli.copying.workers import CopyProgress, run_requests
 from cli.terminal.failure import ExitCode, Failure
@@ -93,7 +94,7 @@ async def copy_cluster(client: HttpClient, store: Store, choices: BackupChoices,
     state, earlier = await prepare(client, store, choices)
     if isinstance(store, FolderStore):
         store.make_folder()
-    run = _Run(store, state, earlier)
+    run = _Run(store, with_schedules(client, state), earlier)
     await run.copy_records(client, wait_s)
     checkpoint = run.checkpoint(_transactional_ids(client) if run.waiting_jobs() else {})
     if gone_ids := {key[0] for key, failure in run.failures.items() if failure.exit_code is ExitCode.NOT_FOUND}:

@@ -4,7 +4,7 @@ import time
 from collections.abc import Sequence
 from typing import Any, Final
 
-from archive.checkpoints import Checkpoint, TopicCopy
+from archive.checkpoints import Checkpoint, TopicCopy, schedule_pages_of
 from archive.completeness import is_complete, lack_lines
 from cli.terminal.invocation import current
 from cli.terminal.rendering import count
@@ -18,6 +18,10 @@ def size_of(checkpoint: Checkpoint) -> int:
 
 def topic_size(topic: TopicCopy) -> int:
     return sum(partition.size_bytes for partition in topic.partitions)
+
+
+def schedules_count_of(checkpoint: Checkpoint) -> int:
+    return sum(page.count for page in schedule_pages_of(checkpoint))
 
 
 def time_text(time_ms: int) -> str:
@@ -44,6 +48,7 @@ def checkpoint_facts(checkpoint: Checkpoint) -> dict[str, Any]:
         "partitions_count": sum(len(topic.partitions) for topic in checkpoint.topics),
         "stale_partitions": stale_names(checkpoint),
         "groups_count": len(checkpoint.groups),
+        "schedules_count": schedules_count_of(checkpoint),
         "users_count": 0 if checkpoint.access is None else len(checkpoint.access.users),
         "size_bytes": size_of(checkpoint),
     }
@@ -56,6 +61,7 @@ def contents_text(checkpoint: Checkpoint) -> str:
     *most, last = [
         count(len(checkpoint.topics), "topic"),
         *(count(len(all_), noun) for noun, all_ in others.items() if all_),
+        *([count(schedules_count, "schedule")] if (schedules_count := schedules_count_of(checkpoint)) else []),
     ]
     return f"{', '.join(most)} and {last}" if most else last
 

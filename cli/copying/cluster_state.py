@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from archive.checkpoints import SCHEMAS, Checkpoint, TopicCopy, decode_checkpoint
+from archive.checkpoints import SCHEDULES, SCHEMAS, Checkpoint, TopicCopy, decode_checkpoint
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.workers import ATTEMPT_S
 from cli.terminal.failure import Failure
@@ -43,12 +43,12 @@ def keep_topics(checkpoint: Checkpoint, is_wanted: Callable[[TopicCopy], object]
 def select_topics(checkpoint: Checkpoint, pattern: re.Pattern[str] | None) -> Checkpoint:
     """Return the part of a checkpoint that `--topics` selects, or the whole checkpoint if `pattern` is None.
 
-    That part has the topics whose whole name matches, the groups' offsets in these topics, and the schemas. It has no
+    That part has the topics whose whole name matches, their groups' offsets and schedules, and the schemas. It has no
     users, ACLs, quotas, or settings of brokers or groups.
     """
     if pattern is None:
         return keep_topics(checkpoint, lambda _: True)
-    sections = {name: section for name, section in checkpoint.sections.items() if name == SCHEMAS}
+    sections = {name: section for name, section in checkpoint.sections.items() if name in (SCHEMAS, SCHEDULES)}
     return replace(
         keep_topics(checkpoint, lambda one: pattern.fullmatch(one.name)), settings={}, access=None, sections=sections
     )

@@ -13,7 +13,7 @@ from typing import Final, TypeVar, cast
 
 import msgspec
 
-from archive.checkpoints import GROUP_SETTINGS, SCHEMAS, AccessCopy, Checkpoint, group_settings_of
+from archive.checkpoints import GROUP_SETTINGS, SCHEDULES, SCHEMAS, AccessCopy, Checkpoint, group_settings_of
 from archive.group_offsets import GroupOffset
 from broker.steps import runs
 from cli.client.http_client import HttpClient, RequestFailure
@@ -38,7 +38,7 @@ from metadata.access.acls import Acl, Permission
 from metadata.access.credentials import Credentials
 from metadata.access.quota_rules import ANY
 
-KNOWN_SECTIONS: Final = frozenset({SCHEMAS, GROUP_SETTINGS})
+KNOWN_SECTIONS: Final = frozenset({SCHEMAS, SCHEDULES, GROUP_SETTINGS})
 ENTRIES_AT_ONCE: Final = 1_000
 _REFUSALS: Final = frozenset({400, 404, 409, 413, 422})
 _STRICTNESS: Final = (None, AccessControl.OFF, AccessControl.REPORT, AccessControl.ON)

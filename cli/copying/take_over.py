@@ -26,6 +26,7 @@ from cli.copying.cluster_state import keep_topics, read_cluster_state
 from cli.copying.damaged_topics import DamagedTopics, find_damaged_topics, find_lost_objects
 from cli.copying.left_groups import running_groups
 from cli.copying.restore_outcome import RestoreOutcome
+from cli.copying.schedule_copies import restore_schedules
 from cli.copying.schema_restore import schemas_to_restore
 from cli.copying.store_checkpoint import write_checkpoint
 from cli.copying.topic_restore import TopicChoices, TopicRestore, end_of
@@ -91,6 +92,7 @@ async def take_over(
     import_copy(client, schemas)
     _adopt(client, adoption)
     problems += await topics.write_records()
+    problems += await restore_schedules(client, checkpoint)
     refused_groups = await state_restore.restore_groups(client, groups)
     problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
     _send(client, CALLS.take_over_store(plan))

@@ -76,6 +76,7 @@ class TopicRestore:
         self._store = store
         self._checkpoint = checkpoint
         self._choices = choices
+        self.prefix = choices.prefix
         self._topics = [
             _Topic(
                 copy=copy,

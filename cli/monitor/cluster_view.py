@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from cli.client.bootstrap import Server, servers
-from cli.client.cluster_partitions import INTERNAL_TOPICS, SCHEMAS_TOPIC, list_brokers
+from cli.client.cluster_partitions import INTERNAL_TOPICS, MARKED_TOPICS, list_brokers
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.node_servers import add_nodes, node_servers
 from cli.monitor.group_lags import GroupLag, GroupLags
@@ -150,7 +150,7 @@ class ClusterView:
             name
             for found in known
             for name in found.topics
-            if self._internal or name not in (*INTERNAL_TOPICS, SCHEMAS_TOPIC)
+            if self._internal or name not in (*INTERNAL_TOPICS, *MARKED_TOPICS)
         }
         sums = {name: total(found.topics[name] for found in known if name in found.topics) for name in names}
         busiest = sorted(sums, key=lambda name: (-sums[name].bytes_in - sums[name].bytes_out, name))

@@ -120,7 +120,10 @@ class Receipts:
 
 
 class Doubt(NamedTuple):
-    """A batch whose outcome is unknown. Either all of its records are in the partition, or none is."""
+    """A batch whose outcome is unknown. Either all of its records are in the partition, or none is.
+
+    For scheduled records `partition` is negative, and any of them may be stored.
+    """
 
     partition: int
     lines: Run

@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Final, Literal, Protocol, TypeAlias, TypeVar
 
 import msgspec
 from msgspec import Raw, Struct
@@ -31,6 +31,15 @@ PAGE_BYTES: Final = 2**20
 PAGE_RECORDS: Final = 10_000
 OUT_OF_RANGE: Final = 41601
 TRY_AGAIN: Final = 50003
+
+Item = TypeVar("Item")
+
+
+class Pages(Protocol[Item]):
+    """A list that is read from the cluster in pages."""
+
+    async def next_page(self) -> list[Item] | None:
+        """Return the next items, which may be none, or None at the end of the list."""
 
 
 class Data(Struct, gc=False):

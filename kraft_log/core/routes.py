@@ -99,6 +99,13 @@ class Routes:
         return build("POST /v3/clusters/-/acls:batch", body=body)
 
     @route
+    def cancel_schedule(self, topic: str, schedule_id: str) -> Call[api_types.Cancellation]:
+        """Cancel a schedule, and learn whether that came in time."""
+        return build(
+            f"DELETE /v3/clusters/-/topics/{segment(topic)}/schedules/{segment(schedule_id)}", is_repeatable=False
+        )
+
+    @route
     def check_acls(
         self,
         *,
@@ -234,6 +241,11 @@ class Routes:
         return build("POST /v3/clusters/-/group-offsets:copy", body=body)
 
     @route
+    def count_schedules(self) -> Call[api_types.ScheduleCountList]:
+        """Count the pending and the overdue schedules of each topic that has any."""
+        return build("GET /v3/clusters/-/schedules")
+
+    @route
     def create_acls(self, body: api_types.NewAcl) -> Call[None]:
         """Create an ACL."""
         return build("POST /v3/clusters/-/acls", body=body)
@@ -263,6 +275,24 @@ class Routes:
         Sequences start at 0 with each epoch, and records of older epochs are refused.
         """
         return build("POST /v3/clusters/-/producers", body=body)
+
+    @route
+    def create_schedule(self, topic: str, body: api_types.NewSchedule) -> Call[api_types.ScheduleReceipt]:
+        """Schedule a record for later, once or again and again, or replace a schedule.
+
+        The answer comes when the schedule is stored as safely as a record with `acks=all`. A repeating schedule
+        that is declared again with the same times keeps its next time.
+        """
+        return build(f"POST /v3/clusters/-/topics/{segment(topic)}/schedules", body=body, is_repeatable=False)
+
+    @route
+    def create_schedules(self, topic: str, body: api_types.NewSchedules) -> Call[api_types.ScheduleReceipts]:
+        """Schedule up to 1,000 records.
+
+        If one entry is invalid, none is stored. After an error with the outcome `unknown`, some entries may be
+        stored, and the same request with the same `Idempotency-Key` stores the others.
+        """
+        return build(f"POST /v3/clusters/-/topics/{segment(topic)}/schedules:batch", body=body, is_repeatable=False)
 
     @route
     def create_topic(self, body: api_types.NewTopic) -> Call[api_types.TopicData]:
@@ -415,6 +445,15 @@ class Routes:
     def encode_records(self, topic: str, body: api_types.EncodeRequest) -> Call[api_types.EncodeResponse]:
         """Encode JSON by a schema, without writing it."""
         return build(f"POST /v3/clusters/-/topics/{segment(topic)}/records:encode", body=body)
+
+    @route
+    def export_schedules(self, *, shard: int | None = None, offset: int | None = None) -> Call[bytes]:
+        """Read the next part of all pending schedules, for a backup."""
+        return build(
+            "GET /v3/clusters/-/schedules:export",
+            {"shard": shard, "offset": offset},
+            accept="application/vnd.kraft.archive",
+        )
 
     @route
     def export_schemas(self, *, page: str | None = None) -> Call[api_types.RegistryPage]:
@@ -706,6 +745,11 @@ class Routes:
     def get_root(self) -> Call[api_types.ApiRoot]:
         """Show where the API begins."""
         return build("GET /")
+
+    @route
+    def get_schedule(self, topic: str, schedule_id: str) -> Call[api_types.ScheduleWithRecord]:
+        """Show a pending schedule with its record."""
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/schedules/{segment(schedule_id)}")
 
     @route
     def get_schema_by_guid(
@@ -1053,6 +1097,16 @@ class Routes:
         return build(
             f"GET /v3/clusters/-/brokers/{segment(broker_id)}/partition-replicas", {"limit": limit, "after": after}
         )
+
+    @route
+    def list_schedules(
+        self, topic: str, *, limit: int | None = None, after: str | None = None
+    ) -> Call[api_types.ScheduleList]:
+        """List a topic's pending schedules in pages, the next one first, without their records.
+
+        A schedule whose time changes between two pages may be listed twice, or not at all.
+        """
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/schedules", {"limit": limit, "after": after})
 
     @route
     def list_schema_contexts(self) -> Call[list[str]]:
@@ -1493,6 +1547,18 @@ class Routes:
     def restore_named_share_group(self, body: api_types.NamedShareGroupRestore) -> Call[None]:
         """Like `offsets:restore`, but the body names the share group, so the name may be very long."""
         return build("POST /v3/clusters/-/share-groups:restore", body=body)
+
+    @route
+    def restore_schedules(self, topic: str, body: bytes) -> Call[api_types.RestoredSchedules]:
+        """Add a page of schedules from a backup, except those whose ids are in use.
+
+        The client becomes the owner of the schedules, unless it has Alter on the cluster.
+        """
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/schedules:restore",
+            body=body,
+            content_type="application/octet-stream",
+        )
 
     @route
     def restore_share_group_offsets(self, group: str, body: api_types.ShareGroupRestore) -> Call[None]:

@@ -72,12 +72,12 @@ from metadata.requests import (
     UnregisterBrokerRequest,
 )
 from metadata.topic_names import (
-    SCHEMAS_TOPIC,
+    ID_MARKS,
     check_name,
     check_name_is_free,
     check_not_internal,
-    is_schema_log,
-    new_schema_log,
+    has_internal_id,
+    new_marked_topic,
 )
 from metadata.versions import decide_transaction_version, decide_version
 from wire.errors import ErrorCode, RefusedError
@@ -143,8 +143,8 @@ def _create_topic(request: CreateTopicRequest, context: DecisionContext) -> Comm
     if not request.internal:
         check_not_internal(request.name, "create")
     topic_id, name = request.topic_id or context.new_id, request.name
-    if request.internal and name == SCHEMAS_TOPIC:
-        topic_id, name = new_schema_log(context.image, topic_id)
+    if request.internal and name in ID_MARKS:
+        topic_id, name = new_marked_topic(context.image, name, topic_id)
     check_name_is_free(context.image, name)
     defaults = context.topic_defaults
     set_configs = topic_config_changes(request.configs, lambda name: topic_configs.in_force(name, {}, defaults)).to_set
@@ -158,7 +158,7 @@ def _create_topic(request: CreateTopicRequest, context: DecisionContext) -> Comm
         topic_id=topic_id,
         name=name,
         assignments=assignments,
-        configs=set_configs if is_schema_log(topic_id) else new_topic_configs(request.name, set_configs, context),
+        configs=set_configs if has_internal_id(topic_id) else new_topic_configs(request.name, set_configs, context),
     )
     if request.replicas_assignments is None and _requested_factor(request, context) == GROWING:
         command = _as_growing(command, context)

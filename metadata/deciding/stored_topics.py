@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from metadata.deciding.decision_context import DecisionContext
 from metadata.image import OPERATIONS_METADATA_VERSION, Topic
 from metadata.remote.topic_rules import STORAGE_ENABLE, check_settings, compaction_refusal, is_compacted, is_stored
-from metadata.topic_names import INTERNAL_TOPICS, is_schema_log
+from metadata.topic_names import INTERNAL_TOPICS, has_internal_id
 from metadata.versions import check_setting
 from wire.errors import ErrorCode, RefusedError
 
@@ -21,7 +21,7 @@ def new_topic_configs(name: str, configs: Mapping[str, str], context: DecisionCo
 
 def check_new_configs(topic: Topic, configs: Mapping[str, str], context: DecisionContext) -> None:
     """Raise RefusedError if the rules of tiered storage forbid an existing topic to get these settings."""
-    if is_stored(configs) and is_schema_log(topic.topic_id):
+    if is_stored(configs) and has_internal_id(topic.topic_id):
         raise _refusal(f"{topic.name} is internal, and checkpoints have what a restore needs of it")
     _check(topic.name, topic.configs, configs, context)
     defaults = context.topic_defaults

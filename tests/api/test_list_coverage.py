@@ -15,6 +15,7 @@ ANSWERED_IN_STEPS = """
     /consumer-groups/{group}/lags /consumer-groups/{group}/offsets /consumer-groups/{group}/offsets:commit
     /consumer-groups/{group}/offsets:reset /consumer-groups/{group}/offsets:delete
     /share-groups /share-groups/{group} /share-groups/{group}/offsets:reset
+    /schedules
     /subjects /schemas/ids/{schema_id}/subjects /schemas/ids/{schema_id}/versions
 """
 ANSWERED_UP_TO_A_LIMIT = """
@@ -25,6 +26,7 @@ ANSWERED_UP_TO_A_LIMIT = """
     /topics/{topic}/partitions/{partition}/replicas:compare
     /partitions:reassign /brokers/{broker_id}/partition-replicas /health /transactions /hanging-transactions
     /transactions/{transactional_id} /transactions/{transactional_id}/abort /access-control /quorum:recover
+    /topics/{topic}/schedules /topics/{topic}/schedules:batch /topics/{topic}/schedules/{schedule_id}
     /consumer-lags /remote-storage/checkpoints /remote-storage:adopt /group-offsets:copy
     /consumers/{group}/instances/{instance}/records /consumers/{group}/instances/{instance}/subscription
     /consumers/{group}/instances/{instance}/assignments /consumers/{group}/instances/{instance}/offsets

@@ -11,6 +11,7 @@ from tests.simulation.mirrors import mutants as mirror_mutants
 from tests.simulation.mutant import Mutant
 from tests.simulation.queues import mutants as queue_mutants
 from tests.simulation.run import Finding, run
+from tests.simulation.schedules import mutants as schedule_mutants
 from tests.simulation.tiering import mutants as tiering_mutants
 from tests.simulation.transactions import mutants as transaction_mutants
 
@@ -22,6 +23,7 @@ MUTANTS = [
     *transaction_mutants.MUTANTS,
     *group_mutants.MUTANTS,
     *queue_mutants.MUTANTS,
+    *schedule_mutants.MUTANTS,
     *everything_mutants.MUTANTS,
 ]
 

@@ -18,6 +18,7 @@ from tests.simulation.operator.cluster import OperatedCluster
 from tests.simulation.operator.course import OperatorCourse
 from tests.simulation.operator.mistakes import Mistakes
 from tests.simulation.queues.course import QueueCourse, QueueNemesis
+from tests.simulation.schedules.course import ScheduleCourse, ScheduleNemesis
 from tests.simulation.slow_disks import SlowDiskCourse
 from tests.simulation.tiering.cluster import TieredCluster
 from tests.simulation.tiering.course import TieredCourse, TieredTransactionsCourse
@@ -38,6 +39,7 @@ OPERATOR: Final = "operator"
 BACKUPS: Final = "backups"
 MIRRORS: Final = "mirrors"
 QUEUES: Final = "queues"
+SCHEDULES: Final = "schedules"
 TIERING: Final = "tiering"
 TIERED_TRANSACTIONS: Final = "tiered-transactions"
 GROUPS: Final = "groups"
@@ -65,6 +67,7 @@ KINDS: Final = {
     MIRRORS: Kind(MirrorCourse, BackupNemesis, ((3, 3), (3, 3), (4, 3))),
     BACKUPS: Kind(BackupCourse, BackupNemesis, ((3, 3), (3, 3), (4, 3))),
     QUEUES: Kind(QueueCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
+    SCHEDULES: Kind(ScheduleCourse, ScheduleNemesis, ((3, 3), (3, 3), (4, 3))),
     TIERING: Kind(TieredCourse, TieredNemesis, ((3, 3), (4, 3), (4, 3), (5, 3)), TieredCluster),
     TIERED_TRANSACTIONS: Kind(TieredTransactionsCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), TieredCluster),
     EVERYTHING: Kind(EverythingCourse, MachineFaults, ((3, 3), (3, 1), (3, 3), (4, 3)), WholeCluster),

@@ -31,6 +31,7 @@ from tests.simulation.kinds import (
     OPERATOR,
     QUEUES,
     REPLICATION,
+    SCHEDULES,
     SLOW_DISKS,
     TIERED_TRANSACTIONS,
     TIERING,
@@ -64,6 +65,7 @@ QUICKLY_FOUND = (
     "a_coordinator_trusts_its_session",
 )  # fmt: skip
 FOUND_IN_SECONDS = (
+    "due_records_sent_again", "due_records_given_up",
     "jobs_of_open_transactions", "former_locks_count", "locked_jobs_lost_after_failover",
     "min_in_sync_ignored_at_the_watermark",
     "delete_before_commit", "no_producer_snapshot", "objects_without_aborts", "upload_to_the_high_watermark",
@@ -251,6 +253,21 @@ def test_every_job_ends_once_whatever_fails(seeds: range) -> None:
     assert counts["accepts"] >= 10 * len(seeds)
 
 
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        range(1),
+        pytest.param(range(1, 6), marks=[pytest.mark.long, pytest.mark.ci]),
+        pytest.param(range(6, 100), marks=pytest.mark.long),
+    ],
+    ids=str,
+)
+def test_a_scheduled_record_is_written_once_and_never_early_whatever_fails(seeds: range) -> None:
+    counts = sum((checked(seed, SCHEDULES).transactions for seed in seeds), Counter[str]())
+    assert min(counts["delivered"], counts["withdrawn"]) >= 10 * len(seeds)
+
+
 def test_transactions_are_read_from_a_store_that_fails() -> None:
     assert checked(0, TIERED_TRANSACTIONS).transactions["committed"]
 
@@ -360,7 +377,7 @@ def test_the_page_lists_the_promises_that_mutants_break() -> None:
 
 
 def _number(promise: str) -> tuple[int, int]:
-    return "STGRMQVL".index(promise[0]), int(promise[1:])
+    return "STGRMQDVL".index(promise[0]), int(promise[1:])
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from api.http.metrics.node_series import controller_families, node_families
 from api.http.metrics.partition_series import partition_families
 from api.http.metrics.quorum_series import quorum_families
 from api.http.metrics.request_series import request_families
+from api.http.metrics.schedule_series import schedule_families
 from api.http.metrics.schema_series import schema_families
 from api.http.metrics.share_series import share_families
 from api.http.metrics.store_series import store_families
@@ -40,6 +41,7 @@ async def get_metrics(request: web.Request) -> web.StreamResponse:
         *await transaction_families(context.node, turns),
         *await store_families(context.node, turns),
         *schema_families(context.node),
+        *schedule_families(context.node),
         *await request_families(context.node, turns),
         *await controller_families(context.node, turns),
         *quorum_families(context.node),

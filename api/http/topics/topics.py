@@ -25,7 +25,7 @@ from metadata.image import Topic
 from metadata.integers import MAX_INT32
 from metadata.requests import ConfigChange, CreatePartitionsRequest, CreateTopicRequest, DeleteTopicRequest
 from metadata.topic_configs import MIRROR_SOURCE
-from metadata.topic_names import INTERNAL_TOPICS, check_name, is_schema_log
+from metadata.topic_names import INTERNAL_TOPICS, check_name, has_internal_id
 from wire.identifiers import uuid_to_text
 
 Int32Field = Annotated[int, Meta(ge=-MAX_INT32 - 1, le=MAX_INT32)]
@@ -97,7 +97,7 @@ def topic_resource(
         cluster_id=links.cluster_id,
         topic_name=name,
         topic_id=None if topic_id is None else uuid_to_text(topic_id),
-        is_internal=name in INTERNAL_TOPICS or (topic_id is not None and is_schema_log(topic_id)),
+        is_internal=name in INTERNAL_TOPICS or (topic_id is not None and has_internal_id(topic_id)),
         replication_factor=replication_factor,
         partitions_count=partitions_count,
         partitions=links.relationship(f"{path}/partitions"),

@@ -14,6 +14,7 @@ from api.http.protocol.errors import NODE_ONLY, ApiError
 from api.http.routes import routes
 from api.http.routing.forwarding import Forwarder
 from api.http.shares.receipts import ReceiptLock, receipt_prefix
+from archive.schedule_pages import decode_export
 from broker.groups.share.state import SharedPartition
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.access.scram import credentials_of
@@ -71,6 +72,9 @@ class World:
         if route.path.endswith("/topics/-/rates"):  # which has only topics that are being written or read
             answer = await self.api("POST", f"{C}/topics/{NAMES.topic}/records", json={}, headers=ROOT, node=2)
             assert 200 == answer.status, answer
+        if route.path.endswith(("}/schedules", "/schedules:export")):  # which have only topics with schedules
+            later = {"id": "later", "delay_s": 3_600}
+            await self.api("POST", f"{C}/topics/{NAMES.topic}/schedules", json=later, headers=ROOT, node=2)
         if route.path.startswith(("/subjects", "/schemas")):
             await self.api("POST", f"/subjects/{NAMES.topic}-value/versions", json={"schema": '"int"'}, headers=ROOT)
         if "{instance}" in route.path:
@@ -113,7 +117,21 @@ class World:
             lock = ReceiptLock(SharedPartition(self.node.image.topic_ids[NAMES.topic], 0), (0, 0))
             body = {"accept": [f"{receipt_prefix(names.group, lock)}0"]}
         params = {"timeout": "0"} if route.method == "GET" and route.path.endswith(("/records", ":stream")) else None
+        if route.path.endswith("/schedules:export"):
+            return await self._exported_topics(user, node)
         return await self.api(route.method, path_of(route, names), json=body, headers=user, params=params, node=node)
+
+    async def _exported_topics(self, user, node):
+        """The export comes in parts and names topics by id, so its answer is replaced by the names of its topics."""
+        names, following = [], (0, 0)
+        while following:
+            path = f"{C}/schedules:export?shard={following[0]}&offset={following[1]}"
+            if (answer := await self.api("GET", path, headers=user, node=node)).status != 200:
+                return answer
+            part = decode_export(answer.body, place=path)
+            names += [self.node.image.topics[page.topic_id].name for page in part.pages]
+            following = part.following
+        return answer._replace(body=names)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -1,0 +1,208 @@
+"""The routes that create, replace and cancel schedules.
+
+A client that sends the header `Idempotency-Key` may repeat a request whose answer it has lost. The repetition changes
+nothing and gets the first answer (D4).
+"""
+
+import datetime as dt
+import math
+from collections import Counter
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import Annotated, Any, Final
+
+import msgspec
+from aiohttp import web
+from msgspec import Meta, Struct
+
+from api.http.access.rights import client_rights
+from api.http.protocol import json_guard
+from api.http.protocol.answers import Answer
+from api.http.protocol.bodies import read_body
+from api.http.protocol.errors import BATCH, ApiError, bad_request
+from api.http.protocol.fields import PartitionField, date_time, timestamp_ms
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import context_of
+from api.http.routing.paths import check_partition, find_topic, path_text
+from api.http.writes.records_v3 import STORED, Headers, ProduceRequestData, SchemaData, header_fields
+from api.http.writes.schema_encoding import encode_records
+from archive.schedules import TIME_MS_MAX, Schedule, Timing
+from broker.schedules.records import digest_of
+from broker.steps import collect, in_thread_if
+from metadata.image import Topic
+
+IDEMPOTENCY_KEY: Final = "Idempotency-Key"
+ABOUT_KEY: Final = {
+    IDEMPOTENCY_KEY: "Any text that is new for each request, such as a UUID. If the same user sends the same request "
+    "with the same key again within ten minutes, it changes nothing and gets the first answer."
+}
+ENTRIES_MAX: Final = 1_000
+LONG_BODY_BYTES: Final = 1 << 20
+
+
+class NewSchedule(Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
+    """A record and its time. Give one of `delay_s`, `at`, `every_s` and `cron`.
+
+    `every_s` also goes with `delay_s` or `at`, which then names its first time.
+    """
+
+    id: str | None = None
+    """The schedule's id within its topic, which replaces a pending schedule with that id.
+
+    A repeating schedule needs an id. For any other schedule the node makes one up.
+    """
+    delay_s: float | None = None
+    """The seconds from now until the record is written, or is first written."""
+    at: dt.datetime | None = None
+    """When the record is written, or is first written: RFC 3339 text with an offset. A time in the past means now."""
+    every_s: float | None = None
+    """The seconds between the times of a repeating schedule, at least 1."""
+    cron: str | None = None
+    """The times of a repeating schedule as minute, hour, day of the month, month and day of the week."""
+    timezone: str | None = None
+    """The time zone of `cron`, such as `Europe/Berlin`. It may be left out if the line names only minutes."""
+    partition_id: PartitionField | None = None
+    """The partition to write to. If it is left out, the key chooses the partition when the record is due."""
+    headers: Headers | None = None
+    key: ProduceRequestData | None = None
+    value: ProduceRequestData | None = None
+
+
+class NewSchedules(Struct, forbid_unknown_fields=True):
+    entries: Annotated[list[NewSchedule], Meta(min_length=1, max_length=ENTRIES_MAX)]
+
+
+class _ParsedSchedule(NewSchedule, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
+    """A `NewSchedule` whose key and value keep their JSON text, until `encode_records` replaces them."""
+
+    key: SchemaData | None = None  # type: ignore[assignment]  # see above
+    value: SchemaData | None = None  # type: ignore[assignment]  # see above
+
+
+class _ParsedSchedules(Struct, forbid_unknown_fields=True):
+    entries: list[_ParsedSchedule]
+
+
+class ScheduleReceipt(Answer):
+    """Says that a schedule is stored on all in-sync replicas of its coordinator."""
+
+    id: str
+    due: str
+    """The schedule's next time, as RFC 3339 text in UTC."""
+    is_replacement: bool
+    """Whether the topic had a pending schedule with this id, which will not write its record any more."""
+    missed_count: int
+    """How many times a repeating schedule has left out, if it was declared again unchanged. Otherwise 0."""
+
+
+class ScheduleReceipts(Answer):
+    data: list[ScheduleReceipt]
+    """A receipt for each entry of the request, in the same order."""
+
+
+class Cancellation(Answer):
+    is_cancelled: bool
+    """True if the schedule was pending and will write no further record. False if it was delivered or never existed."""
+
+
+_one_decoder: Final = msgspec.json.Decoder(_ParsedSchedule)
+_many_decoder: Final = msgspec.json.Decoder(_ParsedSchedules)
+
+
+async def post_schedule(request: web.Request) -> web.Response:
+    context = context_of(request)
+    topic, body = await find_topic(context, request), await read_body(request, context.settings)
+    entry = await json_guard.decode_records(_one_decoder, body, stored=STORED)
+    (receipt,) = await _store(request, topic, body, [entry])
+    return json_reply(receipt)
+
+
+async def post_schedules(request: web.Request) -> web.Response:
+    context = context_of(request)
+    topic, body = await find_topic(context, request), await read_body(request, context.settings)
+    entries = (await json_guard.decode_records(_many_decoder, body, stored=STORED)).entries
+    if not 0 < len(entries) <= ENTRIES_MAX:
+        raise ApiError(422, BATCH, f"entries has {len(entries)} items: send 1 to {ENTRIES_MAX} in one request")
+    for schedule_id, count in Counter(entry.id for entry in entries if entry.id is not None).most_common(1):
+        if count > 1:
+            raise ApiError(422, BATCH, f"the id {schedule_id!r} is given to two entries: each needs its own")
+    return json_reply(ScheduleReceipts(data=await _store(request, topic, body, entries)))
+
+
+async def delete_schedule(request: web.Request) -> web.Response:
+    context = context_of(request)
+    topic, schedule_id = await find_topic(context, request), path_text(request, "schedule_id")
+    digest = _request_digest(request, topic, "cancel", schedule_id)
+    is_cancelled = await context.node.coordinators.schedules.client.cancel(topic, schedule_id, digest)
+    return json_reply(Cancellation(is_cancelled=is_cancelled))
+
+
+async def _store(
+    request: web.Request, topic: Topic, body: bytes, entries: Sequence[_ParsedSchedule]
+) -> list[ScheduleReceipt]:
+    node, identity = context_of(request).node, client_rights().identity
+    if errors := await encode_records(node.schemas, entries, [topic.name] * len(entries)):
+        raise errors[min(errors)]
+    body_digest = await in_thread_if(len(body) > LONG_BODY_BYTES, lambda: blake2b(body).hexdigest())
+    digest = _request_digest(request, topic, "store", body_digest)
+
+    def schedule_of(index: int, entry: _ParsedSchedule) -> Schedule:
+        timing = _timing_of(entry)
+        if entry.id is None and timing.repeats:
+            raise bad_request("a repeating schedule needs an id, so that declaring it again makes no second schedule")
+        return Schedule(
+            # A repetition of the request must give the same ids, because an id decides which coordinator is asked.
+            schedule_id=digest_of(digest.hex(), str(index)).hex() if entry.id is None else entry.id,
+            due_ms=0,
+            timing=timing,
+            owner=(identity.principal, identity.host),
+            key=_content_of(entry.key),
+            value=_content_of(entry.value),
+            headers=tuple(header_fields(entry.headers or [])),
+            partition=None if entry.partition_id is None else check_partition(topic, entry.partition_id),
+        )
+
+    schedules = await collect(schedule_of(index, entry) for index, entry in enumerate(entries))
+    stored = await node.coordinators.schedules.client.store(topic, schedules, digest)
+    return await collect(
+        ScheduleReceipt(
+            id=schedule.schedule_id,
+            due=date_time(state.due_ms) or "",
+            is_replacement=state.is_replacement,
+            missed_count=state.missed_count,
+        )
+        for schedule, state in zip(schedules, stored, strict=True)
+    )
+
+
+def _content_of(encoded: Any) -> bytes | None:
+    """Return the bytes of a key or value that `encode_records` has replaced."""
+    content: bytes | None = None if encoded is None else encoded.content()
+    return content
+
+
+def _request_digest(request: web.Request, topic: Topic, action: str, content: str) -> bytes:
+    """Return the digest by which a repetition of this request is recognised. Without a key, each request is new."""
+    key = request.headers.get(IDEMPOTENCY_KEY) or context_of(request).node.machine.new_id().hex
+    return digest_of(topic.topic_id.hex, client_rights().identity.principal, ascii(key), action, content)
+
+
+def _timing_of(entry: NewSchedule) -> Timing:
+    """Convert the times of a request to milliseconds. They are rounded up, so that no record is early."""
+    at_ms = None
+    if entry.at is not None:
+        if entry.at.tzinfo is None:
+            raise bad_request(f"at={entry.at.isoformat()} has no time zone: end it with Z or an offset such as +01:00")
+        at_ms = _bounded(timestamp_ms(entry.at, 0) + bool(entry.at.microsecond % 1000))
+    return Timing(
+        delay_ms=None if entry.delay_s is None else _bounded(entry.delay_s * 1000),
+        at_ms=at_ms,
+        every_ms=None if entry.every_s is None else _bounded(round(entry.every_s * 1000, 3)),
+        cron=entry.cron,
+        timezone=entry.timezone,
+    )
+
+
+def _bounded(milliseconds: float) -> int:
+    """Return a number that can be stored. `check_timing` refuses one that is too large, with the real limit."""
+    return math.ceil(min(max(milliseconds, 0), TIME_MS_MAX))

@@ -1,0 +1,203 @@
+"""The routes that show, list and count pending schedules, and those by which a backup carries them."""
+
+from typing import Annotated, Any, Final
+from urllib.parse import quote
+
+import msgspec
+from aiohttp import web
+from msgspec import Meta
+from msgspec.structs import replace
+
+from api.http.access.rights import client_rights
+from api.http.protocol.answers import Answer, Listing, Resource
+from api.http.protocol.bodies import read_body
+from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
+from api.http.protocol.fields import OffsetField, date_time
+from api.http.protocol.in_flight import request_bytes
+from api.http.protocol.media import STORE_FILE
+from api.http.protocol.query import Query
+from api.http.protocol.replies import body_reply, json_reply
+from api.http.reads.record_rendering import FetchedData, FetchedHeader, as_auto
+from api.http.routing.context import context_of
+from api.http.routing.declared_input import query_of
+from api.http.routing.paths import check_cluster, check_partition, find_topic, path_text
+from api.http.routing.resources import Links, next_path
+from archive.schedule_pages import encode_export, unpack_schedules
+from broker.schedules.calls import Pending
+from broker.schedules.client import ScheduleClient
+from broker.steps import collect, in_thread_if
+from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
+from metadata.image import Topic
+from metadata.topic_names import SCHEDULE_SHARDS
+from wire.errors import RefusedError
+
+LONG_PAGE_BYTES: Final = 16 * 1024
+
+
+class ScheduleData(Resource, tag="KraftSchedule"):
+    """A pending schedule."""
+
+    topic_name: str
+    id: str
+    due: str
+    """The schedule's next time, as RFC 3339 text in UTC."""
+    every_s: float | None
+    cron: str | None
+    timezone: str | None
+    partition_id: int | None
+    """The partition that the client has named, or null if the partition is chosen when the record is due."""
+    owner: str
+    """The principal that has made the schedule. It needs WRITE on the topic at each delivery."""
+    size_bytes: int
+    """The size of the record's key, value and headers."""
+    missed_count: int
+    """How many times a repeating schedule has left out, because a later time was already due."""
+    obstacle: str | None
+    """Why the record is not written although it is due, or null. The coordinator keeps trying."""
+
+
+class ScheduleWithRecord(ScheduleData, tag="KraftScheduleWithRecord"):
+    """A pending schedule with its record."""
+
+    key: FetchedData | None
+    value: FetchedData | None
+    headers: list[FetchedHeader]
+
+
+class ScheduleList(Listing, tag="KraftScheduleList"):
+    data: list[ScheduleData]
+
+
+class ScheduleQuery(Query):
+    limit: Annotated[int, Meta(ge=1, le=1_000)] = 100
+    """The most schedules on a page."""
+    after: str = ""
+    """Where the page begins, as the link `metadata.next` of the previous page has it."""
+
+
+class TopicScheduleCounts(Answer):
+    topic_name: str
+    pending_count: int
+    next_due: str
+    """The time of the topic's next schedule, or of its oldest overdue schedule, as RFC 3339 text in UTC."""
+    overdue_count: int
+    """How many schedules were due more than ten seconds ago."""
+    obstacle: str | None
+    """Why the oldest overdue schedule is not delivered, or null if none is overdue or the cluster is catching up."""
+
+
+class ScheduleCountList(Listing, tag="KraftScheduleCountList"):
+    data: list[TopicScheduleCounts]
+
+
+class ExportQuery(Query):
+    shard: Annotated[int, Meta(ge=0, le=SCHEDULE_SHARDS - 1)] = 0
+    """With `offset`, where the part begins. Each part names the values for the next part."""
+    offset: OffsetField = 0
+    """See `shard`."""
+
+
+class RestoredSchedules(Answer):
+    restored_count: int
+    """How many schedules were added. The others have ids that the topic already uses."""
+
+
+def _client(request: web.Request) -> ScheduleClient:
+    context = context_of(request)
+    check_cluster(context, request)
+    return context.node.coordinators.schedules.client
+
+
+async def get_schedule(request: web.Request) -> web.Response:
+    topic, schedule_id = await find_topic(context_of(request), request), path_text(request, "schedule_id")
+    if (pending := await _client(request).get(topic, schedule_id)) is None:
+        message = f"topic {topic.name!r} has no pending schedule {schedule_id!r}: it may be delivered or cancelled"
+        raise ApiError(404, NOT_FOUND, message)
+    schedule = pending.schedule
+    request_bytes().reserve_answer(2 * pending.size_bytes)
+    return json_reply(
+        ScheduleWithRecord(
+            **_fields_of(Links(request), topic, pending),
+            key=None if schedule.key is None else as_auto(schedule.key, 0),
+            value=None if schedule.value is None else as_auto(schedule.value, 0),
+            headers=[FetchedHeader(*header) for header in schedule.headers],
+        )
+    )
+
+
+async def list_schedules(request: web.Request) -> web.StreamResponse:
+    topic, query = await find_topic(context_of(request), request), query_of(request, ScheduleQuery)
+    try:
+        after = bytes.fromhex(query.after)
+    except ValueError:
+        raise bad_request("after is not a position in a list of schedules: follow the link `metadata.next`") from None
+    found = await _client(request).list_page(topic, after, query.limit + 1)
+    links, path, page = Links(request), f"/topics/{topic.name}/schedules", found[: query.limit]
+    following = next_path(path, request, page[-1].position.hex()) if len(found) > query.limit else None
+    data = (ScheduleData(**_fields_of(links, topic, pending)) for pending in page)
+    return await links.reply(ScheduleList, path, data, following=following)
+
+
+def _fields_of(links: Links, topic: Topic, pending: Pending) -> dict[str, Any]:
+    schedule, timing = pending.schedule, pending.schedule.timing
+    return {
+        "metadata": links.metadata(f"/topics/{topic.name}/schedules/{quote(schedule.schedule_id, safe='')}"),
+        "cluster_id": links.cluster_id,
+        "topic_name": topic.name,
+        "id": schedule.schedule_id,
+        "due": date_time(schedule.due_ms),
+        "every_s": None if timing.every_ms is None else timing.every_ms / 1000,
+        "cron": timing.cron,
+        "timezone": timing.timezone,
+        "partition_id": schedule.partition,
+        "owner": schedule.owner[0],
+        "size_bytes": pending.size_bytes,
+        "missed_count": schedule.missed_count,
+        "obstacle": pending.obstacle,
+    }
+
+
+async def count_schedules(request: web.Request) -> web.StreamResponse:
+    summaries = await _client(request).summaries()
+    topics, rights = context_of(request).node.image.topics, client_rights()
+    rows = await collect(
+        TopicScheduleCounts(
+            topic_name=topic.name,
+            pending_count=summary.count,
+            next_due=date_time(summary.next_ms) or "",
+            overdue_count=summary.overdue_count,
+            obstacle=summary.obstacle,
+        )
+        for summary in summaries
+        if (topic := topics.get(summary.topic_id)) is not None and rights.may_see(ResourceType.TOPIC, topic.name)
+    )
+    return await Links(request).reply(ScheduleCountList, "/schedules", sorted(rows, key=lambda row: row.topic_name))
+
+
+async def export_schedules(request: web.Request) -> web.Response:
+    query = query_of(request, ExportQuery)
+    part = await _client(request).export(query.shard, query.offset)
+    topics, rights = context_of(request).node.image.topics, client_rights()
+    pages = [
+        page
+        for page in part.pages
+        if page.topic_id in topics and rights.may_see(ResourceType.TOPIC, topics[page.topic_id].name)
+    ]
+    data = encode_export(replace(part, pages=pages))
+    request_bytes().reserve_answer(len(data))
+    return body_reply(data, content_type=STORE_FILE, headers={"Cache-Control": "no-store"})
+
+
+async def restore_schedules(request: web.Request) -> web.Response:
+    context, rights = context_of(request), client_rights()
+    topic, body = await find_topic(context, request), await read_body(request, context.settings)
+    try:
+        schedules = await in_thread_if(len(body) > LONG_PAGE_BYTES, lambda: unpack_schedules(body))
+    except (msgspec.DecodeError, UnicodeError, RefusedError) as error:
+        raise bad_request(f"the body is not a page of schedules from a checkpoint: {error}") from None
+    for schedule in schedules:
+        check_partition(topic, schedule.partition or 0)
+    # A schedule writes with its owner's rights, so only an administrator may name another owner.
+    if not rights.may(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME):
+        schedules = [replace(one, owner=(rights.identity.principal, rights.identity.host)) for one in schedules]
+    return json_reply(RestoredSchedules(restored_count=await _client(request).restore(topic, schedules)))

@@ -1,0 +1,163 @@
+"""The calls to the coordinators of schedules, and their calls to the leaders of the partitions that they write to.
+
+Brokers know these calls from metadata version 6 on. The names of the calls and of their fields are part of the protocol
+between brokers. The field `shard` names a coordinator by its partition of the internal topic.
+"""
+
+from typing import Final, Protocol
+from uuid import UUID
+
+from msgspec import Struct
+
+from archive.schedules import Schedule, ScheduleExport
+from broker.calls.messages import Answer, BrokerCall
+from metadata.image import Broker
+from wire.errors import InvalidRecord
+
+ANSWER_S: Final = 4.0
+"""The time within which a handler answers one of these calls."""
+
+
+class Send(Protocol):
+    async def __call__(self, broker: Broker, call: BrokerCall[Answer]) -> Answer:
+        """Send a call once, and return its answer. Raises RefusedError or OutcomeUnknownError (S15)."""
+
+
+class Stored(Struct, frozen=True, array_like=True):
+    """The state of a schedule right after a request has stored it."""
+
+    due_ms: int
+    is_replacement: bool
+    missed_count: int
+
+
+class StoreSchedules(BrokerCall[list[Stored]], frozen=True):
+    """Creates or replaces schedules of one topic, all of them or none. The coordinator computes their `due_ms`."""
+
+    shard: int
+    topic_id: UUID
+    schedules: list[Schedule]
+    request: bytes
+    """The digest of the client's request. A call with a known digest changes nothing, and gets the first answer."""
+
+
+class CancelSchedule(BrokerCall[bool], frozen=True):
+    """Removes a schedule, and answers whether it was pending."""
+
+    shard: int
+    topic_id: UUID
+    schedule_id: str
+    request: bytes
+
+
+class RestoreSchedules(BrokerCall[int], frozen=True):
+    """Adds the schedules of a checkpoint with their times, except those whose ids are in use. Answers how many."""
+
+    shard: int
+    topic_id: UUID
+    schedules: list[Schedule]
+
+
+class Pending(Struct, frozen=True):
+    """A pending schedule as an operator sees it."""
+
+    schedule: Schedule
+    size_bytes: int
+    obstacle: str | None
+    """Why the record is not written although it is due, or None."""
+    position: bytes
+    """The schedule's place in a list of its topic's schedules."""
+
+
+class GetSchedule(BrokerCall[Pending | None], frozen=True):
+    shard: int
+    topic_id: UUID
+    schedule_id: str
+
+
+class ListSchedules(BrokerCall[list[Pending]], frozen=True):
+    """Asks for a topic's next schedules after a position, without the keys, values and headers of their records."""
+
+    shard: int
+    topic_id: UUID
+    after: bytes
+    count_max: int
+
+
+class TopicSchedules(Struct, frozen=True, array_like=True):
+    """The summary of a topic's schedules."""
+
+    topic_id: UUID
+    count: int
+    next_ms: int
+    overdue_count: int = 0
+    obstacle: str | None = None
+
+
+class CountSchedules(BrokerCall[list[TopicSchedules]], frozen=True):
+    shard: int
+
+
+class ExportSchedules(BrokerCall[ScheduleExport], frozen=True):
+    """Asks for the pending schedules whose records are in the next part of the coordinator's log.
+
+    A schedule that changes moves to the end of the log. So a caller that reads on to the end misses no schedule.
+    """
+
+    shard: int
+    offset: int
+
+
+COORDINATOR_CALLS: Final = (
+    StoreSchedules,
+    CancelSchedule,
+    RestoreSchedules,
+    GetSchedule,
+    ListSchedules,
+    CountSchedules,
+    ExportSchedules,
+)
+
+
+class Ticket(Struct, frozen=True):
+    """A leader's permission for one append to a partition (`target.py`)."""
+
+    number: int
+    leader_epoch: int
+    producer_id: int
+    sequence: int
+    end_offset: int
+    """Where the partition's log ended when the ticket was issued. The batch can only be at or after that offset."""
+
+
+class IssueTicket(BrokerCall[Ticket], frozen=True):
+    topic_id: UUID
+    partition: int
+    producer_id: int
+
+
+class AppendDueRecords(BrokerCall[list[InvalidRecord]], frozen=True):
+    """Uses a ticket to append one batch. The answer lists the invalid records, and is empty if the batch is written."""
+
+    topic_id: UUID
+    partition: int
+    ticket: Ticket
+    batch: bytearray
+
+
+class TicketUse(Struct, frozen=True):
+    is_written: bool
+    search_offset: int | None = None
+    """If set, the leader does not know the answer yet, and the next call must search on from this offset."""
+
+
+class RevokeTicket(BrokerCall[TicketUse], frozen=True):
+    """Makes a ticket useless, and asks whether its batch was written. The answer is final."""
+
+    topic_id: UUID
+    partition: int
+    ticket: Ticket
+    search_offset: int
+
+
+TARGET_CALLS: Final = (IssueTicket, AppendDueRecords, RevokeTicket)

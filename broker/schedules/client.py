@@ -1,0 +1,193 @@
+"""Sends the requests of a node's clients to the coordinators of schedules, and joins their answers.
+
+A topic's schedules are spread over all coordinators by their ids. Every call may be repeated, so this module retries
+while a coordinator changes. Invariant (S15): a RefusedError means that no coordinator has changed anything.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Iterable, Sequence
+from typing import Final, Protocol, TypeVar
+
+from archive.schedules import Schedule, ScheduleExport
+from broker.calls.messages import Answer, BrokerCall
+from broker.errors import OutcomeUnknownError
+from broker.node_context import NodeContext
+from broker.schedules import calls
+from broker.schedules.record_checks import REQUEST_BYTES_MAX, batch_bytes_of, check_records
+from broker.schedules.records import digest_of
+from broker.schedules.timing import check_id, check_timing
+from broker.schedules.views import merge_summaries
+from broker.schemas.client import SchemaClient
+from broker.steps import Pace
+from kraft.background.backoff import Backoff
+from metadata.image import PROGRESS_METADATA_VERSION, Broker, Topic
+from metadata.requests import AlterAclsRequest
+from metadata.topic_names import SCHEDULE_SHARDS, check_not_internal
+from metadata.versions import check_version
+from wire.errors import ErrorCode, RefusedError
+
+RETRY_S: Final = 3.0
+"""For how long a node repeats a call. The client repeats its request after that, and may ask another node."""
+_FINAL: Final = frozenset({ErrorCode.INVALID_REQUEST, ErrorCode.POLICY_VIOLATION, ErrorCode.CORRUPT_MESSAGE})
+
+T = TypeVar("T")
+
+
+class Host(Protocol):
+    """What the client needs of `ScheduleHost`."""
+
+    @property
+    def topic(self) -> Topic | None: ...
+
+    async def make_topic(self) -> None: ...
+
+    async def send(self, broker: Broker, call: BrokerCall[Answer]) -> Answer: ...
+
+
+class ScheduleClient:
+    """Every method may raise RefusedError, and those that change something also OutcomeUnknownError.
+
+    The argument `request` identifies a client's request. A second request with the same value changes nothing (D4).
+    """
+
+    def __init__(self, node: NodeContext, host: Host, schemas: SchemaClient) -> None:
+        self._node = node
+        self._host = host
+        self._schemas = schemas
+
+    async def store(self, topic: Topic, schedules: Sequence[Schedule], request: bytes) -> list[calls.Stored]:
+        """Check all schedules, and then create or replace them. Their ids must differ. Return what became of each."""
+        await self._check(topic, schedules)
+        await check_records(self._node, self._schemas, topic, schedules)
+        by_shard = await self._spread(topic, schedules)
+        answers = await _all_or_unknown(
+            (
+                self._ask(shard, calls.StoreSchedules(shard, topic.topic_id, some, request), is_change=True)
+                for shard, some in by_shard.items()
+            ),
+            is_change=True,
+        )
+        by_id = {
+            schedule.schedule_id: stored
+            for some, answer in zip(by_shard.values(), answers, strict=True)
+            for schedule, stored in zip(some, answer, strict=True)
+        }
+        return [by_id[schedule.schedule_id] for schedule in schedules]
+
+    async def restore(self, topic: Topic, schedules: Sequence[Schedule]) -> int:
+        """Add the schedules of a checkpoint whose ids are free, and return how many those were.
+
+        Their records are checked only when they are due, so that a rule that has changed since loses no schedule.
+        """
+        await self._check(topic, schedules, size_factor=2)
+        counts = await _all_or_unknown(
+            (
+                self._ask(shard, calls.RestoreSchedules(shard, topic.topic_id, some), is_change=True)
+                for shard, some in (await self._spread(topic, schedules)).items()
+            ),
+            is_change=True,
+        )
+        return sum(counts)
+
+    async def cancel(self, topic: Topic, schedule_id: str, request: bytes) -> bool:
+        """Remove a schedule, and return whether it was pending. If so, it writes no record after this call (D3)."""
+        if not await self.is_used():
+            return False
+        shard = _shard_of(topic, schedule_id)
+        return await self._ask(shard, calls.CancelSchedule(shard, topic.topic_id, schedule_id, request), is_change=True)
+
+    async def get(self, topic: Topic, schedule_id: str) -> calls.Pending | None:
+        if not await self.is_used():
+            return None
+        shard = _shard_of(topic, schedule_id)
+        return await self._ask(shard, calls.GetSchedule(shard, topic.topic_id, schedule_id))
+
+    async def list_page(self, topic: Topic, after: bytes, count_max: int) -> list[calls.Pending]:
+        """Return the topic's next schedules after the position `after`, in the order of their times."""
+        pages = await _all_or_unknown(
+            self._ask(shard, calls.ListSchedules(shard, topic.topic_id, after, count_max))
+            for shard in await self._shards()
+        )
+        return sorted((pending for page in pages for pending in page), key=lambda pending: pending.position)[:count_max]
+
+    async def summaries(self) -> list[calls.TopicSchedules]:
+        """Return a summary for each topic that has schedules."""
+        parts = await _all_or_unknown(self._ask(shard, calls.CountSchedules(shard)) for shard in await self._shards())
+        return merge_summaries(summary for part in parts for summary in part)
+
+    async def export(self, shard: int, offset: int) -> ScheduleExport:
+        """Return a part of all pending schedules, which names the arguments for the next part. Begin with (0, 0)."""
+        if not await self.is_used():
+            return ScheduleExport([], None)
+        return await self._ask(shard, calls.ExportSchedules(shard, offset))
+
+    async def is_used(self) -> bool:
+        """Return whether the cluster has ever had a schedule, even if another node has only just stored the first."""
+        if self._host.topic is None:
+            try:
+                # This empty request changes nothing, but returns only when this node's image is current.
+                await self._node.admin(AlterAclsRequest(), timeout_s=RETRY_S)
+            except OutcomeUnknownError as unknown:
+                raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, unknown.message) from None
+        return self._host.topic is not None
+
+    async def _shards(self) -> range:
+        return range(SCHEDULE_SHARDS if await self.is_used() else 0)
+
+    async def _check(self, topic: Topic, schedules: Sequence[Schedule], *, size_factor: int = 1) -> None:
+        """Refuse invalid schedules. A page of a checkpoint may be `size_factor` times as large as a request."""
+        check_version(self._node.image, PROGRESS_METADATA_VERSION, "a schedule")
+        check_not_internal(topic.name, "write to", topic.topic_id)
+        size_bytes, now_ms, pace = 0, self._node.clock.wall_ms(), Pace()
+        for schedule in schedules:
+            check_id(schedule.schedule_id)
+            check_timing(schedule.timing, now_ms)
+            size_bytes += batch_bytes_of(schedule)
+            await pace.pause_if_due()
+        if size_bytes > REQUEST_BYTES_MAX * size_factor:
+            reason = f"the scheduled records have more than {REQUEST_BYTES_MAX} bytes: send fewer, or smaller ones"
+            raise RefusedError(ErrorCode.MESSAGE_TOO_LARGE, reason)
+
+    async def _spread(self, topic: Topic, schedules: Sequence[Schedule]) -> dict[int, list[Schedule]]:
+        """Create the internal topic if it is missing, and return the schedules by their coordinators."""
+        if self._host.topic is None:
+            await self._host.make_topic()
+        by_shard = defaultdict(list)
+        for schedule in schedules:
+            by_shard[_shard_of(topic, schedule.schedule_id)].append(schedule)
+        return by_shard
+
+    async def _ask(self, shard: int, call: BrokerCall[Answer], *, is_change: bool = False) -> Answer:
+        node, is_in_doubt = self._node, False
+        backoff, deadline_s = Backoff(0.01, 0.2, alarm=node.leader_changes), node.loop.time() + RETRY_S
+        while True:
+            try:
+                topic = self._host.topic
+                if topic is None or (coordinator := node.presumed_leader(node.image, topic, shard)) is None:
+                    reason = f"partition {shard} of the schedules' topic has no leader: start its brokers"
+                    raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)  # noqa: TRY301 - retried as the rest
+                return await self._host.send(coordinator, call)
+            except (RefusedError, OutcomeUnknownError) as error:
+                is_in_doubt |= is_change and isinstance(error, OutcomeUnknownError)
+                if error.code in _FINAL or node.loop.time() >= deadline_s:
+                    code = error.code if error.code in _FINAL else ErrorCode.COORDINATOR_NOT_AVAILABLE
+                    raise (OutcomeUnknownError if is_in_doubt else RefusedError)(code, error.message) from None
+            await backoff.pause()
+
+
+def _shard_of(topic: Topic, schedule_id: str) -> int:
+    return int.from_bytes(digest_of(topic.topic_id.hex, schedule_id)) % SCHEDULE_SHARDS
+
+
+async def _all_or_unknown(asking: Iterable[Awaitable[T]], *, is_change: bool = False) -> list[T]:
+    """Wait for all coordinators, and return their answers. If only some have made a change, its outcome is unknown."""
+    outcomes = await asyncio.gather(*asking, return_exceptions=True)
+    errors = [outcome for outcome in outcomes if isinstance(outcome, BaseException)]
+    answers = [outcome for outcome in outcomes if not isinstance(outcome, BaseException)]
+    if not errors:
+        return answers
+    error = min(errors, key=lambda error: isinstance(error, RefusedError))
+    if is_change and answers and isinstance(error, RefusedError):
+        raise OutcomeUnknownError(error.code, f"only some of the schedules are stored: {error.message}")
+    raise error

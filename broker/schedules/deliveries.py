@@ -1,0 +1,331 @@
+"""Writes the due records of one coordinator to their topics, each exactly once (D1, D2).
+
+Each topic with due schedules has a task that delivers them in rounds. A round holds its schedules, and sends one batch
+to each partition in four steps:
+
+1. The partition's leader issues a ticket for one append (`target.py`).
+2. The coordinator commits an *intent*, which names the ticket and the schedules.
+3. The coordinator sends the batch. If it gets no certain answer, it has the ticket revoked, and so learns the outcome.
+4. The coordinator commits the end of the intent, together with each schedule's end or next time.
+
+A successor that finds an intent begins with the revocation. A replaced coordinator can't commit an intent, so it sends
+nothing that its successor does not know of. A schedule whose record was not written is postponed, and keeps the reason.
+"""
+
+import asyncio
+import itertools
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from msgspec.structs import replace
+
+from archive.schedules import TIME_MS_MAX, Schedule
+from broker.access.authorizer import Authorizer
+from broker.access.identity import Identity
+from broker.calls.messages import Answer, BrokerCall
+from broker.controller.producer_ids import ProducerIds
+from broker.coordination.effects import LogRecord
+from broker.errors import OutcomeUnknownError
+from broker.schedules.calls import ANSWER_S, AppendDueRecords, IssueTicket, RevokeTicket, Send
+from broker.schedules.log_reading import RecordReader
+from broker.schedules.record_checks import batch_bytes_max, batch_bytes_of, check_size
+from broker.schedules.records import (
+    RECEIPTS,
+    Intent,
+    delivered_record,
+    encode_value,
+    entry_key,
+    intent_key,
+    schedule_record,
+)
+from broker.schedules.shard import ScheduleShard, present_at
+from broker.schedules.timetable import WHOLE_TOPIC
+from broker.schedules.timing import Occurrence, occurrence
+from broker.steps import Pace
+from kraft.background.backoff import Backoff, wait_for_event
+from metadata.access.acls import Operation, ResourceType
+from metadata.image import Topic
+from metadata.topic_configs import MIRROR_SOURCE
+from wire.errors import ErrorCode, InvalidRecord, RefusedError
+from wire.partitioner import partition_for_key
+from wire.record_batch import build_batch
+
+ROUND_RECORDS: Final = 500
+ROUND_BYTES: Final = 1 << 20
+ROUND_WAIT_S: Final = 0.5
+"""How long the next round waits for a partition of the last round, before it goes on with the other partitions."""
+LOOK_S: Final = 1.0
+"""The longest sleep. Timers follow the monotonic clock, so they would not notice that the wall clock was set."""
+PAUSE_MS_MIN: Final = 100
+OUTAGE_PAUSE_MS_MAX: Final = 5_000
+REFUSAL_PAUSE_MS_MAX: Final = 30_000
+_PRODUCER_ERRORS: Final = (
+    ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    ErrorCode.INVALID_PRODUCER_EPOCH,
+    ErrorCode.INVALID_TXN_STATE,
+)
+"""The refusals after which the coordinator takes a new producer id, because a client has written with its id."""
+_FAILURES: Final = (RefusedError, OutcomeUnknownError)
+
+
+@dataclass(frozen=True, slots=True)
+class Surroundings:
+    """What deliveries need of the node besides their shard."""
+
+    send: Send
+    authorizer: Authorizer
+    producer_ids: ProducerIds
+    counts: Counter[str]
+
+
+class _Due(NamedTuple):
+    digest: bytes
+    schedule: Schedule
+    when: Occurrence
+
+
+class Deliveries:
+    """The deliveries of one coordinator. They end with its shard's tasks."""
+
+    def __init__(self, shard: ScheduleShard, surroundings: Surroundings) -> None:
+        self._shard = shard
+        self._core = shard.core
+        self._node = shard.node
+        self._around = surroundings
+        self._producer_id: int | None = None
+        self._served: set[UUID] = set()
+        self._busy: set[tuple[UUID, int]] = set()
+        """The partitions with a delivery under way. Each has only one at a time, as its intents share a key."""
+        self._turns = itertools.count(shard.replica.partition)
+
+    def start(self) -> None:
+        """Hold the schedules of inherited intents before any request can change them, and begin to deliver."""
+        for intent in self._shard.inherited:
+            # After damage to the log, an intent may have outlived some of its schedules.
+            pending = [
+                (digest, when)
+                for digest, when in intent.occurrences
+                if self._core.entry(intent.topic_id, digest) and not self._core.is_any_held(intent.topic_id, [digest])
+            ]
+            self._core.hold(intent.topic_id, [digest for digest, _ in pending])
+            self._busy.add((intent.topic_id, intent.partition))
+            self._shard.tasks.start(self._resume(replace(intent, occurrences=pending)), "inherited delivery")
+        self._shard.inherited.clear()
+        for topic_id in self._core.timetables:
+            self._core.wake_times.set(topic_id, 0)
+        self._shard.tasks.start(self._run(), "deliveries")
+
+    async def _run(self) -> None:
+        shard, wake_times = self._shard, self._core.wake_times
+        while shard.leads:
+            pause_s = LOOK_S
+            if (present := present_at(self._node)) is not None:
+                while (topic_id := wake_times.pop_due(present.earliest_ms)) is not None:
+                    if topic_id not in self._served:
+                        self._served.add(topic_id)
+                        shard.tasks.start(self._serve(topic_id), "deliveries to a topic")
+                if (next_ms := wake_times.next_ms) is not None:
+                    pause_s = min(pause_s, (next_ms - present.earliest_ms) / 1000)
+            await wait_for_event(shard.has_work, pause_s if self._core.timetables else None)
+        shard.resign()
+
+    async def _serve(self, topic_id: UUID) -> None:
+        """Deliver a topic's due schedules, or remove those of a deleted topic, or remove the expired receipts."""
+        while self._shard.leads and (present := present_at(self._node)) is not None:
+            topic, timetable = self._node.image.topics.get(topic_id), self._core.timetable(topic_id)
+            is_deleted = topic is None and topic_id != RECEIPTS
+            timetable.stalls.pop(WHOLE_TOPIC, None)
+            if not (due := timetable.due(TIME_MS_MAX * 2 if is_deleted else present.earliest_ms, ROUND_RECORDS)):
+                break
+            digests = [entry.digest for entry in due]
+            if topic is None:
+                await self._remove(topic_id, digests)
+            elif topic.configs.get(MIRROR_SOURCE):
+                timetable.stalls[WHOLE_TOPIC] = (
+                    "the topic is a read-only copy: `kraft mirror promote` or the end of `kraft restore` opens it"
+                )
+                await self._node.leader_changes.sleep(LOOK_S)
+            else:
+                await self._round(topic, digests, present.earliest_ms)
+        self._served.remove(topic_id)
+        self._shard.release(topic_id, ())
+
+    async def _remove(self, topic_id: UUID, digests: list[bytes]) -> None:
+        self._core.hold(topic_id, digests)
+        await self._write_surely([LogRecord(entry_key(topic_id, digest), None) for digest in digests])
+        self._shard.release(topic_id, digests)
+
+    # ---- rounds
+
+    async def _round(self, topic: Topic, digests: list[bytes], now_ms: int) -> None:
+        """Deliver as many of these due schedules as fit into one batch, and postpone those that can't be written."""
+        topic_id, reader, pace = topic.topic_id, RecordReader(self._shard.replica), Pace()
+        self._core.hold(topic_id, digests)
+        limit_bytes, size_bytes = batch_bytes_max(self._node, topic), 0
+        by_partition: defaultdict[int, list[_Due]] = defaultdict(list)
+        unkeyed_partition = self._next_partition(topic)
+        for digest in digests:
+            await pace.pause_if_due()
+            if (due := self._prepare(topic, digest, reader, now_ms, limit_bytes)) is None:
+                continue
+            size_bytes += batch_bytes_of(due.schedule)
+            if by_partition and size_bytes > min(limit_bytes, ROUND_BYTES):
+                break
+            key, partition = due.schedule.key, due.schedule.partition
+            if partition is None:
+                partition = unkeyed_partition if key is None else partition_for_key(key, len(topic.partitions))
+            by_partition[partition].append(due)
+        tasks, left = [], set(digests)
+        for partition, some in by_partition.items():
+            if (topic_id, partition) in self._busy:
+                stall = self._core.timetable(topic_id).stalls.get(partition)
+                self._postpone(topic_id, some, stall or f"writes to {topic.name}-{partition} are slow")
+            else:
+                self._busy.add((topic_id, partition))
+                left.difference_update(due.digest for due in some)
+                tasks.append(self._shard.tasks.start(self._deliver(topic_id, partition, some), "delivery"))
+        self._shard.release(topic_id, left)
+        await (asyncio.wait(tasks, timeout=ROUND_WAIT_S) if tasks else asyncio.sleep(0))
+
+    def _prepare(self, topic: Topic, digest: bytes, reader: RecordReader, now_ms: int, limit_bytes: int) -> _Due | None:
+        """Read a due schedule and check its record. If the record is refused, postpone the schedule and return None."""
+        entry = self._core.entry(topic.topic_id, digest)
+        assert entry is not None, "the schedule is held"
+        due_ms = entry.time_ms
+        try:
+            schedule = reader.read(entry.offset, Schedule)
+            due_ms, owner = schedule.due_ms, Identity(*schedule.owner)
+            if not self._around.authorizer.may(owner, Operation.WRITE, ResourceType.TOPIC, topic.name):
+                reason = f"their owner {owner.principal} needs WRITE on the topic: `kraft acl grant` gives that right"
+                raise RefusedError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, reason)  # noqa: TRY301 - like the other checks
+            check_size(schedule, limit_bytes)
+            return _Due(digest, schedule, occurrence(schedule.timing, due_ms, now_ms))
+        except RefusedError as refused:
+            self._postpone_one(topic.topic_id, digest, due_ms, refused.message, REFUSAL_PAUSE_MS_MAX)
+            return None
+
+    def _next_partition(self, topic: Topic) -> int:
+        """Return the partition for a round's records without keys: the next one that can take them at once."""
+        image, count, first = self._node.image, len(topic.partitions), next(self._turns)
+        partitions = (turn % count for turn in range(first, first + count))
+        free = (one for one in partitions if (topic.topic_id, one) not in self._busy and image.leader_of(topic, one))
+        return next(free, first % count)
+
+    def _postpone(self, topic_id: UUID, some: Iterable[_Due], reason: str) -> None:
+        for due in some:
+            self._postpone_one(topic_id, due.digest, due.schedule.due_ms, reason, OUTAGE_PAUSE_MS_MAX)
+
+    def _postpone_one(self, topic_id: UUID, digest: bytes, due_ms: int, reason: str, pause_ms_max: int) -> None:
+        """Try a schedule again after a quarter of the time that it is late, so that long trouble costs little."""
+        present = present_at(self._node)
+        now_ms = max(due_ms, 0 if present is None else present.earliest_ms)
+        pause_ms = min(max((now_ms - due_ms) // 4, PAUSE_MS_MIN), pause_ms_max)
+        self._core.timetable(topic_id).postpone(digest, reason, due_ms=due_ms, until_ms=now_ms + pause_ms)
+
+    # ---- one batch
+
+    async def _deliver(self, topic_id: UUID, partition: int, some: list[_Due]) -> None:
+        try:
+            if self._producer_id is None:
+                self._producer_id = (await self._around.producer_ids.allocate(timeout_s=ANSWER_S)).producer_id
+            ticket = await self._ask_leader(topic_id, partition, IssueTicket(topic_id, partition, self._producer_id))
+            now_ms = max(self._shard.present().earliest_ms, *(due.when.due_ms for due in some))
+            intent = Intent(topic_id, partition, ticket, [(due.digest, due.when) for due in some])
+            await self._shard.write([LogRecord(intent_key(intent), encode_value(now_ms, intent))])
+        except _FAILURES as error:
+            self._postpone(topic_id, some, error.message)
+        else:
+            await self._append(intent, some, now_ms)
+        self._end(topic_id, partition, [due.digest for due in some])
+
+    async def _append(self, intent: Intent, some: list[_Due], now_ms: int) -> None:
+        """Send the batch of a committed intent, and commit its outcome."""
+        topic_id, partition, ticket = intent.topic_id, intent.partition, intent.ticket
+        records = [delivered_record(due.schedule, due.when, now_ms) for due in some]
+        batch = build_batch(records, producer_id=ticket.producer_id, producer_epoch=0, base_sequence=ticket.sequence)
+        invalid, failure = list[InvalidRecord](), None
+        try:
+            invalid = await self._ask_leader(topic_id, partition, AppendDueRecords(topic_id, partition, ticket, batch))
+        except RefusedError as refused:
+            failure = refused.message
+            if refused.code in _PRODUCER_ERRORS:
+                self._producer_id = None
+        except OutcomeUnknownError as unknown:
+            failure = None if await self._was_written(intent) else unknown.message
+        await self._settle(intent, [] if invalid or failure is not None else some)
+        if failure is not None:
+            self._postpone(topic_id, some, failure)
+        # The valid records of a refused batch stay due, so the next round writes them without the invalid ones.
+        for index, message in invalid:
+            # The rest of such a message may quote the record, which not every reader of the reason may see.
+            reason = message.partition(": ")[0]
+            self._postpone_one(topic_id, some[index].digest, some[index].schedule.due_ms, reason, REFUSAL_PAUSE_MS_MAX)
+
+    async def _resume(self, intent: Intent) -> None:
+        """Finish a delivery that an earlier coordinator has begun."""
+        written, reader, pace = [], RecordReader(self._shard.replica), Pace()
+        for digest, when in intent.occurrences if await self._was_written(intent) else ():
+            entry = self._core.entry(intent.topic_id, digest)
+            assert entry is not None, "the schedule is held"
+            with suppress(RefusedError):  # the next round reports a damaged record
+                written.append(_Due(digest, reader.read(entry.offset, Schedule), when))
+            await pace.pause_if_due()
+        await self._settle(intent, written)
+        self._end(intent.topic_id, intent.partition, [digest for digest, _ in intent.occurrences])
+
+    async def _was_written(self, intent: Intent) -> bool:
+        """Have the intent's ticket revoked, and return whether its batch is committed. This waits for a leader."""
+        topic_id, partition = intent.topic_id, intent.partition
+        backoff, offset = Backoff(0.02, LOOK_S, alarm=self._node.leader_changes), intent.ticket.end_offset
+        while topic_id in self._node.image.topics:
+            try:
+                use = await self._ask_leader(
+                    topic_id, partition, RevokeTicket(topic_id, partition, intent.ticket, offset)
+                )
+            except _FAILURES as error:
+                self._core.timetable(topic_id).stalls[partition] = error.message
+                await backoff.pause()
+                continue
+            if use.search_offset is None:
+                return use.is_written
+            offset = use.search_offset
+        return False
+
+    async def _settle(self, intent: Intent, written: list[_Due]) -> None:
+        """Commit the end of an intent, and the end or the next time of each schedule whose record was written."""
+        records = []
+        for digest, schedule, when in written:
+            if when.next_ms is None:
+                records.append(LogRecord(entry_key(intent.topic_id, digest), None))
+            else:
+                moved = replace(schedule, due_ms=when.next_ms, missed_count=schedule.missed_count + when.missed_count)
+                records.append(schedule_record(intent.topic_id, digest, moved))
+        await self._write_surely([*records, LogRecord(intent_key(intent), None)])
+        self._around.counts["delivered"] += len(written)
+        self._around.counts["missed"] += sum(due.when.missed_count for due in written)
+
+    def _end(self, topic_id: UUID, partition: int, digests: list[bytes]) -> None:
+        self._busy.remove((topic_id, partition))
+        self._core.timetable(topic_id).stalls.pop(partition, None)
+        self._shard.release(topic_id, digests)
+
+    async def _write_surely(self, records: list[LogRecord]) -> None:
+        """Write the records, and try again until they are committed or the end of this coordinator cancels the task."""
+        backoff = Backoff(0.02, LOOK_S)
+        while True:
+            with suppress(*_FAILURES):
+                return await self._shard.write(records)
+            await backoff.pause()
+
+    async def _ask_leader(self, topic_id: UUID, partition: int, call: BrokerCall[Answer]) -> Answer:
+        image = self._node.image
+        if (topic := image.topics.get(topic_id)) is None or partition >= len(topic.partitions):
+            raise RefusedError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"the topic has no partition {partition}")
+        if (leader := image.leader_of(topic, partition)) is None:
+            reason = f"{topic.name}-{partition} has no leader: start its brokers"
+            raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, reason)
+        return await self._around.send(leader, call)

@@ -1,0 +1,100 @@
+"""The records of the schedules' internal topic, and the record that a schedule writes to its own topic (pure).
+
+A key is a byte for its kind, a topic id, and then a name. A value is a byte for its version, a time in six bytes, and
+then MessagePack. The time stands in front so that a new coordinator can order the records without decoding them.
+
+| kind | name | time | content |
+|---|---|---|---|
+| schedule | the digest of its id | when it is due | a `Schedule` |
+| receipt | the digest of a request | when it expires | the request's answer |
+| intent | the number of a partition | the time of its batch | an `Intent` |
+"""
+
+from hashlib import blake2b
+from typing import Final, TypeVar
+from uuid import UUID
+
+from msgspec import DecodeError as MessagePackError
+from msgspec import Struct, msgpack
+
+from archive.schedules import Schedule
+from broker.coordination.effects import LogRecord
+from broker.schedules.calls import Ticket
+from broker.schedules.timing import Occurrence
+from wire.codec import DecodeError
+from wire.record_batch import RecordFields
+
+DIGEST_BYTES: Final = 16
+TIME_BYTES: Final = 6
+ENTRY: Final = b"e"
+"""The kind of schedules and receipts. A receipt is an entry of the topic id `RECEIPTS`, which no topic has."""
+INTENT: Final = b"i"
+RECEIPTS: Final = UUID(int=0)
+NAME_AT: Final = 1 + 16
+_VERSION: Final = b"\x00"
+_CONTENT_AT: Final = 1 + TIME_BYTES
+
+ID_HEADER: Final = "__schedule.id"
+DUE_HEADER: Final = "__schedule.due"
+MISSED_HEADER: Final = "__schedule.missed"
+_OWN_HEADERS: Final = frozenset({ID_HEADER, DUE_HEADER, MISSED_HEADER})
+
+T = TypeVar("T")
+
+
+class Intent(Struct, frozen=True):
+    """Says that one attempt may be made to append these schedules' records to a partition, as one batch."""
+
+    topic_id: UUID
+    partition: int
+    ticket: Ticket
+    occurrences: list[tuple[bytes, Occurrence]]
+    """The digest of each schedule's id, and the time that its record stands for."""
+
+
+def digest_of(*parts: str) -> bytes:
+    """Return the digest by which a schedule or a request is known. It has a fixed size, unlike an id."""
+    return blake2b(msgpack.encode(parts), digest_size=DIGEST_BYTES).digest()
+
+
+def entry_key(topic_id: UUID, digest: bytes) -> bytes:
+    return ENTRY + topic_id.bytes + digest
+
+
+def intent_key(intent: Intent) -> bytes:
+    return INTENT + intent.topic_id.bytes + intent.partition.to_bytes(4)
+
+
+def schedule_record(topic_id: UUID, digest: bytes, schedule: Schedule) -> LogRecord:
+    return LogRecord(entry_key(topic_id, digest), encode_value(schedule.due_ms, schedule))
+
+
+def encode_value(time_ms: int, content: object) -> bytes:
+    return _VERSION + time_ms.to_bytes(TIME_BYTES) + msgpack.encode(content)
+
+
+def time_in(value: bytes) -> int:
+    """Return the time of a record's value. Raises DecodeError."""
+    if value[:1] != _VERSION or len(value) < _CONTENT_AT:
+        raise DecodeError("a record of schedules has an unknown version")
+    return int.from_bytes(value[1:_CONTENT_AT])
+
+
+def content_in(value: bytes, kind: type[T]) -> T:
+    """Return the content of a record's value. Raises DecodeError."""
+    try:
+        return msgpack.decode(memoryview(value)[_CONTENT_AT:], type=kind)
+    except MessagePackError as error:
+        raise DecodeError(str(error)) from None
+
+
+def delivered_record(schedule: Schedule, when: Occurrence, now_ms: int) -> RecordFields:
+    """Return the record that a schedule writes to its topic.
+
+    Headers of an earlier delivery are dropped, because a worker may schedule a job again with the headers that it got.
+    """
+    headers = [header for header in schedule.headers if header[0] not in _OWN_HEADERS]
+    headers += [(ID_HEADER, schedule.schedule_id.encode()), (DUE_HEADER, b"%d" % when.due_ms)]
+    if when.missed_count:
+        headers.append((MISSED_HEADER, b"%d" % when.missed_count))
+    return schedule.key, schedule.value, headers, now_ms

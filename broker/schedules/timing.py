@@ -1,0 +1,139 @@
+"""Checks a schedule's id and timing, and computes its times. The present time is always an argument.
+
+Cron lines follow Debian's cron, through the library cronsim. A line with a fixed minute and hour fires once on a day on
+which summer time skips or repeats that local time. A line whose minute or hour begins with `*` follows the real time.
+"""
+
+import datetime as dt
+from collections.abc import Iterator
+from itertools import islice, takewhile
+from typing import Final, NamedTuple
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from cronsim import CronSim, CronSimError
+
+from archive.schedules import TIME_MS_MAX, Timing
+from wire.errors import ErrorCode, RefusedError
+
+ID_CHARACTERS_MAX: Final = 200
+CRON_CHARACTERS_MAX: Final = 500
+EVERY_MS_MIN: Final = 1_000
+AHEAD_DAYS_MAX: Final = 3_660
+AHEAD_MS_MAX: Final = AHEAD_DAYS_MAX * 86_400_000
+COUNTED_MAX: Final = 1_000
+"""The most missed times of a cron line that are counted, because each of them has to be computed."""
+_MINUTE_MS: Final = 60_000
+_CRON_FIELDS: Final = 5
+_CRON_FORM: Final = "give minute, hour, day of the month, month and day of the week, such as '0 3 * * *'"
+
+
+class Occurrence(NamedTuple):
+    """The time of a schedule that a delivery stands for."""
+
+    due_ms: int
+    missed_count: int
+    """How many earlier times are left out."""
+    next_ms: int | None
+    """The schedule's next time, or None if the schedule ends with this delivery."""
+
+
+def check_id(schedule_id: str) -> None:
+    """Raise RefusedError unless the id can be printed, and can be a segment of a URL."""
+    if not 0 < len(schedule_id) <= ID_CHARACTERS_MAX:
+        raise _refusal(f"a schedule's id has 1 to {ID_CHARACTERS_MAX} characters, not {len(schedule_id)}")
+    if not schedule_id.isprintable() or schedule_id in (".", ".."):
+        raise _refusal(f"{schedule_id!r} can't be a schedule's id: use printable characters, and more than dots")
+
+
+def check_timing(timing: Timing, now_ms: int) -> None:
+    """Raise RefusedError if the timing contradicts itself, never fires, or is beyond a limit."""
+    has_start = timing.delay_ms is not None or timing.at_ms is not None
+    if not has_start and not timing.repeats:
+        raise _refusal("the schedule has no time: give delay_s, at, every_s or cron")
+    if timing.delay_ms is not None and timing.at_ms is not None:
+        raise _refusal("give delay_s or at, not both")
+    if timing.cron is not None and (has_start or timing.every_ms is not None):
+        raise _refusal("a cron line names all its times: leave out delay_s, at and every_s")
+    if timing.timezone is not None and timing.cron is None:
+        raise _refusal("timezone goes only with cron: a time in `at` has its own offset")
+    if timing.every_ms is not None and not EVERY_MS_MIN <= timing.every_ms <= AHEAD_MS_MAX:
+        raise _refusal(f"every_s must be from {EVERY_MS_MIN // 1000} second to {AHEAD_DAYS_MAX:,} days")
+    if first_time(timing, now_ms) > now_ms + AHEAD_MS_MAX:
+        raise _refusal(f"the schedule's time is more than {AHEAD_DAYS_MAX:,} days ahead: give an earlier time")
+
+
+def first_time(timing: Timing, now_ms: int) -> int:
+    """Return the first time of a schedule that is made at `now_ms`. Raises RefusedError for a useless cron line."""
+    if timing.cron is not None:
+        if (due_ms := next(_cron_times(timing, now_ms), None)) is None:
+            raise _refusal(f"the cron line {timing.cron!r} never fires: no date has that day, month and weekday")
+        return due_ms
+    if timing.at_ms is None:
+        return now_ms + (timing.delay_ms if timing.delay_ms is not None else timing.every_ms or 0)
+    if timing.at_ms >= now_ms or timing.every_ms is None:
+        return max(timing.at_ms, now_ms)
+    return now_ms + (timing.at_ms - now_ms) % timing.every_ms  # a start in the past only sets the rhythm
+
+
+def occurrence(timing: Timing, due_ms: int, now_ms: int) -> Occurrence:
+    """Return the latest time up to `now_ms` of a schedule whose first unwritten time is `due_ms`.
+
+    Raises RefusedError if this node does not know the schedule's time zone.
+    """
+    assert due_ms <= now_ms, "D1: a record is never early"
+    if timing.every_ms is not None:
+        missed_count = (now_ms - due_ms) // timing.every_ms
+        due_ms += missed_count * timing.every_ms
+        return Occurrence(due_ms, missed_count, due_ms + timing.every_ms)
+    if timing.cron is None:
+        return Occurrence(due_ms, 0, None)
+    passed = _cron_times_between(timing, due_ms, now_ms)
+    missed_count = len(passed)
+    if missed_count == COUNTED_MAX:
+        # Look back from the present over ever longer spans, instead of going through all times of a long outage.
+        span_ms = _MINUTE_MS
+        while not (passed := _cron_times_between(timing, now_ms - span_ms, now_ms, count_max=None)):
+            span_ms *= 2
+    return Occurrence(passed[-1] if passed else due_ms, missed_count, next(_cron_times(timing, now_ms), None))
+
+
+def _cron_times_between(timing: Timing, after_ms: int, until_ms: int, count_max: int | None = COUNTED_MAX) -> list[int]:
+    return list(islice(takewhile(lambda time_ms: time_ms <= until_ms, _cron_times(timing, after_ms)), count_max))
+
+
+def _cron_times(timing: Timing, after_ms: int) -> Iterator[int]:
+    """Yield the times of a cron line after `after_ms`, in rising order. Raises RefusedError for an invalid line."""
+    line = timing.cron or ""
+    fields = line.split()
+    if len(line) > CRON_CHARACTERS_MAX:
+        raise _refusal(f"a cron line has at most {CRON_CHARACTERS_MAX} characters, not {len(line)}")
+    if len(fields) != _CRON_FIELDS:
+        raise _refusal(f"the cron line {line!r} does not have five fields: {_CRON_FORM}")
+    start = dt.datetime.fromtimestamp(after_ms // 1000, _zone(timing.timezone))
+    try:
+        moments = CronSim(line, start)
+    except CronSimError as error:
+        field = str(error).removeprefix("Bad ")
+        raise _refusal(f"the {field} of the cron line {line!r} is invalid or never comes: {_CRON_FORM}") from None
+    if timing.timezone is None and set(fields[1:]) != {"*"}:
+        raise _refusal(f"the cron line {line!r} needs a timezone, such as 'UTC' or 'Europe/Berlin'")
+    for moment in moments:
+        # During the hour that is repeated at the end of summer time, cronsim also yields times of its first pass.
+        if after_ms < (time_ms := int(moment.timestamp()) * 1000) <= TIME_MS_MAX:
+            after_ms = time_ms
+            yield time_ms
+
+
+def _zone(name: str | None) -> dt.tzinfo:
+    if name is None:
+        return dt.UTC
+    try:
+        if name != "localtime":  # some systems have this file, and it differs from node to node
+            return ZoneInfo(name)
+    except (ZoneInfoNotFoundError, ValueError, OSError, RecursionError):
+        pass
+    raise _refusal(f"the timezone {name[:64]!r} is not known: give a name such as 'UTC' or 'Europe/Berlin'")
+
+
+def _refusal(message: str) -> RefusedError:
+    return RefusedError(ErrorCode.INVALID_REQUEST, message)

@@ -1,0 +1,73 @@
+"""Adds the pending schedules to a backup's checkpoint, and restores them with their topics.
+
+A backup reads the schedules after the groups' offsets and before the records. So a record that becomes due meanwhile is
+among the schedules, among the records, or among both, and a restore loses none (D5).
+"""
+
+from typing import Final
+
+from archive.checkpoints import Checkpoint, schedule_pages_of, with_schedule_pages
+from archive.schedule_pages import decode_export
+from archive.schedules import SchedulePage
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.copying.workers import ATTEMPT_S, in_threads
+from cli.terminal.invocation import current
+from cli.terminal.plain_text import printable
+from cli.terminal.rendering import count
+
+_REFUSALS: Final = frozenset({400, 404, 405, 413})
+
+
+def with_schedules(client: HttpClient, checkpoint: Checkpoint) -> Checkpoint:
+    """Return the checkpoint with the pending schedules of its topics. Raises Failure if they can't all be read."""
+    api, topic_ids = client.api.using(attempt_s=ATTEMPT_S), {topic.topic_id for topic in checkpoint.topics}
+    pages: list[SchedulePage] = []
+    following: tuple[int, int] | None = (0, 0)
+    while following is not None:
+        try:
+            content = api.export_schedules(shard=following[0], offset=following[1])
+        except RequestFailure as failure:
+            if failure.status == 404 and following == (0, 0):
+                return checkpoint  # while a node runs an earlier release, its cluster can't have schedules
+            failure.message = f"the pending schedules can't be read: {failure.message}"
+            raise
+        part = decode_export(content, place=f"the answer of {client.server}")
+        pages += (page for page in part.pages if page.topic_id in topic_ids)
+        following = part.following
+    return with_schedule_pages(checkpoint, pages)
+
+
+def schedules_to_restore(checkpoint: Checkpoint, *, is_wanted: bool | None, is_renamed: bool) -> list[SchedulePage]:
+    """Return the checkpoint's schedules, or none if they are not wanted.
+
+    A topic under another name gets them only on request, because its original may still run the same schedules.
+    """
+    pages = schedule_pages_of(checkpoint)
+    if pages and is_wanted is None and is_renamed:
+        left_out = count(sum(page.count for page in pages), "pending schedule")
+        current().notice(f"With --prefix, the restore leaves out {left_out}, unless you add --with-schedules.")
+    return pages if is_wanted or (is_wanted is None and not is_renamed) else []
+
+
+async def restore_schedules(client: HttpClient, checkpoint: Checkpoint, prefix: str = "") -> list[str]:
+    """Add the checkpoint's schedules to their topics, and return a message for each topic that refuses some.
+
+    Call it while the topics are read-only. Nothing is delivered then, so a second run finds the same ids in use.
+    """
+    names = {topic.topic_id: prefix + topic.name for topic in checkpoint.topics}
+    refused: list[tuple[str, int, str]] = []
+
+    def send(own: HttpClient, page: SchedulePage) -> None:
+        try:
+            own.api.using(patient=True).restore_schedules(names[page.topic_id], page.packed)
+        except RequestFailure as failure:
+            if failure.status not in _REFUSALS:
+                raise
+            refused.append((names[page.topic_id], page.count, failure.message))
+
+    await in_threads(client, schedule_pages_of(checkpoint), send)
+    reasons = {name: message for name, _, message in sorted(refused)}
+    return [
+        printable(f"{count(sum(one[1] for one in refused if one[0] == name), 'schedule')} of topic {name}: {message}")
+        for name, message in reasons.items()
+    ]

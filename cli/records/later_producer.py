@@ -1,0 +1,47 @@
+"""The producer of `kraft produce --delay` and `--at`, which schedules its records instead of writing them."""
+
+from typing import Any, Final
+
+from cli.client.http_client import HttpClient
+from cli.records.line_runs import Line, Run
+from cli.records.producer import ProduceOptions, Producer
+from cli.records.resumption import ResumePoint
+from cli.records.scheduling import ask_once, entry_of
+from kraft_log.core.session import CALLS
+
+REQUEST_ENTRIES: Final = 1_000
+NO_PARTITION: Final = -1
+
+
+class LaterProducer(Producer):
+    """Sends requests for schedules in place of batches. The cluster chooses a record's partition when it is due.
+
+    `timing` has the fields of each request that name the time.
+    """
+
+    def __init__(self, client: HttpClient, options: ProduceOptions, start: ResumePoint, timing: dict[str, Any]) -> None:
+        super().__init__(client, options, start)
+        self.first_due: str | None = None
+        """The time of the first schedule, as the cluster has named it."""
+        self._timing = timing
+
+    def _get_identity(self) -> None:
+        """Take no producer id, because each request has its own `Idempotency-Key`."""
+
+    def _place(self, run: Run) -> dict[int | None, Run]:
+        return {NO_PARTITION: run}
+
+    def _send(self, partition: int, lines: Run, *, wait_for_leader: bool = True) -> None:
+        for start in range(0, len(lines), REQUEST_ENTRIES):
+            super()._send(partition, lines[start : start + REQUEST_ENTRIES], wait_for_leader=wait_for_leader)
+
+    def _post(self, partition: int, lines: Run, *, wait_for_leader: bool) -> None:  # noqa: ARG002 - no batch is placed
+        call = CALLS.create_schedules(self._options.topic, {"entries": []})
+        answer = ask_once(self._client, call, {"entries": [*map(self._entry_of, lines)]})
+        self.first_due = self.first_due or answer["data"][0]["due"]
+
+    def _entry_of(self, line: Line) -> dict[str, Any]:
+        options = self._options
+        named = None if options.by_key else line.partition
+        partition = named if options.partition is None else options.partition
+        return entry_of(line.key, line.value, line.headers + options.headers, partition) | self._timing

@@ -1,0 +1,155 @@
+"""Implements `schedule`, `schedule_many`, `cancel_schedule` and `schedules` for both clients.
+
+Each request has a new random `Idempotency-Key`, so the client may repeat it after a lost answer (D4).
+"""
+
+from __future__ import annotations
+
+import datetime as dt
+import math
+import os
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from kraft_log.core.session import CALLS
+from kraft_log.core.writers import to_entry
+from kraft_log.errors import KraftError, OutcomeUnknown, Progress
+from kraft_log.records import Message, Schedule, ScheduledMessage
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from kraft_log.core.calls import Call, T
+    from kraft_log.core.session import Session
+
+REQUEST_ENTRIES: Final = 1_000
+REQUEST_BYTES: Final = 1 << 20
+PAGE_SCHEDULES: Final = 500
+REPEAT_S_MAX: Final = 300.0
+"""The longest time for which a request is repeated. The cluster recognizes a repetition for twice as long."""
+
+
+async def schedule(session: Session, topic: str, message: ScheduledMessage, *, schema: bool) -> Schedule:
+    call = CALLS.create_schedule(topic, {})._replace(body=_encode(message, schema=schema))
+    return _stored(topic, message, await _ask_once(session, call))
+
+
+async def schedule_many(
+    session: Session, topic: str, messages: Iterable[ScheduledMessage], *, schema: bool
+) -> list[Schedule]:
+    stored: list[Schedule] = []
+    waiting: list[tuple[ScheduledMessage, bytes]] = []
+    ids: set[str] = set()
+    size_bytes = 0
+
+    async def send() -> None:
+        body = b'{"entries":[%b]}' % b",".join(entry for _, entry in waiting)
+        try:
+            answer = await _ask_once(session, CALLS.create_schedules(topic, {"entries": []})._replace(body=body))
+        except KraftError as error:
+            in_doubt = range(len(stored), len(stored) + len(waiting)) if isinstance(error, OutcomeUnknown) else ()
+            error.progress = Progress(len(stored), in_doubt=tuple(in_doubt))
+            raise
+        stored.extend(_stored(topic, sent[0], receipt) for sent, receipt in zip(waiting, answer["data"], strict=True))
+        waiting.clear()
+        ids.clear()
+
+    for message in messages:
+        if not isinstance(message, ScheduledMessage):
+            raise TypeError(f"schedule_many takes ScheduledMessage objects, not a {type(message).__name__}")
+        entry = _encode(message, schema=schema)
+        # An id that comes a second time goes into the next request, where it replaces the first schedule.
+        if waiting and (
+            len(waiting) == REQUEST_ENTRIES or size_bytes + len(entry) > REQUEST_BYTES or message.id in ids
+        ):
+            await send()
+            size_bytes = 0
+        waiting.append((message, entry))
+        size_bytes += len(entry)
+        if message.id is not None:
+            ids.add(message.id)
+    if waiting:
+        await send()
+    return stored
+
+
+async def cancel(session: Session, topic: str, schedule_id: str) -> bool:
+    if not isinstance(schedule_id, str) or schedule_id in ("", ".", ".."):
+        raise ValueError(f"{schedule_id!r} is not the id of a schedule: pass a str, such as `schedule.id`")
+    return (await _ask_once(session, CALLS.cancel_schedule(topic, schedule_id)))["is_cancelled"]
+
+
+class ScheduleReader:
+    """Reads the list of a topic's schedules, one page at a time."""
+
+    def __init__(self, session: Session, topic: str) -> None:
+        self._session = session
+        self._topic = topic
+        self._after: str | None = ""
+        self._repeating_ids: set[str] = set()
+        """A repeating schedule moves back in the list each time that it fires, so a slow loop would meet it forever."""
+
+    async def next_page(self) -> list[Schedule] | None:
+        """Return the next schedules, which may be none, or None after the last page."""
+        if self._after is None:
+            return None
+        call = CALLS.list_schedules(self._topic, limit=PAGE_SCHEDULES, after=self._after or None)
+        answer = await self._session.ask(call, first_page=True)
+        rows = [row for row in answer["data"] if row["id"] not in self._repeating_ids]
+        self._repeating_ids.update(row["id"] for row in rows if row["every_s"] or row["cron"] or row["obstacle"])
+        link = answer["metadata"]["next"]
+        self._after = link.rpartition("after=")[2].partition("&")[0] if link else None
+        return [
+            Schedule(
+                topic=self._topic,
+                id=row["id"],
+                due=dt.datetime.fromisoformat(row["due"]),
+                every_s=row["every_s"],
+                cron=row["cron"],
+                timezone=row["timezone"],
+                missed_count=row["missed_count"],
+                obstacle=row["obstacle"],
+            )
+            for row in rows
+        ]
+
+
+async def _ask_once(session: Session, call: Call[T]) -> T:
+    return await session.ask(
+        call._replace(is_repeatable=True),
+        headers={"Idempotency-Key": os.urandom(16).hex()},
+        attempt_s=session.attempt_s,
+        timeout_s=min(session.timeout_s, REPEAT_S_MAX),
+    )
+
+
+def _encode(message: ScheduledMessage, *, schema: bool) -> bytes:
+    """Return a schedule as the JSON of a request. Raises TypeError or ValueError for an invalid message."""
+    record = Message(message.value, message.key, message.headers, message.partition)
+    entry: dict[str, Any] = dict(to_entry("", record, schema=schema))
+    del entry["topic_name"]
+    for name in ("delay_s", "every_s"):
+        if (seconds := getattr(message, name)) is not None:
+            if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not math.isfinite(seconds):
+                raise ValueError(f"{name} must be a number of seconds, not {seconds!r}")
+            entry[name] = float(seconds)
+    if (at := message.at) is not None:
+        if not isinstance(at, dt.datetime) or at.utcoffset() is None:
+            raise ValueError(f"at must be a datetime with a time zone, such as datetime(..., tzinfo=UTC), not {at!r}")
+        entry["at"] = at.astimezone(dt.UTC).isoformat()
+    texts = {"id": message.id, "cron": message.cron, "timezone": message.timezone}
+    return msgspec.json.encode(entry | {name: text for name, text in texts.items() if text is not None})
+
+
+def _stored(topic: str, message: ScheduledMessage, receipt: Mapping[str, Any]) -> Schedule:
+    return Schedule(
+        topic=topic,
+        id=receipt["id"],
+        due=dt.datetime.fromisoformat(receipt["due"]),
+        every_s=message.every_s,
+        cron=message.cron,
+        timezone=message.timezone,
+        is_replacement=receipt["is_replacement"],
+        missed_count=receipt["missed_count"],
+    )

@@ -1,0 +1,59 @@
+"""Both clients schedule, list and cancel records, also when answers are lost (D4)."""
+
+import datetime as dt
+
+import pytest
+
+from kraft_log import Refused, ScheduledMessage
+from kraft_log.core import scheduler
+from tests.python.both_clients import values
+from tests.waiting import wait_until
+
+
+def test_a_record_comes_at_its_time_and_a_cancelled_one_never(kraft, topic):
+    at = dt.datetime.now(dt.timezone(dt.timedelta(hours=2))).replace(microsecond=0) + dt.timedelta(days=1)
+    assert at == kraft.schedule(topic, "never", id="cart/17", at=at).due
+    soon = kraft.schedule(topic, {"to": "alice"}, key="alice", headers={"a": "b"}, delay_s=0.1)
+    record = next(kraft.read(topic, follow=True))
+    assert ({"to": "alice"}, b"alice", b"b") == (record.json(), record.key, record.headers["a"])
+    assert soon.id.encode() == record.headers["__schedule.id"]
+    assert soon.due.timestamp() * 1000 <= record.timestamp + 0.5
+    assert (True, False) == (kraft.cancel_schedule(topic, "cart/17"), kraft.cancel_schedule(topic, soon.id))
+    assert [] == list(kraft.schedules(topic))
+
+
+def test_a_lost_answer_makes_no_second_schedule_and_no_false_cancel(connect, kraft, proxy, topic):
+    lossy = connect(proxy.address)
+    kraft.schedule(topic, "later", id="later", delay_s=3600)
+    proxy.losses += ["/schedules", "/schedules/later"]
+    lossy.schedule(topic, "once", delay_s=0)
+    assert lossy.cancel_schedule(topic, "later")
+    assert [] == proxy.losses
+    wait_until(lambda: not list(kraft.schedules(topic)))
+    assert ["once"] == values(kraft.read(topic))
+
+
+def test_many_records_are_scheduled_in_order_until_one_is_refused(kraft, topic, monkeypatch):
+    monkeypatch.setattr(scheduler, "REQUEST_ENTRIES", 4)
+    monkeypatch.setattr(scheduler, "PAGE_SCHEDULES", 3)
+    messages = [ScheduledMessage("v", id=name, delay_s=3600 + 60 * at) for at, name in enumerate("aabcdefg")]
+    assert [*"aabcdefg"] == [schedule.id for schedule in kraft.schedule_many(topic, messages)]
+    assert [*"abcdefg"] == [schedule.id for schedule in kraft.schedules(topic)]
+    with pytest.raises(Refused, match="never comes") as refused:
+        kraft.schedule_many(topic, [*messages[2:], ScheduledMessage("v", id="z", cron="0 0 31 2 *", timezone="UTC")])
+    assert 4 == refused.value.progress.written_count
+
+
+def test_a_repeating_schedule_can_be_declared_at_every_start(kraft, topic):
+    declared = [kraft.schedule(topic, "daily", id="d", cron="0 3 1 1 *", timezone="Europe/Berlin") for _ in range(2)]
+    assert (declared[0].due, True) == (declared[1].due, declared[1].is_replacement)
+    assert declared[:1] == list(kraft.schedules(topic))
+
+
+@pytest.mark.parametrize(
+    "timing",
+    [{"at": dt.datetime(2030, 1, 1)}, {"delay_s": float("nan")}, {"delay_s": dt.timedelta(hours=1)}],  # noqa: DTZ001 - the mistake
+)
+def test_an_unclear_time_is_refused_before_any_request(connect, timing):
+    with pytest.raises(ValueError, match="must be a"):
+        connect("127.0.0.1:1").schedule("t", "v", **timing)

@@ -1,0 +1,23 @@
+"""Clusters in this process, and the command line."""
+
+import pytest
+
+from broker.schedules import deliveries, views
+from tests.cli.copying.conftest import folder, kraft, source, target
+from tests.schedules.sites import scheduling_site
+
+__all__ = ["folder", "kraft", "source", "target"]
+
+
+@pytest.fixture(autouse=True)
+def quickly(monkeypatch):
+    monkeypatch.setattr(deliveries, "LOOK_S", 0.05)
+    monkeypatch.setattr(deliveries, "REFUSAL_PAUSE_MS_MAX", 100)
+    monkeypatch.setattr(views, "OVERDUE_MS", 50)
+
+
+@pytest.fixture
+async def site(tmp_path):
+    async with scheduling_site(tmp_path / "site") as running:
+        await running.create("t")
+        yield running

@@ -1,0 +1,54 @@
+"""`kraft schedule` and `kraft produce --delay`, against a real node."""
+
+import json
+
+import pytest
+
+from tests.schedules.sites import HOUR_S
+
+
+async def test_a_schedule_is_created_listed_described_and_cancelled(site, kraft):
+    assert "No schedules yet" in (await kraft(site, "schedule", "list")).err
+    made = await kraft(
+        site, "schedule", "create", "t", "remind", "--id", "c", "--delay", "150m", "-k", "k", "-H", "a=b"
+    )
+    assert made.out.startswith("Scheduled c in t. It is due at 20")
+    assert made.out.endswith("Z (in 2h).\n")
+    await kraft(site, "schedule", "create", "t", "ping", "--id", "p", "--every", "10m")
+    assert "p\nc\n" == (await kraft(site, "schedule", "list", "t", "-q")).out
+    first = await kraft(site, "schedule", "list", "t", "--limit", "1")
+    assert ("every 10m" in first.out, "These are the first 1" in first.err) == (True, True)
+    assert ["t", "2", "0"] == (await kraft(site, "schedule", "list")).out.splitlines()[1].split()[:3]
+    described = (await kraft(site, "schedule", "describe", "t", "c")).out
+    assert described.endswith("Key:       k\nHeaders:   a=b\nValue:     remind\n")
+    cancelled = await kraft(site, "schedule", "cancel", "t", "c", "gone", "--format", "json", code=3)
+    assert {"topic_name": "t", "cancelled": ["c"], "not_pending": ["gone"]} == json.loads(cancelled.out)
+    await kraft(site, "schedule", "describe", "t", "c", code=3)
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ((), "Say when"),
+        (("--delay", "10"), "with a unit"),
+        (("--at", "2030-01-04T09:00"), "has no time zone"),
+        (("--every", "1h"), "needs --id"),
+        (("--delay", "1h", "--at", "2030-01-04T09:00Z"), "use one of them"),
+    ],
+)
+async def test_a_time_that_is_missing_or_unclear_is_a_usage_error(kraft, options, words):
+    assert words in (await kraft(None, "schedule", "create", "t", "v", *options, code=2)).err
+
+
+async def test_produce_schedules_its_records_and_names_the_line_that_is_refused(site, kraft, tmp_path, monkeypatch):
+    monkeypatch.setattr("cli.records.later_producer.REQUEST_ENTRIES", 2)
+    await site.configure(max_message_bytes="1000")
+    for name, content in (("a", "1"), ("b", "2"), ("c", "3"), ("d", "x" * 1_000)):
+        (tmp_path / name).write_text(content)
+    failed = await kraft(site, "produce", "t", "-fa", "-fb", "-fc", "-fd", "--delay", "1h", "-H", "h=v", code=1)
+    assert ("file 4: the record is above" in failed.err, "3 records acknowledged" in failed.err) == (True, True)
+    assert (await kraft(site, "produce", "t", "now", "--at", "2000-01-01T00:00Z")).out.startswith("Scheduled 1 record")
+    assert ["now"] == await site.delivered(left=3)
+    site.move_time(HOUR_S + 1)
+    assert ["1", "2", "3", "now"] == await site.delivered()
+    assert "v" == (await site.records())[-1]["headers"]["h"]

@@ -1,0 +1,106 @@
+"""The times of schedules: intervals, cron lines, summer time, outages, and what is refused (D1)."""
+
+import datetime as dt
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from archive.schedules import Timing
+from broker.schedules.timing import AHEAD_MS_MAX, COUNTED_MAX, check_id, check_timing, first_time, occurrence
+from wire.errors import RefusedError
+
+
+def ms(text):
+    return int(dt.datetime.fromisoformat(text).timestamp() * 1000)
+
+
+def times(line, start, count, zone="Europe/Berlin"):
+    """The local times at which a line fires, if each record is delivered a moment late."""
+    timing, found = Timing(cron=line, timezone=zone), []
+    due_ms = first_time(timing, ms(start))
+    while len(found) < count:
+        when = occurrence(timing, due_ms, due_ms + 40)
+        assert (due_ms, 0) == when[:2]
+        found.append(dt.datetime.fromtimestamp(due_ms / 1000, ZoneInfo(zone)).strftime("%d %H:%M%z"))
+        due_ms = when.next_ms
+    return found
+
+
+def test_a_local_time_that_summer_time_skips_fires_once():
+    assert ["27 02:30+0100", "28 03:00+0200", "29 02:30+0200"] == times("30 2 * * *", "2027-03-27T00:00Z", 3)
+
+
+def test_a_local_time_that_summer_time_repeats_fires_once():
+    assert ["30 02:30+0200", "31 02:30+0200", "01 02:30+0100"] == times("30 2 * * *", "2027-10-30T00:00Z", 3)
+
+
+def test_a_line_that_is_declared_in_the_repeated_hour_does_not_fire_in_the_past():
+    assert ["01 02:30+0100"] == times("30 2 * * *", "2027-10-31T02:10+01:00", 1)
+
+
+def test_a_delivery_in_the_repeated_hour_does_not_repeat_its_time():
+    timing, due_ms = Timing(cron="30 2 * * *", timezone="Europe/Berlin"), ms("2027-10-31T02:30+02:00")
+    assert (due_ms, 0, ms("2027-11-01T02:30+01:00")) == occurrence(timing, due_ms, ms("2027-10-31T02:10+01:00"))
+
+
+def test_an_hourly_line_follows_the_real_time():
+    assert ["31 02:00+0200", "31 02:00+0100", "31 03:00+0100"] == times("0 * * * *", "2027-10-31T01:30+02:00", 3)
+
+
+def test_after_an_outage_the_latest_time_is_written_and_the_others_are_counted():
+    assert (31_000, 3, 41_000) == occurrence(Timing(every_ms=10_000), 1_000, 40_999)
+    daily = Timing(cron="0 3 * * *", timezone="UTC")
+    expected = (ms("2027-01-04T03:00Z"), 3, ms("2027-01-05T03:00Z"))
+    assert expected == occurrence(daily, ms("2027-01-01T03:00Z"), ms("2027-01-04T03:00Z"))
+
+
+def test_the_latest_time_of_a_line_is_found_after_years():
+    working_hours = Timing(cron="* 9-16 * * MON-FRI", timezone="UTC")
+    expected = (ms("2030-01-04T16:59Z"), COUNTED_MAX, ms("2030-01-07T09:00Z"))
+    assert expected == occurrence(working_hours, ms("2027-01-04T09:00Z"), ms("2030-01-06T12:00Z"))
+
+
+@pytest.mark.parametrize(
+    ("timing", "due_ms"),
+    [
+        (Timing(delay_ms=0), 50_000),
+        (Timing(at_ms=1), 50_000),
+        (Timing(at_ms=70_000), 70_000),
+        (Timing(every_ms=7_000), 57_000),
+        (Timing(every_ms=7_000, delay_ms=0), 50_000),
+        (Timing(every_ms=7_000, at_ms=0), 56_000),
+        (Timing(cron="*/5 * * * *"), 300_000),
+    ],
+)
+def test_the_first_time(timing, due_ms):
+    check_timing(timing, 50_000)
+    assert due_ms == first_time(timing, 50_000)
+
+
+@pytest.mark.parametrize(
+    ("timing", "words"),
+    [
+        (Timing(), "has no time"),
+        (Timing(delay_ms=1, at_ms=1), "not both"),
+        (Timing(cron="* * * * *", every_ms=5_000), "leave out"),
+        (Timing(delay_ms=1, timezone="UTC"), "only with cron"),
+        (Timing(every_ms=999), "from 1 second"),
+        (Timing(delay_ms=AHEAD_MS_MAX + 1), "3,660 days ahead"),
+        (Timing(cron="0 3 * * *"), "needs a timezone"),
+        (Timing(cron="0 0 30 2 *", timezone="UTC"), "day-of-month .* never comes"),
+        (Timing(cron="0 0 */30 2 MON#3", timezone="UTC"), "never fires"),
+        (Timing(cron="61 * * * *"), "the minute"),
+        (Timing(cron="* * * * * *"), "five fields"),
+        (Timing(cron="1," * 300 + "1 * * * *"), "at most 500"),
+        *((Timing(cron="0 3 * * *", timezone=name), "is not known") for name in ("Mars/Olympus", "Europe", "", "../x")),
+    ],
+)
+def test_a_useless_timing_is_refused_with_advice(timing, words):
+    with pytest.raises(RefusedError, match=words):
+        check_timing(timing, ms("2027-01-01T00:00Z"))
+
+
+@pytest.mark.parametrize("schedule_id", ["", "x" * 201, "..", "a\nb"])
+def test_an_id_that_no_url_or_list_could_show_is_refused(schedule_id):
+    with pytest.raises(RefusedError):
+        check_id(schedule_id)
