@@ -5,10 +5,10 @@ import { notice } from "./notices.js";
 
 /**
  * Shows a form. `submit()` does the work: the dialog closes when it has succeeded, and else shows its error and stays.
- * Without an `action` it only shows something. `buttons` stand before Cancel.
+ * Without an `action` it only shows something. `buttons` stand before Cancel, for which `dismissal` is another word.
  * Returns a promise: true if it was submitted, false if it was closed.
  */
-export function openForm({ title, fields, action, submit, buttons = [], isDangerous = false, isWide = false }) {
+export function openForm({ title, fields, action, submit, buttons = [], isDangerous = false, isWide = false, dismissal = action ? "Cancel" : "Close" }) {
   const problem = element("div", { role: "alert" });
   const button = element("button", { class: isDangerous ? "danger" : "primary" }, action);
   const form = element(
@@ -17,7 +17,7 @@ export function openForm({ title, fields, action, submit, buttons = [], isDanger
     element("h1", {}, title),
     fields,
     problem,
-    element("div", { class: "actions" }, buttons, element("button", { type: "button", onclick: () => dialog.close() }, action ? "Cancel" : "Close"), action && button),
+    element("div", { class: "actions" }, buttons, element("button", { type: "button", onclick: () => dialog.close() }, dismissal), action && button),
   );
   const dialog = element("dialog", { class: isWide && "is-wide", "aria-label": title }, form);
   let isDone = false;
@@ -48,12 +48,12 @@ export function openForm({ title, fields, action, submit, buttons = [], isDanger
 }
 
 /** Asks before something that cannot be undone; with `nameToType` the user types that name first. */
-export function confirmDeed({ title, text, action, nameToType = null, submit }) {
+export function confirmDeed({ title, text, action, nameToType = null, submit, dismissal }) {
   const typed = nameToType === null ? null : element("input", { autocomplete: "off", required: true, autofocus: true });
   typed?.addEventListener("input", () => typed.setCustomValidity(typed.value === nameToType ? "" : `Type ${nameToType}`));
   const fields = [
     element("p", {}, text),
     typed && element("label", { class: "field" }, element("span", {}, "Type ", element("code", {}, nameToType), " to go on"), typed),
   ];
-  return openForm({ title, fields, action, submit, isDangerous: true });
+  return openForm({ title, fields, action, submit, dismissal, isDangerous: true });
 }

@@ -1,0 +1,150 @@
+// The topics that have pending schedules, or the schedules of the topic that the address names.
+
+import { pageAddress, topicAddress } from "./addresses.js";
+import { confirmDeed, openForm } from "./dialog.js";
+import { badge, element, emptyState, field, pageHead, show, trail } from "./elements.js";
+import { keepLoaded, tiles } from "./figures.js";
+import { bytes, count, counted, duration, time } from "./format.js";
+import { announce, notice } from "./notices.js";
+import { call } from "./request.js";
+import { createTable } from "./table.js";
+
+export const title = "Schedules";
+
+const EVERY_MS = 3000;
+const LISTED_MAX = 200;
+const OBSTACLES_SHOWN = 3;
+
+const addressOf = (topic) => pageAddress("schedules", { topic });
+const withCode = (text) => element("span", {}, text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part)));
+
+function distance(due) {
+  const aheadMs = Math.round((Date.parse(due) - Date.now()) / 1000) * 1000;
+  if (aheadMs === 0) return "now";
+  return aheadMs > 0 ? `in ${duration(aheadMs)}` : `${duration(-aheadMs)} ago`;
+}
+
+function repetition({ cron, timezone, every_s }) {
+  if (cron !== null) return `${cron} ${timezone ?? ""}`;
+  return every_s === null ? "once" : `every ${duration(every_s * 1000)}`;
+}
+
+export function open(root, route) {
+  const topic = route.query.get("topic");
+  return topic ? openTopic(root, topic) : openAll(root, route);
+}
+
+function openAll(root, route) {
+  const problem = element("div");
+  const troubles = element("div", { class: "troubles" });
+  const total = element("small", { role: "status" });
+  const none = emptyState(
+    "No pending schedule",
+    withCode("A schedule writes a record later, once or again and again: `kraft schedule create TOPIC VALUE --delay 10m`"),
+  );
+  const table = createTable({
+    label: "Topics with schedules",
+    onOpen: (row) => route.go(addressOf(row.topic_name)),
+    columns: [
+      { title: "Topic", cell: (row) => element("a", { href: addressOf(row.topic_name) }, row.topic_name), order: (row) => row.topic_name },
+      { title: "Pending", cell: (row) => count(row.pending_count), isNumber: true, width: "100px", order: (row) => row.pending_count },
+      { title: "Overdue", cell: (row) => (row.overdue_count ? badge(count(row.overdue_count), "bad") : "–"), isNumber: true, width: "100px", order: (row) => row.overdue_count },
+      { title: "Next", cell: (row) => distance(row.next_due), isNumber: true, isWide: true, width: "130px", order: (row) => Date.parse(row.next_due) },
+    ],
+  });
+
+  async function load(signal) {
+    const { data } = await call("countKraftSchedules", {}, { signal });
+    const blocked = data.filter((row) => row.obstacle).slice(0, OBSTACLES_SHOWN);
+    show(total, data.length > 0 && `${count(data.reduce((sum, row) => sum + row.pending_count, 0))} pending`);
+    show(troubles, blocked.map((row) => notice("bad", withCode(`${row.topic_name}: ${row.obstacle}`))));
+    table.setRows(data);
+    show(list, data.length ? table.root : none);
+  }
+
+  const list = element("div", { class: "pane" });
+  show(root, pageHead(title, total), problem, troubles, list);
+  return keepLoaded(problem, load, EVERY_MS).end;
+}
+
+function openTopic(root, topic) {
+  const problem = element("div");
+  const troubles = element("div", { class: "troubles" });
+  const total = element("small", { role: "status" });
+  const table = createTable({
+    label: "Pending schedules",
+    empty: "No pending schedule",
+    onOpen: (row) => openSchedule(topic, row, loading.now),
+    columns: [
+      { title: "Id", cell: (row) => row.id },
+      { title: "Due", cell: (row) => (row.obstacle ? badge(distance(row.due), "bad") : distance(row.due)), width: "130px" },
+      { title: "Time", cell: (row) => time(Date.parse(row.due)), isWide: true, width: "220px" },
+      { title: "Repeats", cell: repetition, isWide: true },
+      { title: "Size", cell: (row) => bytes(row.size_bytes), isNumber: true, isWide: true, width: "90px" },
+    ],
+  });
+
+  async function load(signal) {
+    const { data, metadata } = await call("listKraftSchedules", { topic, limit: LISTED_MAX }, { signal });
+    const obstacles = [...new Set(data.map((row) => row.obstacle).filter(Boolean))].slice(0, OBSTACLES_SHOWN);
+    show(total, metadata.next ? `the next ${count(data.length)}` : counted(data.length, "schedule"));
+    show(troubles, obstacles.map((obstacle) => notice("bad", withCode(`Overdue: ${obstacle}`))));
+    table.setRows(data);
+  }
+
+  const create = element("button", { class: "primary", onclick: () => openCreation(topic, loading.now) }, "Schedule a record…");
+  const records = element("a", { class: "button", href: topicAddress(topic) }, "Topic");
+  show(root, pageHead(trail(title, addressOf(null), topic), total, records, create), problem, troubles, table.root);
+  const loading = keepLoaded(problem, load, EVERY_MS);
+  return loading.end;
+}
+
+function contentOf(content) {
+  if (content === null) return "null";
+  if (content.type === "BINARY") return `${content.data} (base64)`;
+  return content.type === "STRING" ? content.data : JSON.stringify(content.data, null, 2);
+}
+
+/** Shows a schedule. Its record needs more rights than the list, so the dialog works without the record too. */
+async function openSchedule(topic, row, onChange) {
+  const name = { topic, schedule_id: row.id };
+  const record = element("div", { class: "pane" });
+  call("getKraftSchedule", name).then(
+    ({ key, value }) => show(
+      record,
+      key && field("Key", element("pre", { class: "wrapped" }, contentOf(key))),
+      field("Value", element("pre", { class: "wrapped" }, contentOf(value))),
+    ),
+    (error) => show(record, notice("warning", error.message)),
+  );
+  const facts = tiles([["Due", distance(row.due), time(Date.parse(row.due))], ["Repeats", repetition(row)], ["Missed", count(row.missed_count)], ["Owner", row.owner]]);
+  const fields = [facts, row.obstacle && notice("bad", withCode(row.obstacle)), record];
+  if (!(await openForm({ title: row.id, fields, action: "Cancel the schedule…", dismissal: "Close", submit: () => {}, isDangerous: true, isWide: true }))) return;
+  async function submit() {
+    const { is_cancelled } = await call("cancelKraftSchedule", name);
+    if (is_cancelled) announce("The schedule is cancelled");
+    else announce("Too late: the schedule was delivered or cancelled already", "warning");
+  }
+  const text = `${row.id} will write no further record to ${topic}. This cannot be undone.`;
+  if (await confirmDeed({ title: "Cancel the schedule", text, action: "Cancel it", dismissal: "Keep it", submit })) onChange();
+}
+
+async function openCreation(topic, onChange) {
+  const id = element("input", { autocomplete: "off" });
+  const minutes = element("input", { type: "number", min: "0", step: "any", required: true, value: "10" });
+  const key = element("input", { autocomplete: "off" });
+  const value = element("textarea", { rows: "4" });
+  const text = (data) => ({ type: "STRING", data });
+  const fields = [
+    field("Minutes from now", minutes),
+    field("Id", id, "Optional. It replaces the pending schedule with this id."),
+    field("Key", key, "Optional."),
+    field("Value", value),
+  ];
+  async function submit() {
+    const body = { id: id.value || null, delay_s: minutes.valueAsNumber * 60, key: key.value ? text(key.value) : null, value: text(value.value) };
+    const { due } = await call("createKraftSchedule", { topic }, { body });
+    announce(`The record is due ${distance(due)}`);
+  }
+  if (await openForm({ title: `Schedule a record for ${topic}`, fields, action: "Schedule", submit })) onChange();
+}
