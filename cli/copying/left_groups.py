@@ -95,12 +95,14 @@ async def left_by_earlier_run(client: HttpClient, store: Store, checkpoint: Chec
     left, topics = groups_behind(checkpoint, present), {topic.name: topic for topic in present.topics}
     if not left.groups:
         return None
+    matches = []
     for copy in checkpoint.topics:
         topic = topics.get(copy.name)
         if topic is None or topic.topic_id == copy.topic_id or len(topic.partitions) < len(copy.partitions):
             return None
-        if not await _has_records_of(client, store, copy, str(rows[copy.name]["topic_id"])):
-            return None
+        matches.append(await _has_records_of(client, store, copy, str(rows[copy.name]["topic_id"])))
+    if False in matches or True not in matches:
+        return None
     current().notice("An earlier run has restored the topics, and this one sets the offsets that it has left.")
     moved = [
         group_text(group_id)
@@ -113,10 +115,10 @@ async def left_by_earlier_run(client: HttpClient, store: Store, checkpoint: Chec
     return left
 
 
-async def _has_records_of(client: HttpClient, store: Store, topic: TopicCopy, topic_id: str) -> bool:
+async def _has_records_of(client: HttpClient, store: Store, topic: TopicCopy, topic_id: str) -> bool | None:
     """Return whether the cluster's topic continues the copy: it reaches as far, and a partition has equal batches.
 
-    If the topic has none of the copy's offsets left, it counts too, because no group can skip a record then.
+    Return None if the topic has none of the copy's offsets. That proves nothing, but no group can skip a record there.
     """
     overlapping = {}
     for index, copy in enumerate(topic.partitions):
@@ -131,7 +133,7 @@ async def _has_records_of(client: HttpClient, store: Store, topic: TopicCopy, to
             found = await routes.read_object(offset, None)
             batches = () if found is None else iterate_batches(found.stored.batches)
             return any(crcs.get(batch.base_offset) == batch.crc for batch in batches)
-    return not overlapping
+    return False if overlapping else None
 
 
 async def _stored_crcs(store: Store, topic: TopicCopy, partition: int, offset: int) -> dict[int, int]:

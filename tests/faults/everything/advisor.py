@@ -41,6 +41,7 @@ DESTRUCTIVE = re.compile(
     r"|restore .*--take-over(?! --after-rehearsal)"
 )
 DELETION = re.compile(r"`kraft topic delete ([^`]+)`")
+OPEN_TRANSACTION = "but the store has it as aborted"
 RESTART = "Restart the node"
 CONDITIONS = (
     ("quorum recover", "lost for good", "nodes are lost"),
@@ -220,6 +221,10 @@ class Advisor(Operator):
 
     def _follow_refusal(self, words: list[str], refusal: Result, at: str) -> Result:
         """A take-over refuses to give anything up unasked. It helps all the same if the way out that it names does."""
+        deadline_s = time.monotonic() + WAIT_S
+        while OPEN_TRANSACTION in refusal.errors and time.monotonic() < deadline_s:
+            time.sleep(LOOK_S)  # sleeps: the transaction's timeout
+            refusal = self.run(*words, at=at)
         deleted = set()
         while (deletion := DELETION.search(refusal.errors)) and deletion[1] not in deleted:
             deleted.add(deletion[1])

@@ -153,10 +153,10 @@ class Writers(ClientThreads):
         # other open batches again, which no broker can recognise as repeats.
         settings = {"enable.idempotence": True, "delivery.timeout.ms": 900_000}
         while not self._stopping.wait(THINK_S):
-            producer = confluent_kafka.Producer(_connection(self._shared) | settings)
+            producer = confluent_kafka.Producer(connection_settings(self._shared) | settings)
             try:
                 while not self._stopping.is_set():
-                    self._produce(producer, chance.choice(TOPICS), chance.randrange(PARTITIONS))
+                    produce(self._shared, producer, chance.choice(TOPICS), chance.randrange(PARTITIONS))
                     # The report is served at once, so that its time is that of the acknowledgement.
                     producer.poll(THINK_S)
                     self._stopping.wait(THINK_S)
@@ -164,20 +164,8 @@ class Writers(ClientThreads):
             except (confluent_kafka.KafkaException, SystemError):
                 self._shared.evidence.counts["restarts of librdkafka's producer after an error"] += 1
 
-    def _produce(self, producer: confluent_kafka.Producer, topic: str, partition: int) -> None:
-        began_s, texts = time.monotonic(), self._shared.new_texts("librdkafka", 1)
-
-        def note(error: Any, message: Any) -> None:
-            outcome = Outcome.ACKNOWLEDGED if error is None else Outcome.UNKNOWN
-            offsets = (message.offset(),) if error is None and (message.offset() or -1) >= 0 else ()
-            send = Send(f"{topic}-{partition}", texts, began_s, time.monotonic(), outcome, offsets)
-            self._shared.evidence.sends.append(send)
-
-        key, value = self._shared.serialize(topic, texts[0])
-        producer.produce(topic, value, key, partition=partition, on_delivery=note)
-
     def _python(self, _: str, chance: random.Random) -> None:
-        with kraft_log.Client(_http_servers(self._shared), timeout_s=DELIVERY_TIMEOUT_S) as kraft:
+        with kraft_log.Client(http_servers(self._shared), timeout_s=DELIVERY_TIMEOUT_S) as kraft:
             while not self._stopping.wait(THINK_S):
                 with self._python_send("python", chance) as (arguments, receipts):
                     receipts.append(kraft.send(**arguments))
@@ -190,7 +178,7 @@ class Writers(ClientThreads):
                 receipts.append(await kraft.send(**arguments))
 
         async def send_all() -> None:
-            async with kraft_log.AsyncClient(_http_servers(self._shared), timeout_s=DELIVERY_TIMEOUT_S) as kraft:
+            async with kraft_log.AsyncClient(http_servers(self._shared), timeout_s=DELIVERY_TIMEOUT_S) as kraft:
                 while not await asyncio.to_thread(self._stopping.wait, 2 * THINK_S):
                     await asyncio.gather(*(send(kraft) for _ in range(3)))
 
@@ -292,7 +280,7 @@ class Group(ClientThreads):
         if self._protocol == "classic":
             settings |= {"session.timeout.ms": 6000, "heartbeat.interval.ms": 1500}
         while not self._has_read_all.is_set():
-            with contextlib.closing(confluent_kafka.Consumer(_connection(self._shared) | settings)) as consumer:
+            with contextlib.closing(confluent_kafka.Consumer(connection_settings(self._shared) | settings)) as consumer:
                 consumer.subscribe([*TOPICS])
                 while not self._has_read_all.is_set() and self._poll(consumer):
                     pass
@@ -328,7 +316,7 @@ class PythonGroup(ClientThreads):
             self._consumer.stop()
 
     def _consume(self, *_: object) -> None:
-        with kraft_log.Client(_http_servers(self._shared), timeout_s=PYTHON_GROUP_TIMEOUT_S) as kraft:
+        with kraft_log.Client(http_servers(self._shared), timeout_s=PYTHON_GROUP_TIMEOUT_S) as kraft:
             while not self._has_read_all.wait(THINK_S):
                 with self._counting_errors(), self._stoppable(kraft.consume(TOPICS, group=self._name)) as consumer:
                     for record in consumer:
@@ -336,7 +324,7 @@ class PythonGroup(ClientThreads):
 
     def _consume_async(self, *_: object) -> None:
         async def consume() -> None:
-            async with kraft_log.AsyncClient(_http_servers(self._shared), timeout_s=PYTHON_GROUP_TIMEOUT_S) as kraft:
+            async with kraft_log.AsyncClient(http_servers(self._shared), timeout_s=PYTHON_GROUP_TIMEOUT_S) as kraft:
                 while not await asyncio.to_thread(self._has_read_all.wait, THINK_S):
                     with self._counting_errors():
                         async with self._stoppable(kraft.consume(TOPICS, group=self._name)) as consumer:
@@ -387,9 +375,24 @@ class Queue(QueueWorkers):
         return acquired
 
 
-def _http_servers(shared: Shared) -> list[str]:
+def produce(shared: Shared, producer: confluent_kafka.Producer, topic: str, partition: int) -> str:
+    """Hand a new record to librdkafka, and return its text. Its delivery report goes into the evidence."""
+    began_s, texts = time.monotonic(), shared.new_texts("librdkafka", 1)
+
+    def note(error: Any, message: Any) -> None:
+        outcome = Outcome.ACKNOWLEDGED if error is None else Outcome.UNKNOWN
+        offsets = (message.offset(),) if error is None and (message.offset() or -1) >= 0 else ()
+        send = Send(f"{topic}-{partition}", texts, began_s, time.monotonic(), outcome, offsets)
+        shared.evidence.sends.append(send)
+
+    key, value = shared.serialize(topic, texts[0])
+    producer.produce(topic, value, key, partition=partition, on_delivery=note)
+    return texts[0]
+
+
+def http_servers(shared: Shared) -> list[str]:
     return [f"{node.host}:{node.port}" for node in shared.nodes]
 
 
-def _connection(shared: Shared) -> dict[str, Any]:
+def connection_settings(shared: Shared) -> dict[str, Any]:
     return LIBRDKAFKA | {"bootstrap.servers": kafka_servers(shared.nodes), "retry.backoff.ms": 200}

@@ -16,8 +16,10 @@ from kraft_log import Client, Unavailable
 from tests.faults import slow_disks
 from tests.faults.battlefield import calls_can_fail
 from tests.faults.everything import commands
-from tests.faults.everything.clients import Group
+from tests.faults.everything.advisor import REFUSED
+from tests.faults.everything.clients import QUEUE, Group
 from tests.faults.everything.evidence import EVENTS, STATE, TOPICS
+from tests.faults.everything.lasting_producers import LastingProducers
 from tests.faults.everything.world import AHEAD, AWAKE, GROUPS, PROTOCOLS, World
 from tests.faults.harness import Cluster, Node
 from tests.faults.history import Outcome, Send
@@ -308,6 +310,28 @@ def restore_topic(world: World) -> None:
     world.store_topics()
 
 
+def restore_beside_clients(world: World) -> None:
+    """A topic is deleted and restored while idempotent producers and the queue's worker stay alive."""
+    topic = world.chance.choice(TOPICS)
+    with contextlib.closing(LastingProducers(world.shared, topic)) as producers:
+        producers.write()
+        world.backups.complete()
+        producers.write()
+        world.delete_topics(topic, keeps_worker=True)
+        restore = ("restore", str(world.backups.url), "--topics", topic, "--checkpoint", str(world.backups.newest))
+        with world.destructive("restore a topic"):
+            first = world.advisor.run(*restore)
+            assert f"kraft group seek {QUEUE} " in first.errors, f"the queue is in use, but: {first}"
+            producers.write()
+            world.pause(QUEUE)
+            # The repeat refuses if the worker has run all jobs of the checkpoint again, so that nothing is left to do.
+            world.advisor.wait(
+                lambda: world.advisor.run(*restore).code in {0, REFUSED}, "a repeat finishes the restore"
+            )
+        producers.write()
+    world.store_topics()
+
+
 def keep_backups(world: World) -> None:
     """`kraft backup --keep` deletes older checkpoints, after a file of the backup was lost."""
     world.backups.complete()
@@ -447,7 +471,7 @@ RECIPES: dict[str, Callable[[World], None]] = {
     for recipe in (
         *(killed, rejecting_link, new_disk, slow_disk, lost_majority, lost_directories, second_quorum),
         *(restore_everything, restore_data, restore_metadata, restore_two, moved, drill),
-        *(restore_topic, keep_backups, twin, open_transaction),
+        *(restore_topic, restore_beside_clients, keep_backups, twin, open_transaction),
         *(failing_store, lost_object, lost_cluster, rehearsal),
     )
 }

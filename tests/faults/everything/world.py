@@ -224,11 +224,11 @@ class World:
         removed = before - records.texts_in(disks) - texts_of(self.evidence.surveys[-1].logs)
         self.evidence.removals.append(Removal(time.monotonic(), frozenset(removed), needs_notice))
 
-    def delete_topics(self, *topics: str) -> None:
+    def delete_topics(self, *topics: str, keeps_worker: bool = False) -> None:
         """Of their records only those of the last survey must come back, since a checkpoint or a backup has them."""
         # The writers stop so that all their records are in the evidence. The readers stay stopped until `settle`,
         # because the manual says to stop a group's members before its topic is restored.
-        self.pause(WRITERS, QUEUE, *GROUPS)
+        self.pause(WRITERS, *GROUPS, *(() if keeps_worker else (QUEUE,)))
         self.advisor.complete("topic", "delete", *topics)
         removed = self._known_texts(topics) - texts_of(self.evidence.surveys[-1].logs)
         self.evidence.removals.append(Removal(time.monotonic(), frozenset(removed), needs_notice=False))

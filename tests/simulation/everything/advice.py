@@ -19,6 +19,7 @@ DESTRUCTIVE: Final = re.compile(
     r"quorum recover(?! --dry-run)|--unclean|topic delete|--take-over(?! --after-rehearsal)"
 )
 DELETION: Final = re.compile(r"`(kraft topic delete [^`]+)`, and run this again")
+OPEN_TRANSACTION: Final = "but the store has it as aborted"
 TRIM: Final = re.compile(r"kraft topic trim (\S+) -p (\d+) -o (\d+)")
 ONLY_SHOWS: Final = re.compile(r"kraft (status|log |\w+ (list|describe))")
 KILLED_AFTER_S: Final = (0.002, 0.01, 0.03, 0.1, 0.3)
@@ -127,6 +128,11 @@ class Advice:
                 return finished
             self.followed["interrupted"] += 1
         finished = await self._run(command, at, None)
+        for _ in range(round(UNSERVED_S / PATIENCE_S)):
+            if OPEN_TRANSACTION not in finished.stderr:
+                break
+            await self._cluster.run_for(PATIENCE_S)  # the command says to wait for the transaction's end
+            finished = await self._run(command, at, None)
         if finished.exit_code and (deletion := DELETION.search(finished.stderr)):
             await self._run(deletion[1], at, None)  # the command names this step, and then itself again
             finished = await self._run(command, at, None)
