@@ -78,7 +78,10 @@ class HeldRecords:
                 return ()
             if self._auto_commit and not self.is_in_batch:
                 self.is_void = False
-            self.in_hand = [polled.popleft() for _ in range(min(count, len(polled)))]
+            if count == 1:  # the usual case, in which a comprehension would be the largest cost
+                self.in_hand = (polled.popleft(),)
+            else:
+                self.in_hand = [polled.popleft() for _ in range(min(count, len(polled)))]
             return self.in_hand
 
     def finish(self) -> None:

@@ -202,8 +202,15 @@ class Member:
         cluster raises an error and is not mistaken for an empty topic.
         """
         self._check_entered()
-        self.finish()
+        if self._holder is not None:
+            self._put_back_abandoned()
         held, now_s = self._held, time.monotonic()
+        held.finish()
+        # Nearly every call finds its records waiting, and is spared the cost of the loop below.
+        is_usual = not (self.is_stopped or held.must_release) and self._is_confirmed(now_s)
+        if is_usual and (records := held.take(count, takes_fewer=False)):
+            self._holder = holder
+            return records
         deadline_s, filled_s, has_stepped = now_s + timeout_s, math.inf, False
         while not self.is_stopped:
             if held.must_release and held.awaits_commit and self._yields_for_commit(can_return=timeout_s < math.inf):
