@@ -37,6 +37,7 @@ from tests.faults.checker import Violation
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.everything import rounds as everything_rounds
 from tests.faults.fault_kinds import KINDS, NOTHING, STORE, Strike
+from tests.faults.group_members import GroupMembers
 from tests.faults.harness import HEALED_S, Deadline
 from tests.faults.history import save
 from tests.faults.judgement import Judgement, judge
@@ -91,6 +92,12 @@ class Campaign:
     """From the end of a fault until every transactional client had committed again, and the readers had that."""
     cycles: int = 0
     ran_minutes: float = 0.0
+    _all_cycles: list[Cycle] = dataclasses.field(default_factory=list)
+
+    @property
+    def _fault_times(self) -> list[tuple[float, float]]:
+        """When each fault began and had healed. Earlier rounds count too, because leaderships move back late."""
+        return [(cycle.began_s, cycle.ended_s) for cycle in self._all_cycles if cycle.is_fault]
 
     def run(self, minutes: float) -> None:
         """Run rounds until the time is over or something is found; an error counts as a finding."""
@@ -115,6 +122,8 @@ class Campaign:
         transactions = TransactionWorkload(self.field.nodes, topic, chance)
         create(self.field, topic, PARTITIONS, segment_bytes=chance.choice((2**16, 2**30)))
         create(self.field, transactions.topic, transactions.partitions, segment_bytes=chance.choice((2**14, 2**30)))
+        members = GroupMembers(self.field.nodes, topic, random.Random(f"{self.seed} members {number}"), self.directory)
+        create(self.field, members.topic, members.partitions, segment_bytes=2**30)
         workload = ReplicatedWorkload(self.field.nodes, topic, PARTITIONS, chance)
         workload.think_s = self.think_ms / 1000
         workload.start(producers=2, pollers=1)
@@ -126,6 +135,7 @@ class Campaign:
         try:
             with judgement.attempt():
                 workers.start()
+                members.start()
                 transactions.wait_for_progress(Deadline(ENDED_S))
                 while len(cycles) < CYCLES_A_ROUND and (not cycles or time.monotonic() < end_s):
                     self._cycle(topic, workload, transactions, cycles)
@@ -139,24 +149,27 @@ class Campaign:
             if judgement.is_judged:
                 with judgement.attempt():
                     judgement.violations += workers.judge(workload.history)
+                with judgement.attempt():
+                    judgement.violations += members.judge(self._fault_times)
         except BaseException:  # interrupted: do not wait for clients that wait for nodes
             workload.abandon()
             transactions.abandon()
             raise
         finally:
             workers.abandon()
+            members.abandon()
             self.found += judgement.violations
             self.tally.add(workload.history, cycles, judgement.violations, is_judged=judgement.is_judged)
             self.counts["acknowledged without an offset"] += workload.placeless
             save(workload.history, self.directory / f"{topic}.jsonl")
             transaction_history.save(transactions.history, self.directory / f"{transactions.topic}.jsonl")
-            self.counts += transactions.context.counts + workers.counts
+            self.counts += transactions.context.counts + workers.counts + members.counts
         judgement.raise_first()
         self.endings += count_endings(transactions.history)
         if not self.found:
-            for name in (topic, transactions.topic, workers.dead_letters):
+            for name in (topic, transactions.topic, workers.dead_letters, members.topic):
                 delete(self.field, name)
-            (self.directory / f"{topic}.jsonl").unlink()  # that of the transactions is small
+            (self.directory / f"{topic}.jsonl").unlink()  # those of the transactions and the keys are small
 
     def _cycle(
         self, topic: str, workload: ReplicatedWorkload, transactions: TransactionWorkload, cycles: list[Cycle]
@@ -176,6 +189,7 @@ class Campaign:
         say(f"{now} {topic}: {' + '.join(kinds)} at node {victim.node_id} for {lasts_s:.1f} s")
         cycle = Cycle(tuple(kinds), time.monotonic(), is_hit)
         cycles.append(cycle)
+        self._all_cycles.append(cycle)
         with contextlib.ExitStack() as faults:
             for kind in kinds:
                 faults.enter_context(KINDS[kind](strike))
