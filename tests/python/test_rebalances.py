@@ -1,11 +1,13 @@
 """A partition changes hands between two records (G5), however the application takes and commits its records."""
 
+import contextlib
 import itertools
 import threading
 
 import pytest
+from confluent_kafka import Consumer
 
-from kraft_log import Message
+from kraft_log import Message, Record
 from tests.python.both_clients import values
 from tests.waiting import wait_until
 
@@ -120,3 +122,26 @@ def test_a_member_that_takes_too_long_is_removed_and_commits_nothing(kraft, topi
         assert not records.commit()
     assert_once_and_in_order(done)
     assert "a rebalance has waited 2 s for this member" in caplog.text
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_a_kafka_client_that_joins_waits_for_the_record_in_hand_too(kraft_client, kraft_cluster, topic, protocol):
+    done = []
+    settings = {"bootstrap.servers": kraft_cluster.bootstrap_servers, "group.id": topic, "group.protocol": protocol}
+
+    def poll_kafka():
+        if (message := kafka.poll(0.05)) is not None:
+            done.append(Record(partition=message.partition(), offset=message.offset()))
+
+    with kraft_client.consume(topic, group=topic) as records, contextlib.closing(Consumer(settings)) as kafka:
+        slow = next(records)
+        kafka.subscribe([topic])
+        wait_until(lambda: poll_kafka() or records._member._held.must_release)
+        for _ in range(20):
+            poll_kafka()
+        assert [] == done
+        done.append(slow)
+        finish_all(records, done, poll_kafka)
+        assert kafka.assignment()
+    assert_once_and_in_order(done)
