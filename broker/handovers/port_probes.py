@@ -1,8 +1,9 @@
 """Finds out which brokers' replication ports this broker does not reach, for the report in its heartbeats (L7).
 
 A leader can't see by itself that its port is blocked, because its followers then look dead. So they probe the port when
-their fetches fail, and report it. A probe opens a connection and asks for the API versions. The probes go on for as
-long as they fail, also when the broker leads nothing any more, so that it does not get its leaderships back too early.
+their fetches fail, and report it. A probe connects and logs in as a fetcher does, so the limits on clients'
+connections do not apply to it. The probes go on for as long as they fail, also when the broker leads nothing any more,
+so that it does not get its leaderships back too early.
 
 To decide which end of a link is at fault, the cluster needs to know all links that fail. So a broker probes all other
 brokers when it finds a new failure, and both ends of each link that another broker reports. While no fetch fails and
@@ -21,8 +22,6 @@ from broker.replication.leader_connection import open_connection
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import NAMED_MAX, ClusterTroubles, UnreachedPort
 from metadata.image import PROGRESS_METADATA_VERSION, Broker, Endpoint
-from wire.messages import ApiKey
-from wire.messages.api_versions import ApiVersionsRequest
 
 TURN_S: Final = 0.1
 TURNS_MAX: Final = 20
@@ -30,7 +29,6 @@ TURNS_MAX: Final = 20
 
 The time is counted in pauses, so that it stretches while this node's own loop is overloaded or stands still.
 """
-ANSWER_TIMEOUT_S: Final = 30.0
 
 
 class _Failure(NamedTuple):
@@ -123,7 +121,7 @@ class PortProbes:
         if endpoint is None:
             return None
         try:
-            await self._ask(broker.broker_id, endpoint)
+            await self._log_in(broker.broker_id, endpoint)
         except OSError as error:
             host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
             port = UnreachedPort(
@@ -135,8 +133,8 @@ class PortProbes:
             return _Failure(port, broker.epoch, answers_count)
         return None
 
-    async def _ask(self, broker_id: int, endpoint: Endpoint) -> None:
-        """Connect to the broker and wait for an answer. Raises OSError, which includes TimeoutError."""
+    async def _log_in(self, broker_id: int, endpoint: Endpoint) -> None:
+        """Connect to the broker and log in. Raises OSError, which includes TimeoutError."""
         node, loop = self._node, self._node.loop
         timer: asyncio.Handle
 
@@ -155,7 +153,7 @@ class PortProbes:
                     endpoint, client_id=name, leader_id=broker_id, tls=node.replication_tls
                 )
                 try:
-                    await connection.ask(ApiKey.API_VERSIONS, 0, ApiVersionsRequest(), timeout_s=ANSWER_TIMEOUT_S)
+                    await connection.log_in(node.broker_id, node.image.access.secret)
                 finally:
                     connection.close()
             finally:

@@ -147,8 +147,8 @@ class Condition:
 
     @property
     def full_broker_ids(self) -> set[int]:
-        """The brokers that have a full disk, according to the controller's last summary."""
-        return {disk.broker_id for disk in full_disks_of(self._troubles)}
+        """The brokers whose disk is full or nearly full, according to the controller's last summary."""
+        return {disk.broker_id for disk in full_disks_of(self._troubles)}.union(self._troubles.nearly_full or ())
 
     def view(self) -> NodeView:
         status = self._quorum.status()

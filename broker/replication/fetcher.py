@@ -61,7 +61,7 @@ RECONNECT_S_MAX: Final = 1.0
 PRODUCERS_POLL_S: Final = 0.05
 STALE_POLL_S: Final = 0.05
 """A fetch that has been in flight for longer is taken for a long poll that has found no new records."""
-OVERDUE_S: Final = 1.0
+OVERDUE_S: Final = 0.5
 """A fetch whose answer is this much later than its poll allows casts doubt on the way to the leader."""
 SESSION_ERRORS: Final = frozenset(
     (

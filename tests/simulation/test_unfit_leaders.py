@@ -1,5 +1,7 @@
 """L7 on whole nodes with usual timeouts: who hands over, how soon, and that nothing moves back and forth."""
 
+import asyncio
+
 import pytest
 
 from broker.errors import OutcomeUnknownError
@@ -178,6 +180,26 @@ def test_short_faults_and_stalls_move_no_leader(fault):
             await cluster.run_for(4.5 if stalled else 0.7)
             cluster.heal()
             await cluster.run_for(2.2)
+        assert elections_count == cluster.watch.elections
+
+    play(story)
+
+
+def test_a_leader_that_is_too_busy_to_answer_probes_in_time_keeps_its_partitions():
+    async def story(one: Story) -> None:
+        cluster, elections_count = one.cluster, one.cluster.watch.elections
+        busy = next(state.leader for state in cluster.states() if state.leader != cluster.controller_id)
+        os_process = cluster.processes[busy].os_process
+        cluster.metadata._are_linked = lambda *_: True  # the peer link has its own thread, which is not busy
+        for step in range(40):
+            if step % 8 == 0:  # the followers must log in again, which takes several round trips
+                for end in (end for other in cluster.node_ids for end in cluster.network.client_ends(other, busy)):
+                    end.connection.break_off()
+            os_process.stop()
+            await cluster.run_for(0.9)
+            os_process.resume()
+            await asyncio.sleep(0.00005)  # sleeps: in virtual time, for less than a round trip
+        await cluster.run_for(3)
         assert elections_count == cluster.watch.elections
 
     play(story)
