@@ -49,3 +49,12 @@ class Coordinators:
         self.transactions.resign()
         self.schema_host.resign()
         self.schedules.resign()
+
+    def send_waiting_on(self) -> None:
+        """Refuse the requests that wait at the coordinators and queues whose partition's leader is cut off (L6)."""
+        for host in (self.groups, self.transactions, self.schema_host, self.schedules):
+            for shard in host.loaded_shards():
+                if shard.replica.is_cut_off:
+                    shard.send_waiting_on()
+        if self.shares.running_leader is not None:
+            self.shares.running_leader.send_waiting_on()

@@ -50,6 +50,17 @@ class ExpectedOffsetError(RefusedError):
         self.log_end_offset = log_end_offset
 
 
+class CutOffError(RefusedError):
+    """The leader may have been replaced, so it can't say that there is nothing new. Clients look for its successor."""
+
+    def __init__(self, broker_id: int, log_name: str) -> None:
+        super().__init__(
+            ErrorCode.NOT_LEADER_OR_FOLLOWER,
+            f"broker {broker_id} does not reach the controller, and another broker may lead {log_name} and have newer "
+            "records: ask another node",
+        )
+
+
 class MirrorStateError(RefusedError):
     """Refuses an ordinary write to a topic with `mirror.source`, or a copied batch for a topic without it."""
 

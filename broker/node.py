@@ -54,6 +54,7 @@ from broker.health.condition import Condition
 from broker.health.pending_checks import Check
 from broker.health.readiness import readiness_reasons
 from broker.leader_confirmations import LeaderConfirmations
+from broker.lost_contact import LostContact
 from broker.machine import THIS_MACHINE, Machine
 from broker.metrics import BrokerCounts
 from broker.quorum_membership import hand_quorum_over, update_peers
@@ -76,7 +77,6 @@ from logstore.partition_log import PartitionLog
 from metadata.access.access_state import AccessControl
 from metadata.answers import AdminAnswer, HeartbeatAnswer
 from metadata.deciding.controller import Controller
-from metadata.deciding.elections import next_leader
 from metadata.image import SAFEGUARDS_METADATA_VERSION, Broker, CommandId, Endpoint, Image, Topic
 from metadata.keeping import keeping_settings
 from metadata.requests import AdminRequest, DeleteTopicRequest, RegistrationRequest
@@ -225,6 +225,7 @@ class Node:
             Part("controller", self._controller.on_image_change),  # it runs from `start_quorum` on
             Part("unclean elections", elections.on_image_change, elections.run),
             Part("failover", self.failover.on_image_change),
+            Part("lost contact", run=self.lost_contact.run),
             Part("catching up", self._catching_up.on_image_change),
             Part("traffic history", run=self.traffic.run),
         ]
@@ -248,6 +249,7 @@ class Node:
             parts.calls,
         )
         self.replica_comparison = ReplicaComparison(self, parts.calls)
+        self.lost_contact = LostContact(self, self._session, parts.send_waiting_on)
 
     @property
     def image(self) -> Image:
@@ -318,7 +320,7 @@ class Node:
             on_registered=self._reconciler.on_registered,
             on_reported=self._reconciler.reconcile_soon,
             on_answer=self._on_heartbeat_answer,
-            on_silence=self._reconciler.fail_writers,
+            on_silence=self.lost_contact.on_silence,
         )
         self._cluster_image.observe(self._heartbeats.on_image_change)
         self._heartbeats.report_lost("DAMAGED", self._directories.damaged_partitions())
@@ -568,18 +570,8 @@ class Node:
         await self._reconciler.wait_until_idle()
 
     def presumed_leader(self, image: Image, topic: Topic, partition: int) -> Broker | None:
-        """Return the broker to which clients should be sent as the partition's leader, or None if there is none.
-
-        That is the leader in the image. But if the image names this broker and this broker is cut off, it is the likely
-        successor. Otherwise clients that ask only this broker would never find the next leader.
-        """
-        leader = image.leader_of(topic, partition)
-        if leader is None or leader.broker_id != self.broker_id or self._session.is_live(self.clock.monotonic_ms()):
-            return leader
-        replica = self._reconciler.replicas.get((topic.topic_id, partition))
-        if replica is None or not replica.is_cut_off:
-            return leader
-        return next_leader(topic.partitions[partition], image.brokers)
+        """Return the broker to which clients should be sent as the partition's leader, or None if there is none."""
+        return self.lost_contact.presumed_leader(image, topic, partition)
 
     def apply_retention(self) -> None:
         """Delete old segments now, not only when the next check is due."""

@@ -162,15 +162,6 @@ class Reconciler:
         """Return the replicas that this broker leads and that have followers."""
         return [replica for replica in self.replicas.values() if replica.is_leader and replica.follower_states()]
 
-    def fail_writers(self) -> None:
-        """Answer the waiting writers of cut-off leaders with an unknown outcome, instead of letting them time out.
-
-        The followers of such a leader may have another leader by now.
-        """
-        for replica in self.led_replicas():
-            if replica.is_cut_off:
-                replica.fail_writers()
-
     def hold_writes(self) -> list[Replica]:
         """Refuse further writes to the led partitions that another broker in service can lead.
 

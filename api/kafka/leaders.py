@@ -99,7 +99,7 @@ def reachable_leader(node: Node, image: Image, topic: Topic, partition: int, rea
 
     Return -1 if the partition has no leader, or if its leader is not among the `reachable` brokers.
     """
-    leader = node.presumed_leader(image, topic, partition)
+    leader = node.lost_contact.leader_to_name(image, topic, partition, serves_readers=True)
     return -1 if leader is None or leader.broker_id not in reachable else leader.broker_id
 
 

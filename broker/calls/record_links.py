@@ -3,6 +3,9 @@
 These connections are separate from those of `broker_calls.py`, so that a large answer delays no transaction. Each call
 has its own deadline and can be cancelled, and neither closes the link.
 
+The controller does not fence a broker only because another broker can't reach it. So while attempts to connect fail,
+calls go through a third broker (L6).
+
 Invariant (S15): a call is sent at most once. It fails with RefusedError only if it was not sent or was refused. In any
 doubt it fails with OutcomeUnknownError.
 """
@@ -12,19 +15,26 @@ import itertools
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
+from msgspec import Raw
+
 from broker.calls.incoming_records import IncomingRecordCalls
-from broker.calls.messages import CANCEL, Answer, BrokerCall, Reply, answer_in
+from broker.calls.messages import CANCEL, Answer, BrokerCall, Relay, Reply, Request, answer_in, raw
 from broker.calls.record_connection import RecordConnection
 from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
 from kraft.background.tasks import Tasks
-from metadata.image import OPERATIONS_METADATA_VERSION, Broker
+from metadata.image import OPERATIONS_METADATA_VERSION, PROGRESS_METADATA_VERSION, Broker
 from wire.errors import ErrorCode, RefusedError
 from wire.frames import ReceiveBuffers
 
 Connect = Callable[[int], Coroutine[Any, Any, asyncio.Transport]]
 RECONNECT_S: Final = 0.5
 """The pause after a failed attempt to connect."""
+DETOUR_AFTER_S: Final = 1.0
+"""How long attempts to connect must have failed before calls take a detour.
+
+A broker that has died is fenced sooner. A write that a third broker had sent to it would have an unknown outcome.
+"""
 SILENCE_S_MAX: Final = 1.0
 """After its deadline, a call keeps waiting while a reply is still arriving, unless no byte comes for this long."""
 
@@ -42,6 +52,9 @@ class RecordLinks:
     def __init__(self, node: NodeContext, buffers: ReceiveBuffers, connect: Connect) -> None:
         self.incoming = IncomingRecordCalls(buffers, node.tasks)
         self._connecting = node.tasks.child()
+        self.incoming.serve(Relay, self._relay)
+        self._node = node
+        self._loop = asyncio.get_running_loop()
         self._broker_id = node.broker_id
         self._buffers = buffers
         self._connect = connect
@@ -50,15 +63,52 @@ class RecordLinks:
     async def call(self, broker: Broker, call: BrokerCall[Answer], *, timeout_s: float) -> Answer:
         """Send a call to a broker, which may be this broker, and return its answer or raise its error.
 
-        Raise NoLinkError at once while attempts to connect fail, and if the broker's release has no record links.
+        Raise NoLinkError if the broker can't be reached on any way, or if its release has no record links.
         """
         if broker.broker_id == self._broker_id:
             answer: Answer = await self.incoming.handle(call)
             return answer
+        deadline_s = self._loop.time() + timeout_s
+        try:
+            reply = await self._link_to(broker).ask(type(call).__name__, call, timeout_s)
+        except NoLinkError:
+            left_s = deadline_s - self._loop.time()
+            if left_s <= 0 or (detoured := await self._ask_through_third(broker, call, left_s)) is None:
+                raise
+            reply = detoured
+        return answer_in(reply, call)
+
+    async def _ask_through_third(self, broker: Broker, call: BrokerCall[Any], timeout_s: float) -> Reply | None:
+        """Have a third broker pass the call on, and return the reply, or None if the call was certainly not sent."""
+        if (third := self._detour_to(broker)) is None:
+            return None
+        try:
+            relay = Relay(broker.broker_id, Request(self._broker_id, -1, 0, type(call).__name__, raw(call)), timeout_s)
+            return answer_in(await self._link_to(third).ask(Relay.__name__, relay, timeout_s), relay)
+        except (RefusedError, UnicodeEncodeError):  # a refusal of the call itself is inside the reply
+            return None
+
+    def _detour_to(self, broker: Broker) -> Broker | None:
+        """Choose a third broker through which `broker` may be reached, or return None."""
+        image = self._node.image
+        if image.cluster_metadata_version < PROGRESS_METADATA_VERSION or not broker.in_service:
+            return None
+        if self._link_to(broker).failing_s < DETOUR_AFTER_S:
+            return None
+        linked_ids = sorted(self._node.quorum.connected_ids - {broker.broker_id})
+        thirds = [other for other in map(image.brokers.get, linked_ids) if other is not None and other.in_service]
+        # If the links to all of them have failed, asking the first again makes it reconnect.
+        return min(thirds, key=lambda third: self._link_to(third).failing_s > 0, default=None)
+
+    async def _relay(self, relay: Relay) -> Reply:
+        """Pass another broker's call on, never through a further broker, and return the reply as it is."""
+        if (broker := self._node.image.brokers.get(relay.broker_id)) is None:
+            raise NoLinkError(relay.broker_id, "it is not registered")
+        return await self._link_to(broker).ask(relay.request.name, relay.request.call, relay.timeout_s)
+
+    def _link_to(self, broker: Broker) -> "_Link":
         link = self._links.get(broker.broker_id)
-        if link is None or link.broker_epoch != broker.epoch:
-            link = self._new_link(broker)
-        return answer_in(await link.ask(call, timeout_s), call)
+        return self._new_link(broker) if link is None or link.broker_epoch != broker.epoch else link
 
     def _new_link(self, broker: Broker) -> "_Link":
         """Open a link to the broker's current process, and close any link to its earlier process.
@@ -99,11 +149,13 @@ class _Link:
         self._deadlines: dict[int, asyncio.TimerHandle] = {}
         self._failure = ""
         """The reason why the last attempt to connect failed, or an empty string if it did not fail."""
-        self._reconnect_at_s = 0.0
+        self._reconnect_at_s = self._connecting_since_s = 0.0
         self._is_closed = False
         self._connecting = self._tasks.start(self._open(), f"record link to {self._broker_id}")
 
     async def _open(self) -> None:
+        if not self._failure:
+            self._connecting_since_s = self._loop.time()
         try:
             transport = await self._connect(self._broker_id)
         except OSError as error:
@@ -115,7 +167,12 @@ class _Link:
             transport, Reply, self._buffers, on_message=self._on_reply, on_lost=self._on_lost
         )
 
-    async def ask(self, call: BrokerCall[Any], timeout_s: float) -> Reply:
+    @property
+    def failing_s(self) -> float:
+        """For how long all attempts to connect have failed; 0 if the last attempt has not."""
+        return self._loop.time() - self._connecting_since_s if self._failure else 0.0
+
+    async def ask(self, name: str, call: BrokerCall[Any] | Raw, timeout_s: float) -> Reply:
         deadline_s = self._loop.time() + timeout_s
         connection = self._connection
         if connection is None or not connection.is_writable.is_set():
@@ -125,7 +182,7 @@ class _Link:
         self._waiting[number] = future
         self._deadlines[number] = self._loop.call_at(deadline_s, self._on_deadline, number, timeout_s, -1)
         try:
-            connection.queue((self._own_id, -1, number, type(call).__name__, call))
+            connection.queue((self._own_id, -1, number, name, call))
             outcome = await future
         except UnicodeEncodeError:
             raise NoLinkError(self._broker_id, "a name in the call is not valid Unicode") from None

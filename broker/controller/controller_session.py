@@ -31,6 +31,10 @@ class ControllerSession:
         """Whether the session has not timed out, so that the controller can't have fenced this broker for silence."""
         return self._is_within(self._answered_ms, now_ms)
 
+    def overdue_ms(self, now_ms: float) -> float:
+        """How long ago the session has timed out. The result is negative while it lasts, and 0 before it has begun."""
+        return 0.0 if self._answered_ms is None else now_ms - self._answered_ms - self.timeout_ms
+
     def is_up_to_date(self, now_ms: float) -> bool:
         """Whether a heartbeat within the session timeout has also found this broker's image to be current.
 

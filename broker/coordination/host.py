@@ -13,7 +13,7 @@ Invariant: a shard answers only in its leader epoch (S7), and only after it has 
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any, Final, Generic, TypeVar
 
@@ -33,6 +33,7 @@ MAX_MESSAGE_BYTES: Final = 10 << 20
 metadata and assignments of all members, or all partitions of a transaction."""
 
 ShardType = TypeVar("ShardType", bound=Shard[Any])
+FindLeader = Callable[[Image, Topic, int], Broker | None]
 
 
 @lru_cache(maxsize=10_000)
@@ -100,13 +101,16 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         topic = self._topic_in(self._node.image)
         return None if topic is None else key_hash(key) % len(topic.partitions)
 
-    def coordinator_of(self, key: str) -> Broker:
-        """The broker that coordinates the key; raises RefusedError(COORDINATOR_NOT_AVAILABLE)."""
+    def coordinator_of(self, key: str, find_leader: FindLeader | None = None) -> Broker:
+        """The broker that coordinates the key; raises RefusedError(COORDINATOR_NOT_AVAILABLE).
+
+        `find_leader` takes the place of `NodeContext.presumed_leader`.
+        """
         image = self._node.image
         topic = self._topic_in(image)
         if topic is None:
             raise _not_available_error(f"there is no topic {self._topic.name} yet")
-        broker = self._node.presumed_leader(image, topic, key_hash(key) % len(topic.partitions))
+        broker = (find_leader or self._node.presumed_leader)(image, topic, key_hash(key) % len(topic.partitions))
         if broker is None:
             raise _not_available_error(f"its partition of {self._topic.name} has no leader now")
         return broker

@@ -234,6 +234,16 @@ class Shard(ABC, Generic[Core]):
         """Forget a waiting call whose client has disconnected."""
         self._futures.pop(call, None)
 
+    def send_waiting_on(self) -> None:
+        """Answer all waiting calls with NOT_COORDINATOR, because another broker may be the coordinator by now.
+
+        The core keeps its state, in case this broker turns out to be the coordinator still.
+        """
+        futures, self._futures = self._futures, {}
+        for future in futures.values():
+            if not future.done():
+                future.set_result(ErrorCode.NOT_COORDINATOR)
+
     def resign(self) -> None:
         """Stop this shard for good, and answer all waiting calls with NOT_COORDINATOR."""
         self.is_over = True
@@ -243,10 +253,7 @@ class Shard(ABC, Generic[Core]):
             if appended.waiter is not None:
                 self._node.purgatory.cancel(appended.waiter)
         self._pending.clear()
-        futures, self._futures = self._futures, {}
-        for future in futures.values():
-            if not future.done():
-                future.set_result(ErrorCode.NOT_COORDINATOR)
+        self.send_waiting_on()
 
     # ---- effects
 

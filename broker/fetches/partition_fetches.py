@@ -11,6 +11,8 @@ wait can outlive the ACLs that allowed it. Invariants:
   not synced yet.
 - A consumer learns that its offset is beyond the log only after the leader has confirmed that it still leads (S23). The
   confirmation may outlast the deadline.
+- A leader that is cut off refuses a consumer that has read all its records (L6). That refusal ends a wait only after
+  `CUT_OFF_WAIT_S`, because Java's consumer asks again at once.
 - If a partition has more records than its answer can hold, the fetch does not wait for `min_bytes`.
 - If any partition has records, the answer has at least one batch, whatever `max_bytes` says, so that clients make
   progress.
@@ -27,6 +29,7 @@ from typing import Any, Final, TypeVar
 from uuid import UUID
 
 from broker.access.read_rights import ReadRights
+from broker.errors import CutOffError
 from broker.fetches.fetch_set import FetchedPartition, FetchSet, FetchWait
 from broker.fetches.fetch_values import FetchBounds, FetchResult
 from broker.replication.fetch_settings import IDLE_WAIT_MS
@@ -39,6 +42,7 @@ T = TypeVar("T")
 READ_ALL_S: Final = 5.0
 IDLE_WAIT_S_MIN: Final = 0.1
 """The shortest wait of an idle follower. It prevents a busy loop if `replica.lag.time.max.ms` is tiny."""
+CUT_OFF_WAIT_S: Final = 0.5
 READ_AT_ONCE: Final = 250
 READ_AGAIN_S: Final = 0.005
 """The delay between two reads of a fetch that waits for `min_bytes` above 1, and for longer than this delay.
@@ -150,6 +154,9 @@ class PartitionFetches:
                     last_fetched_epoch=last_fetched_epoch,
                     committed_only=fetched.committed_only,
                 )
+                is_empty = not found.slice.data and found.diverging is None
+                if is_empty and replica.refuses_reader_at(offset, committed_only=fetched.committed_only):
+                    return FetchResult(None, replica.cut_off_error())
             else:
                 found = replica.fetch_as_follower(
                     broker_id=follower.broker_id,
@@ -193,6 +200,7 @@ class _Reading:
         "bounds",
         "doubts",
         "fetched",
+        "is_cut_off",
         "must_answer",
         "rest",
     )
@@ -203,6 +211,8 @@ class _Reading:
         self.bounds = bounds
         self.answers: Answers = {}
         self.must_answer = False
+        self.is_cut_off = False
+        """Whether a partition was refused because its leader is cut off."""
         self.doubts: list[tuple[FetchedPartition, Replica, asyncio.Future[bool]]] | None = None
         """The partitions whose results are valid only if this broker confirms that it still leads them (S23).
 
@@ -274,7 +284,10 @@ class _Reading:
             answers[partition] = answered
             found = answered.fetched
             if found is None or found.diverging is not None:
-                self.must_answer = True
+                if isinstance(answered.refused, CutOffError):
+                    self.is_cut_off = True
+                else:
+                    self.must_answer = True
                 if not is_follower:
                     self._doubt(partition, answered)
                 # The partition stays unread, so that the next request tries it again.
@@ -348,6 +361,7 @@ class _WaitingFetch(FetchWait):
     __slots__ = (
         "_again",
         "_awaited_count",
+        "_deadline_s",
         "_has_changed",
         "_is_late",
         "_is_over",
@@ -377,6 +391,7 @@ class _WaitingFetch(FetchWait):
         self._again: asyncio.Handle | None = None
         self._awaited_count = 0
         self._has_changed = self._is_over = self._is_late = False
+        self._deadline_s = loop.time() + wait_s
         self._timer = loop.call_later(wait_s, self._on_deadline)
         self.future: asyncio.Future[Any] = loop.create_future()
         self.future.add_done_callback(self._on_done)
@@ -387,6 +402,8 @@ class _WaitingFetch(FetchWait):
             self._again = loop.call_soon(self._read_again)
         elif is_idle and reading.has_new_offsets:
             self.end_soon()
+        elif reading.is_cut_off:
+            self._shorten_wait()
 
     @property
     def fetched(self) -> FetchSet:
@@ -407,6 +424,12 @@ class _WaitingFetch(FetchWait):
         """Answer at the next turn of the loop, also without records."""
         self._is_over = True
         self.on_change()
+
+    def _shorten_wait(self) -> None:
+        if self._deadline_s > (sooner_s := self._loop.time() + CUT_OFF_WAIT_S):
+            self._deadline_s = sooner_s
+            self._timer.cancel()
+            self._timer = self._loop.call_later(CUT_OFF_WAIT_S, self._on_deadline)
 
     def _on_deadline(self) -> None:
         self._is_over = True
@@ -447,6 +470,8 @@ class _WaitingFetch(FetchWait):
         ):
             self._answer()
         else:
+            if reading.is_cut_off and not self._is_over:
+                self._shorten_wait()
             # The deadline has passed, and only the leader's own sync is missing. That sync gets a limited extra time.
             if self._is_over and not self._is_late:
                 self._is_late = True

@@ -10,6 +10,8 @@ synced, and is answered when the high watermark passes it. Invariants:
   is not reported as a failure (S15).
 - S23: before the coroutines give a refusal that depends on the log's end, they confirm that this broker still leads.
   Callers of `append_now` and `fetch_now` must do that themselves.
+- L6: a leader that is cut off serves its committed records, but refuses to say that there are no more. Callers of
+  `fetch_now` must ask `refuses_reader_at` themselves.
 - R4: below the start of a tiered log, a read waits for the store or fails with a retriable error.
 """
 
@@ -18,6 +20,7 @@ from contextlib import suppress
 from typing import Final
 
 from broker.errors import (
+    CutOffError,
     ExpectedOffsetError,
     MirrorStateError,
     OutcomeUnknownError,
@@ -275,8 +278,8 @@ class Replica(ReplicaRole):
         that are only in the store are waited for even without a timeout, because an empty answer would look like the
         end of the partition.
 
-        Raise RefusedError: OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`, with both bounds), NOT_LEADER_OR_FOLLOWER, or
-        `StoreUnavailableError`.
+        Raise RefusedError: OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`, with both bounds), NOT_LEADER_OR_FOLLOWER
+        (also as `CutOffError`), or `StoreUnavailableError`.
         """
         if offset > self.log.log_end_offset and self.is_leader:
             await self.confirm()
@@ -292,6 +295,10 @@ class Replica(ReplicaRole):
             # The log has more readable records than the answer could take, so waiting would add nothing.
             if fetched.slice.next_offset < (fetched.last_stable_offset if committed_only else fetched.high_watermark):
                 break
+            if self.refuses_reader_at(fetched.slice.next_offset, committed_only=committed_only):
+                if fetched.slice.next_offset <= offset:
+                    raise self.cut_off_error()
+                break
             left_ms = deadline_ms - self._context.clock.monotonic_ms()
             threshold = max(self.high_watermark, offset) + 1
             if not await self._wait_for_more(threshold, left_ms):
@@ -300,6 +307,18 @@ class Replica(ReplicaRole):
                 offset, max_bytes=max_bytes, min_bytes=0, committed_only=committed_only, max_offsets=max_offsets
             )
         return fetched
+
+    def refuses_reader_at(self, offset: int, *, committed_only: bool) -> bool:
+        """Whether a reader at this offset has all records of this leader, which is cut off (L6)."""
+        return self.is_cut_off and offset >= self.log.readable_end_offset(committed_only=committed_only)
+
+    def cut_off_error(self) -> CutOffError:
+        return CutOffError(self._context.broker_id, self.name)
+
+    def end_waits(self) -> None:
+        """End the waits of writers and readers, because this leader is cut off and its log will not grow (L6)."""
+        self.fail_writers()
+        self._context.purgatory.fail(self.high_watermark_key, self._context.lost_leadership_error(self.name))
 
     async def _wait_for_download(self, deadline_ms: float) -> None:
         if self._context.clock.monotonic_ms() >= deadline_ms:

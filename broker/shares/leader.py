@@ -85,7 +85,7 @@ class ShareLeader:
     def queue(self, group_id: str, partition: SharedPartition) -> Queue:
         """Return the group's queue in the partition, creating it if needed.
 
-        The queue may still be opening. Raises RefusedError unless this broker leads the partition.
+        The queue may still be opening. Raises RefusedError unless this broker leads the partition and is not cut off.
         """
         context, group = self._context, self._groups.get(group_id)
         queue = None if group is None else group.queues.get(partition)
@@ -102,6 +102,8 @@ class ShareLeader:
                 group = self._groups[group_id] = _Group(writer)
             queue = group.queues[partition] = Queue(context, group_id, replica, group.writer, self._kept)
         queue.used_ms = context.node.clock.monotonic_ms()
+        if queue.replica.is_cut_off:
+            raise queue.replica.cut_off_error()
         return queue
 
     def _queues_of(self, group_id: str, partitions: Iterable[SharedPartition]) -> list[Queue]:
@@ -283,6 +285,13 @@ class ShareLeader:
         for group_id in delta.changed_group_configs & self._groups.keys():
             for queue in self._groups[group_id].queues.values():
                 queue.apply_settings()
+
+    def send_waiting_on(self) -> None:
+        """End the waits at the queues of cut-off leaders (L6). The queues stay open, in case the contact comes back."""
+        for group in self._groups.values():
+            for queue in group.queues.values():
+                for waiter in list(queue.waiters) if queue.replica.is_cut_off else ():
+                    waiter.on_work()
 
     def skip_time(self, skipped_ms: int) -> None:
         """Advance the locks and delays of all queues as if `skipped_ms` had passed. Only tests use this."""

@@ -52,7 +52,8 @@ class Participant:
 
         A refusal is stored in the result instead of being raised. Pass the result to `check_verified` right before the
         append. That function raises INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING, TRANSACTION_ABORTABLE (the
-        partition was not added), POLICY_VIOLATION, UNSUPPORTED_VERSION or one of `host.RETRIABLE`.
+        partition was not added), POLICY_VIOLATION, UNSUPPORTED_VERSION, NOT_LEADER_OR_FOLLOWER or one of
+        `host.RETRIABLE`.
         """
         found = {
             replica: Verification(replica, producer, self._guards.setdefault((replica, producer.producer_id), Guard()))
@@ -63,6 +64,8 @@ class Participant:
             # A mirrored topic keeps the offsets of its source, and the transaction's marker would take one of them.
             if replica.log.config.mirror_source:
                 one.refusal = read_only_error(replica.topic)
+            elif replica.is_cut_off:
+                one.refusal = replica.cut_off_error()
             else:
                 named[TransactionPartition(replica.topic, replica.partition, replica.key[0])] = one
         if not named:

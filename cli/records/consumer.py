@@ -9,6 +9,7 @@ records that the cluster has deleted or lost, which is reported. Positions are n
 
 from __future__ import annotations
 
+import math
 import time
 from bisect import bisect_left
 from collections import deque
@@ -36,6 +37,8 @@ BACKLOG_BYTES: Final = 1 << 20
 RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
 ATTEMPT_S: Final = 5.0
 """How long the client waits beyond a long poll's own timeout before it tries the next node."""
+STAY_S: Final = 3.0
+"""How long the command stays with a node that serves some partitions but not others."""
 AHEAD_PATIENCE_S: Final = 10.0
 OUT_OF_RANGE: Final = 416
 SERVER_ERROR: Final = 500
@@ -67,6 +70,7 @@ class TopicConsumer:
         self.topic = topic
         self.positions: dict[int, int] = {}
         self.unreadable: dict[int, str] = {}  # partitions that can't be read at the moment, and why
+        self._failing_since_s = math.inf  # since when the present node fails to read some partition
         self.skipped = SkippedRecords()
         self.outside: dict[int, str] = {}  # partitions without records in the span, and why
         self._client = client
@@ -259,9 +263,16 @@ class TopicConsumer:
         self._drop_finished()
 
     def _mark_unreadable(self, partition: int, reason: str, notice: Notice) -> None:
+        if not self.unreadable:
+            self._failing_since_s = math.inf
         if partition not in self.unreadable:
             notice(f"kraft: {self.topic} partition {partition}: {reason}; trying again")
         self.unreadable[partition] = reason
+        # This node may be cut off from the partition's leader, while another node reaches it.
+        self._failing_since_s = min(self._failing_since_s, time.monotonic())
+        if time.monotonic() > self._failing_since_s + STAY_S:
+            self._client.next_server()
+            self._failing_since_s = math.inf
 
     def _offset(self, point: Point, entry: PartitionData, bounds: tuple[int, int]) -> int:
         partition = entry["partition_id"]

@@ -5,6 +5,8 @@ Invariant: the records of a partition come in their order, and no record is skip
 
 from __future__ import annotations
 
+import contextlib
+import math
 import time
 from collections import deque
 from collections.abc import Mapping
@@ -31,6 +33,8 @@ PAGE_BYTES: Final = 2**20
 PAGE_RECORDS: Final = 10_000
 OUT_OF_RANGE: Final = 41601
 TRY_AGAIN: Final = 50003
+STAY_S: Final = 3.0
+"""How long a reader stays with a node that serves some partitions but not others."""
 
 Item = TypeVar("Item")
 
@@ -142,6 +146,8 @@ class Reader:
         self._behind: deque[int] = deque()
         """The partitions that have not reached their end yet, in the order of their turns. Empty with `follow`."""
         self._failing_since_s: dict[int, float] = {}
+        self._at_node_since_s = math.inf
+        """When a partition first failed since the last change of the node, or infinity."""
 
     async def next_page(self) -> list[Record] | None:
         """Return the next records, which may be an empty list. Returns None once all partitions are at their end."""
@@ -174,7 +180,7 @@ class Reader:
             raise ValueError("start names no partition")
         elif not isinstance(start, str):
             request["timestamp"] = max(0, round(start.timestamp() * 1000))
-        while not self._are_readable(parts := await self._consume(request, 0)):
+        while not self._are_readable(parts := await self._locate(request)):
             await self._session.runtime.sleep(PAUSE_S)
         for part in parts:
             self._positions[part.partition_id] = part.records[0].offset if part.records else part.next_offset
@@ -183,6 +189,27 @@ class Reader:
         if not self._follows:
             self._behind.extend(partition for partition, end in self._ends.items() if self._positions[partition] < end)
         self._has_begun = True
+
+    async def _locate(self, request: ConsumeRequest) -> list[JsonPartition]:
+        """Make the first read, and then ask only for the offsets of each partition that it has failed to read.
+
+        A leader that is cut off refuses a read at a partition's end, which must not keep the reader from the others.
+        """
+        parts = await self._consume(request, 0)
+        offsets = {wanted["partition_id"]: str(wanted["offset"]) for wanted in request.get("offsets") or ()}
+        timestamp = request.get("timestamp")
+        usual = None if timestamp is not None else "earliest" if request.get("from_beginning") else "latest"
+        for part in parts:
+            if part.error_code == TRY_AGAIN:
+                offset = offsets.get(part.partition_id, usual)
+                call = CALLS.fetch_records(
+                    self._topic, part.partition_id, offset=offset, timestamp=timestamp, max_bytes=0
+                )
+                with contextlib.suppress(Unavailable):
+                    headers = (await self._session.request(call, retry=False)).headers
+                    part.next_offset, part.error_code = int(headers["stream-next-offset"]), None
+                    part.last_stable_offset = int(headers.get("last-stable-offset", headers["high-watermark"]))
+        return parts
 
     async def _read_behind(self) -> list[Record]:
         """Read a page of the next partition that has not reached its end."""
@@ -263,6 +290,11 @@ class Reader:
         now_s = time.monotonic()
         if now_s > self._failing_since_s.setdefault(partition, now_s) + self._session.timeout_s:
             raise Unavailable(message)
+        # This node may be cut off from the partition's leader, while another node reaches it.
+        self._at_node_since_s = min(self._at_node_since_s, now_s)
+        if now_s > max(self._failing_since_s[partition], self._at_node_since_s) + STAY_S:
+            self._session.change_node()
+            self._at_node_since_s = math.inf
 
 
 def _request_from(positions: Mapping[int, int]) -> ConsumeRequest:

@@ -8,6 +8,7 @@ waiting for it, since L1 limits that time; a kind waits only for what its fault 
 
 import contextlib
 import errno
+import math
 import random
 import resource
 import shutil
@@ -21,16 +22,19 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.faults import late_clocks, power_cut, slow_disks
+from tests.faults import late_clocks, partial_cuts, power_cut, slow_disks
 from tests.faults.battlefield import Battlefield
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.corruption import corrupt
 from tests.faults.harness import HEALED_S, Deadline, Node
 from tests.faults.history import Operation
 from tests.faults.preload import DATA, METADATA, FailingCalls
+from tests.faults.progress_clients import ProgressClients
 from tests.faults.store import store_down
 from tests.faults.transactions.workload import TransactionWorkload
 from tests.faults.wiped_voters import WITH_LEAVE
+from tests.progress.http_clients import Topics
+from tests.progress.standstills import PROGRESS_WITHIN_S
 from tests.waiting import wait_until
 
 CLOCK_JUMPS_MS = (-30 * 86_400_000, -3_600_000, -5_000, 5_000, 3_600_000, 30 * 86_400_000)
@@ -183,6 +187,47 @@ def reject(strike: Strike) -> Iterator[None]:
         yield
     finally:
         strike.field.network.heal()
+
+
+@contextlib.contextmanager
+def blocked_port(strike: Strike) -> Iterator[None]:
+    """Block one port of the victim for the other nodes, or that port of the others for the victim."""
+    rejects = strike.chance.random() < 0.5
+    strike.counts[partial_cuts.block_port(strike.field, strike.victim, strike.chance, rejects=rejects)] += 1
+    try:
+        yield
+    finally:
+        strike.field.network.heal()
+
+
+@contextlib.contextmanager
+def side_link(strike: Strike) -> Iterator[None]:
+    """Cut the link between two nodes that are not the controller."""
+    partial_cuts.cut_side_link(strike.field, strike.victim, strike.chance, rejects=strike.chance.random() < 0.5)
+    try:
+        yield
+    finally:
+        strike.field.network.heal()
+
+
+@contextlib.contextmanager
+def lasting_cut(strike: Strike) -> Iterator[None]:
+    """A node is cut off, or a port or a link fails, for over 15 s; clients of every kind must go on meanwhile (L6)."""
+    field, chance, name = strike.field, strike.chance, f"progress-{strike.chance.randrange(2**32)}"
+    topics = Topics(name, f"{name}-transactions", len(field.nodes))
+    for topic in topics.plain, topics.transactional:
+        field.cluster.kraft("topic", "create", topic, "-r", "3", "-p", str(topics.partitions_count))
+    begin = chance.choice((partial_cuts.cut_off, partial_cuts.cut_side_link, partial_cuts.block_port))
+    rejects = chance.random() < 0.5 or not field.network.drops_packets
+    clients = ProgressClients(field.nodes, strike.victim, topics, chance)
+    with clients.working():
+        try:
+            fault = f"{begin(field, strike.victim, chance, rejects=rejects)} ({'rejected' if rejects else 'dropped'})"
+            time.sleep(PROGRESS_WITHIN_S + 1)  # sleeps: a shorter fault could stop no client for too long
+            yield
+            strike.counts[f"{fault}: no client stood still for more than {math.ceil(clients.check(fault))} s"] += 1
+        finally:
+            field.network.heal()
 
 
 @contextlib.contextmanager
@@ -483,6 +528,9 @@ KINDS: dict[str, Kind] = {
     "pause": pause,
     "partition": partition,
     "reject": reject,
+    "port": blocked_port,
+    "side-link": side_link,
+    "lasting-cut": lasting_cut,
     "loss": packet_loss,
     "slow-network": slow_network,
     "disk-full": disk_full,
@@ -503,17 +551,9 @@ KINDS: dict[str, Kind] = {
     NOTHING: nothing,
 }
 ALONE = {
-    "growth",
-    "voters",
-    "lost",
-    "rolling",
-    "corruption",
-    "dying-disk",
-    "clock-behind",
-    "kill-all",
-    "power-all",
-    NOTHING,
-}
+    "growth", "voters", "lost", "rolling", "corruption", "dying-disk", "clock-behind", "kill-all", "power-all",
+    "side-link", "lasting-cut", NOTHING,
+}  # fmt: skip
 """Not combined with another kind: they need the other nodes intact, or hit them all."""
 KILLING = {"kill", "power", "disk-error", "pause", "descriptors"}
 """At most one of these at a time, since each stops the victim's process."""

@@ -31,6 +31,9 @@ class Weather:
 
     cut: set[tuple[int, int]] = field(default_factory=set)
     rejected: set[tuple[int, int]] = field(default_factory=set)
+    cut_ports: set[tuple[int, int]] = field(default_factory=set)
+    """The pairs of a node and another node's port, between which no bytes pass."""
+    rejected_ports: set[tuple[int, int]] = field(default_factory=set)
     loss: float = 0.0
     delay_s: float = 0.0
     bytes_per_s: float = 0.0
@@ -44,7 +47,8 @@ class LinkProxy:
         self._weather = Weather()
         self._chance = chance
         self._process_of: dict[int, int] = {}
-        self._connections: dict[asyncio.Task[None], tuple[int, int]] = {}
+        self._connections: dict[asyncio.Task[None], tuple[int, int, int]] = {}
+        """The source, the target and the target's port of each connection."""
         self._listeners: dict[int, tuple[asyncio.Server, int, int]] = {}
         """By port: the server, and the node and the port behind it."""
         self._holders: dict[int, socket.socket] = {}
@@ -62,13 +66,18 @@ class LinkProxy:
                 weather.loss, weather.delay_s = now.get("loss", 0.0), now.get("delay_s", 0.0)
                 weather.bytes_per_s = now.get("bytes_per_s", 0.0)
                 weather.rejected = {(source, target) for source, target in now.get("rejected", ())}
+                weather.cut_ports = {(source, port) for source, port in now.get("cut_ports", ())}
+                weather.rejected_ports = {(source, port) for source, port in now.get("rejected_ports", ())}
+                for task, (source, _, port) in list(self._connections.items()):
+                    if (source, port) in weather.rejected_ports:
+                        task.cancel()
                 await self._close_only(now.get("closed", ()))
                 weather.changed.set()
                 weather.changed = asyncio.Event()
             case {"reset": pairs}:
                 reset = {(source, target) for source, target in pairs}
                 for task, link in list(self._connections.items()):
-                    if link in reset:
+                    if link[:2] in reset:
                         task.cancel()
         return None
 
@@ -99,12 +108,12 @@ class LinkProxy:
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, target: int, port: int
     ) -> None:
         source = self._owner(writer.get_extra_info("peername")[1], writer.get_extra_info("sockname")[1])
-        if (source, target) in self._weather.rejected:
+        if (source, target) in self._weather.rejected or (source, port) in self._weather.rejected_ports:
             abort(writer)
             return
         task = asyncio.current_task()
         assert task is not None
-        self._connections[task] = (source, target)
+        self._connections[task] = (source, target, port)
         ends = [writer]
         try:
             await self._passable(source, target)
@@ -112,8 +121,8 @@ class LinkProxy:
             far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
             ends.append(far_writer)
             async with asyncio.TaskGroup() as both:
-                both.create_task(self._carry(reader, far_writer, source, target))
-                both.create_task(self._carry(far_reader, writer, target, source))
+                both.create_task(self._carry(reader, far_writer, source, target, (source, port)))
+                both.create_task(self._carry(far_reader, writer, target, source, (source, port)))
         except* (OSError, asyncio.CancelledError):
             for end in ends:
                 abort(end)
@@ -123,9 +132,12 @@ class LinkProxy:
                 end.close()
 
     async def _carry(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: int, target: int
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: int, target: int, way: tuple[int, int]
     ) -> None:
+        """Pass on one direction of a connection. `way` has the node that has opened it, and the port that it called."""
         while chunk := await reader.read(CHUNK_BYTES):
+            while way in self._weather.cut_ports:
+                await self._weather.changed.wait()
             await self._pass(len(chunk), source, target)
             writer.write(chunk)
             await writer.drain()

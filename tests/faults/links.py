@@ -21,6 +21,8 @@ PROJECT = Path(__file__).resolve().parents[2]
 class Links:
     """Proxies in front of each node's peer, Kafka and HTTP listeners; test clients bypass them."""
 
+    drops_packets = False
+
     def __init__(self, cluster: Cluster, seed: int) -> None:
         assert not any(node.is_running() for node in cluster.nodes.values()), "addresses are read at a start"
         self._process = subprocess.Popen(
@@ -32,6 +34,8 @@ class Links:
             start_new_session=True,  # an interrupt is for the test, which ends this by closing its input
         )
         self._weather: dict[str, Any] = {}
+        self._ports: dict[tuple[int, str], int] = {}
+        """The port of each node's listeners, behind the proxies."""
         self._peer_ports: dict[int, int] = {}
         """The proxy's port in front of each node's peer listener."""
         voters = []
@@ -65,6 +69,10 @@ class Links:
         self._set(rejected=rejected, closed=closed)
         self.reset(rejected)
 
+    def block_port(self, directions: Iterable[Direction], listener: str, *, rejects: bool) -> None:
+        blocked = [(source, self._ports[target, listener]) for source, target in sorted(directions)]
+        self._set(**{"rejected_ports" if rejects else "cut_ports": blocked})
+
     def lose(self, share: float) -> None:
         self._set(loss=share)
 
@@ -93,7 +101,7 @@ class Links:
             self._process.communicate(timeout=5)
 
     def _laid_before(self, node: Node, listener: str) -> str:
-        port = int(setting(node, listener).rsplit(":", 1)[1])
+        port = self._ports[node.node_id, listener] = int(setting(node, listener).rsplit(":", 1)[1])
         return f"127.0.0.1:{self._order({'listen': node.node_id, 'to': port})}"
 
     def _set(self, **weather: Any) -> None:

@@ -21,7 +21,7 @@ from dataclasses import replace
 from cli.local.data_directory import STORE_FOLDER
 from tests.faults import packet_rules
 from tests.faults.harness import Cluster, Node
-from tests.faults.network import Direction, put_settings, setting
+from tests.faults.network import LISTENERS, Direction, put_settings, setting
 from tests.faults.own_namespace import bring_loopback_up, connected
 from tests.faults.packet_rules import PEERS, Weather
 from tests.waiting import wait_until
@@ -35,7 +35,6 @@ HARNESS = f"{SUBNET}.254"
 BRIDGE = "nodes"
 CLIENTS = "clients"
 NODES_MAX = 200
-LISTENERS = ("peer.listeners", "listeners", "http.listeners")
 NEWCOMERS_PORT = 8082
 ANSWERED_S = 30.0
 
@@ -154,19 +153,21 @@ class Place:
 class Namespaces:
     """Implements `Network`; one at a time in the test's own network namespace."""
 
+    drops_packets = True
+
     def __init__(self, cluster: Cluster, _: int = 0) -> None:
         assert not any(node.is_running() for node in cluster.nodes.values()), "addresses are read at a start"
         refuse_a_shared_network()
         self._weather = Weather()
         self._places: dict[int, Place] = {}
-        self._ports: dict[int, set[int]] = {}
+        self._ports: dict[int, dict[str, int]] = {}
         run_tool(tool("ip"), "link", "add", BRIDGE, "type", "bridge")
         try:
             run_tool(tool("ip"), "link", "set", BRIDGE, "up")
             for node_id, node in cluster.nodes.items():
                 place = self._places[node_id] = Place(node_id)
                 node.host, node.within = place.address, place.within
-                self._ports[node_id] = {int(setting(node, key).rsplit(":", 1)[1]) for key in LISTENERS}
+                self._ports[node_id] = {key: int(setting(node, key).rsplit(":", 1)[1]) for key in LISTENERS}
             for node in cluster.nodes.values():
                 put_settings(node, self._addresses_of(node, cluster))
         except BaseException:
@@ -183,6 +184,10 @@ class Namespaces:
         self._impose(replace(self._weather, rejected=frozenset(directions)))
         self.reset(self._weather.rejected)
 
+    def block_port(self, directions: Iterable[Direction], listener: str, *, rejects: bool) -> None:
+        blocked = frozenset((source, target, self._ports[target][listener]) for source, target in directions)
+        self._impose(replace(self._weather, blocked_ports=blocked, rejects_ports=rejects))
+
     def lose(self, share: float) -> None:
         self._impose(replace(self._weather, loss=share))
 
@@ -193,7 +198,7 @@ class Namespaces:
     def reset(self, directions: Iterable[Direction]) -> None:
         """End the connections at both ends, in case a reset does not arrive."""
         for source, target in sorted(directions):
-            opener, accepter, ports = self._places[source], self._places[target], self._ports[target]
+            opener, accepter, ports = self._places[source], self._places[target], self._ports[target].values()
             opener.end_connections(accepter, ports, port_of="dport")
             accepter.end_connections(opener, ports, port_of="sport")
 

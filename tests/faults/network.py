@@ -13,10 +13,15 @@ from tests.faults.harness import Cluster, Node
 
 Direction = tuple[int, int]
 """(source node, target node)"""
+LISTENERS = ("peer.listeners", "listeners", "http.listeners")
+"""The settings that name a node's three ports."""
 
 
 class Network(Protocol):
     """Created before the nodes run, because they read their addresses when they start."""
+
+    drops_packets: bool
+    """Whether the kernels at both ends notice a cut, as they do on a real network. Behind a proxy they don't."""
 
     def know(self, nodes: Iterable[Node]) -> None:
         """Set the process of each node; called after every start, before the node opens a connection."""
@@ -26,6 +31,9 @@ class Network(Protocol):
 
     def reject(self, directions: Iterable[Direction]) -> None:
         """End the connections that were opened in these directions, and refuse new ones, as if the target were dead."""
+
+    def block_port(self, directions: Iterable[Direction], listener: str, *, rejects: bool) -> None:
+        """Stop the connections in these directions to one port of `LISTENERS`, with a reset or in silence."""
 
     def lose(self, share: float) -> None:
         """Lose this share of packets, which are sent again."""

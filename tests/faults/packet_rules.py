@@ -25,6 +25,9 @@ class Weather:
     bytes_per_s: float = 0.0
     rejected: frozenset[tuple[int, int]] = frozenset()
     """The directions in which new connections are refused."""
+    blocked_ports: frozenset[tuple[int, int, int]] = frozenset()
+    """The source, the target and the target's port of the connections that are stopped."""
+    rejects_ports: bool = False
 
 
 def receive_rules(weather: Weather, node_id: int, addresses: Mapping[int, str]) -> str:
@@ -35,6 +38,12 @@ def receive_rules(weather: Weather, node_id: int, addresses: Mapping[int, str]) 
     if refused := sorted(addresses[source] for source, target in weather.rejected if target == node_id):
         opening = f'iifname "{PEERS}" ip saddr {{ {", ".join(refused)} }} tcp flags & (syn | ack) == syn'
         rules.append(f"{opening} reject with tcp reset")
+    verdict = "reject with tcp reset" if weather.rejects_ports else "drop"
+    rules += [
+        f'iifname "{PEERS}" ip saddr {addresses[source]} tcp dport {port} {verdict}'
+        for source, target, port in sorted(weather.blocked_ports)
+        if target == node_id
+    ]
     if weather.loss:
         lost = max(1, round(weather.loss * LOSS_STEPS))
         rules.append(f'iifname "{PEERS}" meta l4proto {{ tcp, udp }} numgen random mod {LOSS_STEPS} <= {lost - 1} drop')

@@ -145,6 +145,17 @@ def packets(test: Callable[..., None]) -> Callable[..., None] | None:
     return pytest.mark.parametrize("wire", ["namespaces"], indirect=True)(test) if "namespaces" in SITES else None
 
 
+def test_a_blocked_port_holds_its_own_connections_and_no_others(wire: Wire):
+    wire.network.block_port([(HERE, THERE)], "listeners", rejects=False)
+    wire.say(b"a")
+    assert b"a" == wire.receive()
+    wire.network.block_port([(HERE, THERE)], "http.listeners", rejects=False)
+    wire.say(b"b")
+    assert b"silence" == wire.receive(SILENCE_S)
+    wire.network.heal()
+    assert b"b" == wire.receive()
+
+
 def test_what_is_said_arrives(wire: Wire):
     wire.say(b"hello")
     assert b"hello" == wire.receive()

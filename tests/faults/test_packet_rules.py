@@ -49,3 +49,9 @@ def test_connections_are_named_by_the_end_that_was_opened():
     assert "dst 10.0.0.2 and ( dport = :80 or dport = :90 )" == " ".join(
         connections([90, 80], port_of="dport", other="10.0.0.2")
     )
+
+
+def test_a_blocked_port_is_blocked_at_its_own_node_and_only_for_the_named_sender():
+    weather = Weather(blocked_ports=frozenset({(1, 2, 9092)}))
+    assert [] == rules(weather, 1)
+    assert ['iifname "peers" ip saddr 10.0.0.1 tcp dport 9092 drop'] == rules(weather, 2)

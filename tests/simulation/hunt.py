@@ -9,6 +9,7 @@ from tests.simulation.everything import mutants as everything_mutants
 from tests.simulation.groups import mutants as group_mutants
 from tests.simulation.mirrors import mutants as mirror_mutants
 from tests.simulation.mutant import Mutant
+from tests.simulation.progress import mutants as progress_mutants
 from tests.simulation.queues import mutants as queue_mutants
 from tests.simulation.run import Finding, run
 from tests.simulation.schedules import mutants as schedule_mutants
@@ -25,6 +26,7 @@ MUTANTS = [
     *queue_mutants.MUTANTS,
     *schedule_mutants.MUTANTS,
     *everything_mutants.MUTANTS,
+    *progress_mutants.MUTANTS,
 ]
 
 

@@ -17,6 +17,7 @@ from tests.simulation.nemesis import Nemesis
 from tests.simulation.operator.cluster import OperatedCluster
 from tests.simulation.operator.course import OperatorCourse
 from tests.simulation.operator.mistakes import Mistakes
+from tests.simulation.progress.course import LastingCut, ProgressCourse
 from tests.simulation.queues.course import QueueCourse, QueueNemesis
 from tests.simulation.schedules.course import ScheduleCourse, ScheduleNemesis
 from tests.simulation.slow_disks import SlowDiskCourse
@@ -44,6 +45,7 @@ TIERING: Final = "tiering"
 TIERED_TRANSACTIONS: Final = "tiered-transactions"
 GROUPS: Final = "groups"
 EVERYTHING: Final = "everything"
+PROGRESS: Final = "progress"
 
 
 class Kind(NamedTuple):
@@ -71,5 +73,6 @@ KINDS: Final = {
     TIERING: Kind(TieredCourse, TieredNemesis, ((3, 3), (4, 3), (4, 3), (5, 3)), TieredCluster),
     TIERED_TRANSACTIONS: Kind(TieredTransactionsCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), TieredCluster),
     EVERYTHING: Kind(EverythingCourse, MachineFaults, ((3, 3), (3, 1), (3, 3), (4, 3)), WholeCluster),
+    PROGRESS: Kind(ProgressCourse, LastingCut, ((3, 3),), WholeCluster),
     **{name: Kind(scenario, Nemesis, ((3, 3),)) for name, scenario in SCENARIOS.items()},
 }

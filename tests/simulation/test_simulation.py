@@ -29,6 +29,7 @@ from tests.simulation.kinds import (
     MIRRORS,
     ONE_FAILURE,
     OPERATOR,
+    PROGRESS,
     QUEUES,
     REPLICATION,
     SCHEDULES,
@@ -38,6 +39,7 @@ from tests.simulation.kinds import (
     TRANSACTIONS,
 )
 from tests.simulation.mutant import Mutant
+from tests.simulation.progress.course import CUTS
 from tests.simulation.run import RunResult, run
 from tests.simulation.summary import CPU_S, HUNTED, SIMULATED
 from tests.simulation.transactions.one_failure import FAILURES
@@ -82,6 +84,7 @@ FOUND_IN_SECONDS = (
     "assignment_before_the_commit", "conversion_frees_partitions", "new_partitions_are_not_assigned",
     "old_epochs_commit_anything", "sessions_forgotten_after_failover",
     "commits_stay_beyond_a_cut", "the_store_is_compared_by_epochs", "older_metadata_forgets_the_store",
+    "a_cut_off_leader_keeps_its_readers",
     "a_second_quorum_serves_on", "the_session_is_a_lease", "lies_are_forgotten", "no_broker_epoch_check_at_a_join",
     "compacted_logs_survive_a_cut",
 )  # fmt: skip
@@ -327,6 +330,15 @@ def test_all_features_keep_their_promises_through_the_recipes_of_the_manual(seed
     drawn = sum((ran.outcomes + ran.transactions for ran in (checked(seed, EVERYTHING) for seed in seeds)), Counter())
     assert drawn["ok"] >= 30 * len(seeds)
     assert {"kraft quorum recover", "committed", "deliveries", "restored records"} <= drawn.keys()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    "seed", [pytest.param(seed, marks=[pytest.mark.ci] if seed < 4 else []) for seed in range(2 * len(CUTS))]
+)
+def test_l6_every_client_goes_on_during_a_lasting_cut(seed: int) -> None:
+    assert 1 == checked(seed, PROGRESS).faults[CUTS[seed // 2]]
 
 
 def find(mutant: Mutant, record_property: RecordProperty) -> None:

@@ -55,10 +55,7 @@ async def post_atomic_batch(request: web.Request) -> web.StreamResponse:
     _check_rights(batch)
     body_bytes = len(body) + (await _encode_by_schemas(context, batch) if isinstance(batch, SchemaAtomicBatch) else 0)
     deadline_s = asyncio.get_running_loop().time() + query.timeout / 1000
-    retries = Retries(
-        lambda: context.is_draining or request.transport is None or request.transport.is_closing(),
-        context.node.leader_changes,
-    )
+    retries = Retries(partial(_should_give_up, context, request), context.node.leader_changes)
     write = AtomicWrite(context, request.app[TRANSACTIONAL_IDS], batch, client_rights().identity.principal, retries)
     try:
         async with asyncio.timeout_at(deadline_s):
@@ -70,6 +67,12 @@ async def post_atomic_batch(request: web.Request) -> web.StreamResponse:
     # `run` sets WRITTEN only if this request has committed. Otherwise it has found the receipt of an earlier request.
     is_repeat = write.outcome is not Outcome.WRITTEN
     return json_reply(AtomicBatchResponse(successes=successes, duplicate=is_repeat, is_readable=is_readable))
+
+
+def _should_give_up(context: Context, request: web.Request) -> bool:
+    """Whether a failed step is not worth repeating: the client is gone, or should go to another node."""
+    is_disconnected = request.transport is None or request.transport.is_closing()
+    return is_disconnected or context.is_draining or context.node.lost_contact.is_out_of_touch
 
 
 async def _encode_by_schemas(context: Context, batch: AtomicBatch) -> int:

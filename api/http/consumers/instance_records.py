@@ -14,6 +14,7 @@ Invariant: positions move in the same step that builds the answer, and never pas
 from __future__ import annotations
 
 import asyncio
+import math
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 
@@ -157,7 +158,7 @@ async def _next_records(
             changed = instance.changed
             away = await instance.find_positions()
             is_incomplete = bool(away) or instance.lacks_positions
-            left_ms = 0 if is_incomplete else int((until_s - loop.time()) * 1000)
+            left_ms = 0 if is_incomplete else math.ceil((until_s - loop.time()) * 1000)
             limits = ReadLimits(shape.max_bytes, shape.max_records, instance.settings.isolation)
             positions = {partition: at for partition, at in instance.positions.items() if partition not in blocked}
             min_bytes = max(1, instance.settings.fetch_min_bytes)

@@ -1,7 +1,8 @@
 """Fetches record batches from the leader of a partition, on this node or on another node.
 
 A fetch returns only records below the high watermark (S12). It reads on past transaction markers and aborted records,
-and these do not end a long poll. A long poll ends early when the node drains.
+and these do not end a long poll. A long poll ends early when the node drains, and fails when the leader is cut
+off (L6).
 
 Whatever happens to the leader, a fetch is answered at most `fetch_timeout_s` after its own timeout, including all
 retries (L1). A fetch of records that are only in the store may take `STORE_WAIT_MS` longer.
@@ -27,7 +28,7 @@ from api.http.routing.paths import ABOUT_LEADER, leader_headers
 from api.http.routing.record_link import RelayedError, current_client, may_use_link, needs_http
 from broker.access.identity import Identity  # noqa: TC001 - msgspec reads the annotations
 from broker.calls.messages import BrokerCall
-from broker.errors import OutcomeUnknownError, StoreUnavailableError
+from broker.errors import CutOffError, OutcomeUnknownError, StoreUnavailableError
 from broker.replication.fetched import Fetched
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import STORE_WAIT_MS
@@ -333,9 +334,14 @@ async def _read_visible(context: Context, replica: Replica, offset: int, wanted:
         max_offsets += 2
     now_s = asyncio.get_running_loop().time
     deadline_s = now_s() + wanted.timeout_ms / 1000
-    step = wanted
+    step, skipped = wanted, None
     while True:
-        fetched = await _read(context, replica, offset, step, max_offsets)
+        try:
+            fetched = await _read(context, replica, offset, step, max_offsets)
+        except CutOffError:
+            if skipped is None:
+                raise
+            return skipped  # the reader must still get past the markers at the end
         # This log does not know whether the records in the store include markers.
         may_have_markers = log.producers.has_transactions or offset < log.log_start_offset
         if not (fetched.slice.data and (may_have_markers or (is_limited and log.may_have_holes))):
@@ -350,8 +356,9 @@ async def _read_visible(context: Context, replica: Replica, offset: int, wanted:
             if not visible.data:
                 # Skipping aborted records can take many reads, so other requests get a turn between them.
                 await asyncio.sleep(0)
+            skipped = fetched._replace(slice=visible)
             if visible.data or context.is_draining or now_s() > deadline_s + SKIP_S_MAX:
-                return fetched._replace(slice=visible)
+                return skipped
             offset, max_bytes = visible.next_offset, max(wanted.max_bytes, SKIP_BYTES)
         step = wanted._replace(max_bytes=max_bytes, timeout_ms=max(0, int((deadline_s - now_s()) * 1000)))
 

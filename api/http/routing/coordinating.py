@@ -21,6 +21,7 @@ from api.http.protocol.node_headers import CLIENT_HOST
 from api.http.protocol.replies import body_reply, no_content
 from api.http.routing.context import context_of
 from api.http.routing.forwarding import RelayedRequest
+from api.http.routing.leading import OUT_OF_TOUCH_WAIT_S, check_within_reach
 from api.http.routing.paths import check_cluster, is_forwarded, path_text
 from kraft.background.backoff import Backoff
 from metadata.bounds import MAX_GROUP_ID_CHARACTERS
@@ -80,7 +81,7 @@ async def at_coordinator(
     if received is None:
         received = GroupRequest(request, context, group_of(request), await read_body(request, context.settings))
     loop = asyncio.get_running_loop()
-    give_up_s = loop.time() + context.settings.leader_wait_s
+    start_s = loop.time()
     backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S, alarm=context.node.leader_changes)
     while True:
         try:
@@ -88,6 +89,8 @@ async def at_coordinator(
                 await _make_topic(context)
             return await _try(received, work, is_repeatable=is_repeatable, wait_s=wait_s, not_found=not_found)
         except StaleRouteError:
+            is_out_of_touch = context.node.lost_contact.is_out_of_touch
+            give_up_s = start_s + (OUT_OF_TOUCH_WAIT_S if is_out_of_touch else context.settings.leader_wait_s)
             # A forwarded request is not retried here, because the node that forwarded it does the retrying.
             if is_forwarded(request) or context.is_draining or loop.time() + backoff.next_s > give_up_s:
                 raise
@@ -171,6 +174,7 @@ async def _try(
             raise
     if is_forwarded(request):
         raise coordinator_unavailable(f"this broker does not coordinate the group, broker {coordinator.broker_id} does")
+    check_within_reach(context, coordinator)
     return await _forward(received, coordinator, is_repeatable=is_repeatable, timeout_s=wait_s + WORK_S)
 
 

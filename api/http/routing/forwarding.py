@@ -23,11 +23,14 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import RECORD_BATCH, STORE_FILE
 from api.http.protocol.node_headers import FORWARDED, SENT_MS, TOPIC_ID
 from api.http.routing.node_resolver import NodeResolver
+from kraft.peers.connection import watch_for_dead_peer
 from wire.identifiers import uuid_to_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from uuid import UUID
+
+    from aiohttp.connector import Connection
 
     from api.http.access.node_signature import NodeSignature
     from api.http.settings import HttpSettings
@@ -86,6 +89,15 @@ class RelayedRequest(NamedTuple):
     timeout_s: float
     is_repeatable: bool
     """Whether it does no harm to send the request a second time."""
+
+
+class _WatchedRequest(aiohttp.ClientRequest):
+    """A request that fails within seconds if the network drops its packets, however long its timeout is (L6)."""
+
+    async def send(self, conn: Connection) -> aiohttp.ClientResponse:
+        if conn.transport is not None and (sock := conn.transport.get_extra_info("socket")) is not None:
+            watch_for_dead_peer(sock)
+        return await super().send(conn)
 
 
 class Forwarder:
@@ -223,6 +235,7 @@ class Forwarder:
             )
             self._session = aiohttp.ClientSession(
                 connector=connector,
+                request_class=_WatchedRequest,
                 headers={"Accept-Encoding": "identity"},
                 cookie_jar=aiohttp.DummyCookieJar(),
                 skip_auto_headers=("User-Agent",),

@@ -5,6 +5,8 @@ about it spreads. A forwarded request is never forwarded again. If another repli
 failover until its own timeout. Otherwise it waits only for `leader_wait_s`, because the only replica may stay away for
 a long time. A write that the leader's disk has refused waits for the handover, if a replica can take over (S19).
 
+A node that is out of touch with the controller waits for no leader, so that its clients move on (L6).
+
 Invariants: a request is retried only after a `StaleRouteError` or a disk's refusal, because nothing was done then. An
 idempotent write is also retried after an unknown outcome (S13). If one attempt had an unknown outcome and the request
 fails, the request's outcome is unknown, even if a later attempt was clearly refused (S15).
@@ -28,7 +30,7 @@ from api.http.protocol.errors import (
 )
 from api.http.routing.paths import leader_headers
 from broker.appends.awaited_handover import HANDOVER_WAIT_S, has_successor
-from broker.errors import OutcomeUnknownError
+from broker.errors import CutOffError, OutcomeUnknownError
 from kraft.background.backoff import Backoff
 from wire.errors import ErrorCode, RefusedError
 
@@ -46,6 +48,8 @@ Leader = tuple[int, int] | None
 DISK_REFUSED: Final = 507
 WAIT_FIRST_S: Final = 0.01
 WAIT_MAX_S: Final = 0.2
+OUT_OF_TOUCH_WAIT_S: Final = 0.5
+"""How long a node that is out of touch retries a request. It only keeps a client without a pause from spinning."""
 LOOK_S: Final = 0.25
 """How often a request that waits for a leader's answer checks whether that broker still leads the partition."""
 
@@ -128,6 +132,8 @@ def _retry_limit_s(target: Target, wait_s: float, write: WriteKind | None, last_
     `leader_wait_s`. `last_leader` is the leader at the time of the last attempt.
     """
     context, topic, partition, _ = target
+    if context.node.lost_contact.is_out_of_touch:
+        return min(wait_s, OUT_OF_TOUCH_WAIT_S)
     now = _current_leader(target, write)
     if now != _current_leader(target, None):
         # This node is cut off from the quorum, so it would not learn of a new leader however long it waited.
@@ -215,11 +221,19 @@ async def _try(
         raise _with_not_written(leaderless, write)
     try:
         if leader.broker_id == node.broker_id:
-            return await locally(node.replica(topic.topic_id, partition), leader)
+            try:
+                return await locally(node.replica(topic.topic_id, partition), leader)
+            except CutOffError:
+                # Only the link to the controller may be cut. A reader that knows no other node is then still served.
+                successor = node.presumed_leader(image, topic, partition)
+                if not may_forward or successor is None or successor.broker_id not in node.quorum.connected_ids:
+                    raise
+                leader = successor
         if not may_forward:
             raise stale_route_error(
                 f"broker {leader.broker_id} leads partition {partition} of topic {topic.name!r}, not this one"
             )
+        check_within_reach(context, leader)
         return await remotely(leader)
     except RefusedError as refused:
         # The image has this partition, but the node's replicas may be a moment behind the image, so a retry helps.
@@ -236,6 +250,13 @@ async def _try(
         # The error's traceback refers to this frame. The cycle would keep the records in memory until the next garbage
         # collection.
         del error
+
+
+def check_within_reach(context: Context, broker: Broker) -> None:
+    """Raise StaleRouteError if this node is out of touch and has no link to the broker."""
+    if context.node.lost_contact.is_beyond_reach(broker.broker_id):
+        reason = f"node {context.node.broker_id} reaches neither the controller nor broker {broker.broker_id}"
+        raise stale_route_error(f"{reason}: ask another node")
 
 
 def stale_route_error(message: str) -> StaleRouteError:

@@ -7,6 +7,7 @@ disconnected, its records are given back, which does not count as a delivery.
 
 import asyncio
 import itertools
+import math
 from bisect import bisect_right
 from collections.abc import Mapping
 from contextlib import suppress
@@ -55,6 +56,8 @@ WAIT_S: Final = 10.0
 `MISSING_WAIT_S` applies instead if a partition has no leader or a leader has failed.
 """
 MISSING_WAIT_S: Final = 0.5
+UNREACHED_S: Final = 5.0
+"""How long a request waits for a leader that this node does not reach. A dead leader is replaced sooner."""
 GRACE_S: Final = 1.0
 ENLISTING_S: Final = 10.0
 """How long a request may take to set up a share group. The first acquire in a cluster creates the offsets topic."""
@@ -154,6 +157,7 @@ class _Acquisition:
         self._give_up_s = max(self._deadline_s, self._loop.time() + self._context.settings.leader_wait_s)
         self._presets: Presets | None = None
         self._probe_s = PROBE_S
+        self._unreached_since_s = math.inf
         self._turn = 0.0
         """A number from 0 to 1 that chooses which partition and which leader come first in this round."""
         self._holders: list[int] = []
@@ -179,12 +183,26 @@ class _Acquisition:
                 must_enlist = any(one.code is ErrorCode.GROUP_ID_NOT_FOUND for one in self._failures.values())
                 if must_enlist and self._presets is None:
                     continue
+            self._check_not_stuck([*self._failures.values()] if failure is None else [failure])
             if failure is None and (self._context.is_draining or self._loop.time() >= self._deadline_s):
                 return
             if failure is not None:
                 if self._context.is_draining or self._loop.time() + backoff.next_s > self._give_up_s:
                     raise ApiError(503, RETRIABLE, failure.message)
                 await backoff.pause()
+
+    def _check_not_stuck(self, failures: list[Failure]) -> None:
+        """Raise 503 if these failures of a round would last at this node, so that the worker asks another node (L6).
+
+        They would if this node is out of touch, or if it has not reached a leader for `UNREACHED_S`.
+        """
+        now_s = self._loop.time()
+        unreached = [one for one in failures if one.code is ErrorCode.NETWORK_EXCEPTION]
+        self._unreached_since_s = min(self._unreached_since_s, now_s) if unreached else math.inf
+        if now_s >= self._unreached_since_s + UNREACHED_S:
+            raise ApiError(503, RETRIABLE, unreached[0].message)
+        if failures and self._node.lost_contact.is_out_of_touch:
+            raise ApiError(503, RETRIABLE, failures[0].message)
 
     async def _enlist(self) -> Failure | None:
         """Set up the group for these topics and get its presets. Return None, or the failure if a retry may help."""

@@ -84,6 +84,10 @@ class StreamReader:
             try:
                 batches = await self._fetch(at, max_bytes, max_records)
             except ApiError as error:
+                # A node that is out of touch would retry without effect. Ending the stream sends the client on (L6).
+                is_stuck = error.status in PASSING_STATUSES and self._context.node.lost_contact.is_out_of_touch
+                if is_stuck and self._has_sent_all_but(at):
+                    raise
                 if (gap := self.on_error(at, error)) is not None:
                     return gap
                 continue
@@ -95,6 +99,13 @@ class StreamReader:
             self.offsets[at] = batches.start_offset
             self._watch(at, batches.start_offset)
         return None
+
+    def _has_sent_all_but(self, failed: int) -> bool:
+        """Whether every other partition fails too, or was at its end when it was last read."""
+        return all(
+            isinstance(offset := self.offsets[at], int) and offset >= self.end_offsets.get(at, offset + 1)
+            for at in self._unread.keys() - self._failures.keys() - {failed}
+        )
 
     async def wait(self) -> None:
         """Wait until some partition may have records to read."""

@@ -1,8 +1,8 @@
 """`GET .../records:stream`: sends the records of a topic or a partition as they arrive, for browsers and `curl -N`.
 
 An error before the first byte is an HTTP error (but see `reconnection.py`). After the first byte, the last event says
-why the stream ends. A change of leader does not end a stream. The stream waits for a client that reads slowly, and
-reads nothing more from the log meanwhile.
+why the stream ends. A change of leader does not end a stream, unless this node is out of touch (L6). The stream waits
+for a client that reads slowly, and reads nothing more from the log meanwhile.
 
 Invariant: the position in an event is the end of what has been sent, so a stream that resumes there neither skips nor
 repeats a record.
@@ -18,7 +18,7 @@ from msgspec import Meta, structs
 
 from api.http.access.quotas import ClientQuota
 from api.http.access.rights import client_rights
-from api.http.protocol.errors import ApiError, bad_request
+from api.http.protocol.errors import RETRIABLE, ApiError, bad_request
 from api.http.protocol.fields import TimestampField
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import EVENT_STREAM, NDJSON, negotiate
@@ -171,7 +171,7 @@ class RecordStream:
         except _EndedError as ended:
             why: dict[str, Any] = {"reason": str(ended)}
         except ApiError as error:
-            why = {"reason": "error", **error.body()}
+            why = {"reason": "try again" if error.error_code == RETRIABLE else "error", **error.body()}
         finally:
             self._reader.close()
         if self._options.wanted is not None:

@@ -9,6 +9,7 @@ a new error for transactions (5). Version 6 adds a key type for the state of sha
 """
 
 import asyncio
+from functools import partial
 from typing import Final
 
 from api.kafka.context import Caller, is_librdkafka
@@ -93,7 +94,8 @@ def _host(caller: Caller, key_type: int) -> Host:
 
 
 def _coordinator(caller: Caller, host: Host, key: str) -> tuple[Endpoint, int]:
-    broker = host.coordinator_of(key)
+    lost_contact = caller.listener.context.node.lost_contact
+    broker = host.coordinator_of(key, partial(lost_contact.leader_to_name, serves_readers=False))
     endpoint = caller.listener.endpoint(broker)
     if endpoint is None:
         raise RefusedError(

@@ -223,6 +223,7 @@ class FakeReplica:
 
 
 class FakeQuorum:
+    connected_ids = frozenset()
     leader_id = 1
 
     def status(self) -> QuorumStatus:
@@ -324,6 +325,8 @@ class FakeNode:
 
     def directory_states(self):
         return []
+
+    lost_contact = SimpleNamespace(is_out_of_touch=False, is_beyond_reach=lambda _broker_id: False)
 
     def presumed_leader(self, image: Image, topic, partition: int):
         return image.leader_of(topic, partition)

@@ -10,7 +10,8 @@ from broker.calls.messages import BrokerCall
 from broker.calls.record_links import NoLinkError, RecordLinks
 from broker.errors import OutcomeUnknownError
 from kraft.background.tasks import Tasks
-from metadata.image import OPERATIONS_METADATA_VERSION
+from metadata.image import OPERATIONS_METADATA_VERSION, PROGRESS_METADATA_VERSION
+from tests.broker.stand_in_node import stand_in_node
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 from wire.frames import ReceiveBuffers
@@ -28,10 +29,11 @@ class Pair:
 
     def __init__(self):
         self.broker = SimpleNamespace(broker_id=2, epoch=5, metadata_version_max=OPERATIONS_METADATA_VERSION)
+        self.broker.in_service = False  # so that no detour is tried
         self.bugs, self.opened, self.accepted, self.begun, self.cancelled = [], [], [], [], []
         self.is_reachable, self.backlog_bytes = True, 0
         self.links, self.callee = (
-            RecordLinks(SimpleNamespace(broker_id=one, tasks=Tasks(self.bugs.append)), ReceiveBuffers(0), self._connect)
+            RecordLinks(stand_in_node(broker_id=one, tasks=Tasks(self.bugs.append)), ReceiveBuffers(0), self._connect)
             for one in (1, 2)
         )
         self.callee.incoming.serve(Echo, self._echo)
@@ -158,3 +160,41 @@ async def test_a_broker_that_has_started_again_gets_a_new_connection(pair):
     assert (b"a", 2) == (await pair.call(b"a"), len(pair.opened))
     with pytest.raises(OutcomeUnknownError, match="started again"):
         await waiting
+
+
+async def test_l6_calls_go_through_a_third_broker_while_their_own_link_does_not_open(pair, monkeypatch):
+    """Broker 3 does not reach broker 2, but it reaches broker 1, which does."""
+    monkeypatch.setattr(record_links, "DETOUR_AFTER_S", 0.0)
+    pair.broker.in_service = True
+    third = SimpleNamespace(**vars(pair.broker) | {"broker_id": 1})
+    image = SimpleNamespace(cluster_metadata_version=PROGRESS_METADATA_VERSION, brokers={1: third, 2: pair.broker})
+    pair.links._node.image, loop = image, asyncio.get_running_loop()
+
+    async def connect(broker_id):
+        if broker_id == 2:
+            raise ConnectionRefusedError("its link is cut")
+        return (await loop.create_connection(asyncio.Protocol, *server.sockets[0].getsockname()))[0]
+
+    node = stand_in_node(broker_id=3, image=image, quorum=SimpleNamespace(connected_ids={1}))
+    links = RecordLinks(node, ReceiveBuffers(0), connect)
+    accepting = SimpleNamespace(connection_made=pair.links.incoming.accept)
+    server = await loop.create_server(lambda: accepting, "127.0.0.1", 0)
+    try:
+        assert b"hello" == await links.call(pair.broker, Echo(b"hello"), timeout_s=60)
+        with pytest.raises(RefusedError, match="as asked"):
+            await links.call(pair.broker, Echo(b"refuse"), timeout_s=60)
+        waiting = asyncio.ensure_future(links.call(pair.broker, Echo(b"wait"), timeout_s=60))
+        await until(lambda: b"wait" in pair.begun)
+        pair.is_reachable = False
+        pair.accepted[0].abort()
+        with pytest.raises(OutcomeUnknownError):  # S15: it has reached broker 2
+            await waiting
+        with pytest.raises(NoLinkError, match="its link is cut"):
+            await links.call(pair.broker, Echo(b"late"), timeout_s=60)
+        image.cluster_metadata_version, pair.is_reachable = PROGRESS_METADATA_VERSION - 1, True
+        with pytest.raises(NoLinkError):
+            await links.call(pair.broker, Echo(b"early"), timeout_s=60)
+        assert [b"hello", b"refuse", b"wait"] == pair.begun
+    finally:
+        await links.close()
+        server.close()

@@ -7,6 +7,7 @@ from uuid import UUID
 import pytest
 
 from broker.async_purgatory import AsyncPurgatory
+from broker.errors import CutOffError
 from broker.fetches.fetch_set import FetchSet
 from broker.fetches.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
 from broker.fetches.partition_fetches import PartitionFetches
@@ -33,6 +34,7 @@ class FakeReplica:
     earliest_offset: int = 0
     is_leader: bool = True
     is_in_sync: bool = False
+    is_cut_off: bool = False
     refusal: RefusedError | None = None
     diverging: EpochEnd | None = None
     reads: int = 0
@@ -51,6 +53,12 @@ class FakeReplica:
 
     def confirmation(self) -> None:
         """No other broker could lead."""
+
+    def refuses_reader_at(self, offset, *, committed_only):
+        return self.is_cut_off and offset >= self.high_watermark
+
+    def cut_off_error(self):
+        return CutOffError(1, "t-0")
 
     def is_up_to_end(self, broker_id, leader_epoch, fetch_offset):
         return self.is_leader and self.is_in_sync and self.acknowledged[-1:] == [fetch_offset] == [self.log_end_offset]
@@ -446,3 +454,29 @@ async def test_records_wait_for_refills_only_briefly_and_only_behind_a_full_wind
         await asyncio.sleep(2 * WAIT_S_MAX)  # timers run in their order, however late
         answers = answers.result()
     assert {2: 1} == counts(answers)
+
+
+async def test_l6_a_cut_off_leader_serves_what_it_has_and_refuses_only_the_partitions_that_are_at_their_end():
+    world = World(2)
+    world.replicas[0].append(3)
+    for replica in world.replicas:
+        replica.is_cut_off = True
+    answers = world.fetch(world.set(), max_wait_ms=60_000)
+    assert {0: 3} == counts(answers)
+    assert [None, ErrorCode.NOT_LEADER_OR_FOLLOWER] == [one.refused and one.refused.code for one in answers.values()]
+
+
+@pytest.mark.parametrize("was_waiting", [False, True])
+async def test_l6_the_refusal_of_a_cut_off_leader_ends_a_long_wait_but_not_at_once(monkeypatch, was_waiting):
+    """Java's consumer fetches again without a pause, so a refusal that came at once would make it spin."""
+    monkeypatch.setattr("broker.fetches.partition_fetches.CUT_OFF_WAIT_S", 0.05)
+    world, now_s = World(1), asyncio.get_running_loop().time
+    (replica,), began_s = world.replicas, now_s()
+    replica.is_cut_off = not was_waiting
+    waiting = world.fetch(world.set(), max_wait_ms=600_000)
+    if was_waiting:
+        replica.is_cut_off = True
+        world.purgatory.fail(replica.high_watermark_key, RuntimeError())
+    (answer,) = (await asyncio.wait_for(waiting, 30)).values()
+    assert isinstance(answer.refused, CutOffError)
+    assert now_s() - began_s >= 0.049

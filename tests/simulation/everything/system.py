@@ -31,6 +31,8 @@ from kraft_log.core import blocking_runtime
 from tests.simulation.everything.programs import RUNNING, ProgramSocket, current_program
 from tests.simulation.virtual_loop import MACHINE_EPOCH_MS, VirtualLoop, current_process
 
+_TCP_OPTIONS = ("ssl", "resolver", "use_dns_cache")
+
 
 class _QuorumThread:
     """Runs a member of the quorum as a task of the node's loop."""
@@ -50,13 +52,13 @@ class _QuorumThread:
 
 
 class _Connector(aiohttp.BaseConnector):
-    """Connects a node that forwards a request to another one.
+    """Connects a client, or a node that forwards a request to another one.
 
     When the process is killed, it and its connections count as closed, since aiohttp would warn of them otherwise.
     """
 
-    def __init__(self, *, ssl: object, resolver: object, use_dns_cache: bool, **options: Any) -> None:
-        super().__init__(**options)
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**{name: value for name, value in options.items() if name not in _TCP_OPTIONS})
         current_process().on_killed.append(lambda: setattr(self, "_closed", True))
 
     async def _create_connection(self, req: Any, traces: Any, timeout: Any) -> Any:  # noqa: ASYNC109 - aiohttp's

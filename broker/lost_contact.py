@@ -1,0 +1,113 @@
+"""What a node does for its clients while it has no contact with the controller (L6).
+
+The node may be cut off from the others, which have then replaced it. Or the others may be down, so that it is the only
+node that has the records. It can't distinguish these cases, because a firewall looks like a dead machine. So it does
+what is right in both:
+
+- A leader that is *cut off* (`replication/write_admission.py`) still serves its committed records, but refuses
+  everything else with errors that make clients look for another node. This part ends the requests that already wait.
+- Its image is getting old, so it can only guess who leads. A wrong guess must not last, because librdkafka keeps asking
+  the node with which it has spoken last. So it names the possible leaders in turns, and itself every second turn, for
+  the readers that have no other node.
+- When the node is *out of touch*, no request waits for a new leader, because the node would never learn of one.
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from broker.controller.controller_session import ControllerSession
+from broker.node_context import NodeContext
+from metadata.deciding.elections import next_leader
+from metadata.image import Broker, Image, Topic
+from wire.errors import RefusedError
+
+LOOK_S: Final = 0.25
+OUT_OF_TOUCH_MS: Final = 2_000
+"""How long after the end of its session a node is out of touch. The election of a controller takes less time."""
+TURN_MS: Final = 2_000
+"""How long the node names the same leader. Kafka's clients ask about once a second while they don't reach a leader."""
+
+
+class LostContact:
+    """Sends this node's clients on. Use it on the node's loop."""
+
+    def __init__(self, node: NodeContext, session: ControllerSession, send_waiting_on: Callable[[], None]) -> None:
+        """`send_waiting_on` refuses the requests that wait at the coordinators and queues of cut-off leaders."""
+        self._node = node
+        self._session = session
+        self._send_waiting_on = send_waiting_on
+        self._is_silent = asyncio.Event()
+
+    def on_silence(self) -> None:
+        """Note that the session with the controller has ended."""
+        self._is_silent.set()
+
+    async def run(self) -> None:
+        """While the session is over, end the waits at each leader as soon as it is cut off."""
+        while True:
+            await self._is_silent.wait()
+            known: set[object] = set()
+            while self._overdue_ms() >= 0:
+                cut_off = [replica for replica in self._node.replicas() if replica.is_cut_off]
+                if news := [replica for replica in cut_off if replica not in known]:
+                    for replica in news:
+                        replica.end_waits()
+                    self._send_waiting_on()
+                known = set(cut_off)
+                await asyncio.sleep(LOOK_S)
+            self._is_silent.clear()
+
+    def _overdue_ms(self) -> float:
+        return self._session.overdue_ms(self._node.clock.monotonic_ms())
+
+    @property
+    def is_out_of_touch(self) -> bool:
+        """Whether the controller has been silent for so long that a request should not wait for news from it."""
+        return self._overdue_ms() >= OUT_OF_TOUCH_MS
+
+    def is_beyond_reach(self, broker_id: int) -> bool:
+        """Whether this node is out of touch and has no link to that other node, so that asking it would waste time."""
+        node = self._node
+        return broker_id != node.broker_id and self.is_out_of_touch and broker_id not in node.quorum.connected_ids
+
+    # ---- who leads
+
+    def presumed_leader(self, image: Image, topic: Topic, partition: int) -> Broker | None:
+        """Return the leader in the image, or its likely successor if that leader is this broker and is cut off."""
+        leader = image.leader_of(topic, partition)
+        if leader is None or not self._is_cut_off(leader, topic, partition):
+            return leader
+        return next_leader(topic.partitions[partition], image.brokers)
+
+    def leader_to_name(self, image: Image, topic: Topic, partition: int, *, serves_readers: bool) -> Broker | None:
+        """Return the broker that Kafka clients should ask for this partition, or None.
+
+        That is the leader in the image, unless this node can't know whether that broker still leads. Then the presumed
+        leader and the other replicas take turns. With `serves_readers`, a cut-off leader gets every second turn itself.
+        """
+        leader = image.leader_of(topic, partition)
+        if (overdue_ms := self._overdue_ms()) < 0:
+            return leader
+        is_cut_off = leader is not None and self._is_cut_off(leader, topic, partition)
+        if leader is not None and not is_cut_off and not self.is_beyond_reach(leader.broker_id):
+            return leader
+        # The first turn is longer, so that the clients that were waiting at the cut all get the best guess.
+        turn = int(max(0.0, overdue_ms - OUT_OF_TOUCH_MS) // TURN_MS)
+        if is_cut_off and serves_readers:
+            turn, is_own_turn = divmod(turn, 2)
+            if is_own_turn:
+                return leader
+        presumed = self.presumed_leader(image, topic, partition)
+        replica_ids = topic.partitions[partition].replicas
+        others = (image.brokers.get(broker_id) for broker_id in replica_ids if broker_id != self._node.broker_id)
+        guesses = [presumed, *(other for other in others if other is not presumed)]
+        return guesses[turn % len(guesses)]
+
+    def _is_cut_off(self, leader: Broker, topic: Topic, partition: int) -> bool:
+        if leader.broker_id != self._node.broker_id or self._overdue_ms() < 0:
+            return False
+        try:
+            return self._node.replica(topic.topic_id, partition).is_cut_off
+        except RefusedError:
+            return False

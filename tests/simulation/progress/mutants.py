@@ -1,0 +1,47 @@
+"""Bugs that lose nothing, but leave clients waiting at a node that can't serve them: `progress` runs must find each."""
+
+from collections.abc import Iterator
+from unittest.mock import patch
+
+from api.kafka.records import produced_transaction
+from broker.coordinators import Coordinators
+from broker.lost_contact import LostContact
+from broker.replication.replica import Replica
+from tests.simulation.kinds import PROGRESS
+from tests.simulation.mutant import Mutants
+from wire.errors import ErrorCode, RefusedError
+
+MUTANTS = Mutants()
+mutant = MUTANTS.add
+
+
+@mutant("a cut-off leader answers its readers that there is nothing new", "L6", kind=PROGRESS)
+def a_cut_off_leader_keeps_its_readers() -> Iterator[None]:
+    with patch.object(Replica, "refuses_reader_at", lambda *_, **__: False):
+        yield
+
+
+@mutant("a cut-off leader refuses a transaction with an error after which producers stay", "L6", kind=PROGRESS)
+def a_cut_off_leader_keeps_its_transactions() -> Iterator[None]:
+    unverified = RefusedError(ErrorCode.NETWORK_EXCEPTION, "the coordinator is not reachable")
+
+    def check(replica: Replica, producer: object, verifications: dict[Replica, object]) -> None:
+        if replica in verifications and replica.is_cut_off:
+            raise unverified
+        real(replica, producer, verifications)
+
+    real = produced_transaction.check_verified
+    with patch.object(produced_transaction, "check_verified", check):
+        yield
+
+
+@mutant("members and workers that wait at a cut-off node go on waiting", "L6", kind=PROGRESS)
+def a_cut_off_node_keeps_those_that_wait() -> Iterator[None]:
+    with patch.object(Coordinators, "send_waiting_on", lambda _: None):
+        yield
+
+
+@mutant("a node without a controller lets HTTP requests wait for the next leader", "L6", kind=PROGRESS)
+def a_node_is_never_out_of_touch() -> Iterator[None]:
+    with patch.object(LostContact, "is_out_of_touch", new=False):
+        yield
