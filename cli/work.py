@@ -1,17 +1,27 @@
 """`kraft work`: run a command or a Python function for each record of a queue."""
 
+import os
 import shutil
+from functools import partial
+from typing import Final
 
 import click
 
+from cli.client.cluster_partitions import list_brokers
 from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
-from cli.jobs.function_call import become_worker
-from cli.jobs.worker import SLOTS_MAX, Worker
+from cli.jobs.command_handler import CommandHandler
+from cli.jobs.crew import Crew
+from cli.jobs.function_process import Call, keep_process
+from cli.jobs.worker_sessions import WAIT_MS, access_of
 from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.invocation import KraftCommand, command, current
+from cli.terminal.invocation import Invocation, KraftCommand, command, current, seconds
+from kraft_log.core.settings import Settings
+from kraft_log.core.worker import WorkOrder
 
+SLOTS_MAX: Final = 256
+PROCESSES_MAX: Final = 256
 _COMMAND: str = "kraft.work.command"
 
 
@@ -48,21 +58,45 @@ class _WorkCommand(KraftCommand):
     is_flag=True,
     help="Exit when the group has finished all jobs of these topics, instead of waiting for more.",
 )
+@click.option(
+    "--time-limit",
+    "time_limit_s",
+    type=seconds,
+    metavar="SECONDS",
+    help="End a job that runs for longer, and count that as a failed delivery.  [default: no limit]",
+)
 @click.option("--call", "function", metavar="MODULE:FUNCTION", help="Call this Python function instead of a command.")
-def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool, function: str | None) -> None:
+@click.option(
+    "--processes",
+    "processes_count",
+    type=click.IntRange(1, PROCESSES_MAX),
+    metavar="N",
+    help="With --call, use N processes, each of which runs up to -j jobs at a time.  [default: 1]",
+)
+def work(
+    *,
+    topics: tuple[str, ...],
+    group_id: str,
+    slots: int,
+    drain: bool,
+    time_limit_s: float | None,
+    function: str | None,
+    processes_count: int | None,
+) -> None:
     """Run a command or a function for each record of the topics. Each record goes to one worker of the group.
 
     \b
       kraft work mails -g senders -j 4 -- ./send-mail
-      kraft work mails -g senders --drain -- ./send-mail
-      kraft work mails -g senders -j 4 --call app.mail:send
+      kraft work mails -g senders --drain --time-limit 60 -- ./send-mail
+      kraft work photos -g resizers --processes 4 --call app.photos:resize
 
     \b
-    The command gets the record's value on its standard input, and
+    The command gets the record's value on its standard input, the worker's environment, and
       KRAFT_TOPIC  KRAFT_PARTITION  KRAFT_OFFSET  KRAFT_DELIVERY_COUNT
-      KRAFT_KEY      unset without a key, or if it is too long or has a NUL
-      KRAFT_HEADERS  as JSON; unset if that is too long
-      KRAFT_RUN_ID   marks the processes of this run of the command
+      KRAFT_TIMESTAMP  the record's time, in ms since 1970
+      KRAFT_KEY        unset without a key, or if it is too long or has a NUL
+      KRAFT_HEADERS    as JSON; unset if that is too long
+      KRAFT_RUN_ID     marks the processes of this run of the command
 
     \b
     Its exit code says what becomes of the job
@@ -70,38 +104,62 @@ def work(*, topics: tuple[str, ...], group_id: str, slots: int, drain: bool, fun
       65       it goes to the dead letters in the topic dlq.GROUP
       another  it runs again after 1 s, 10 s, 1 min and 5 min, then as with 65
 
+    To choose the delay itself, the command prints a line such as KRAFT_DELAY_S=90 to standard error before it fails.
+
     A dead letter has the exit code and the last line of standard error as its reason. kraft group retry lists dead
     letters and tries them again.
 
-    A new group begins with the oldest record. kraft group config changes that and the delays. A job may run for any
-    length of time, and runs again if its worker dies. If the cluster becomes unavailable, the worker waits for it
-    without limit, or for as long as --timeout says.
+    A new group begins with the oldest record. kraft group config changes that and the delays. A job runs again if its
+    worker dies. If the cluster becomes unavailable, the worker waits for it without limit, or for as long as --timeout
+    says.
 
-    SIGTERM or Ctrl-C lets the running jobs finish, and a second signal ends them. When a job fails or is ended, all
-    processes that it has started are ended too.
+    SIGTERM or Ctrl-C lets the running jobs finish. A second signal kills them and gives them back to the queue. When a
+    command fails or is ended, all processes that it has started are ended too.
 
-    With --call, a single Python interpreter imports the module from the working directory, and calls the function with
-    each kraft_log.Job. The function may be blocking or async. If it returns, the job is done. If it raises
-    kraft_log.Reject, the job becomes a dead letter. After any other exception the job runs again, and the exception's
-    text is kept as the reason.
+    With --call, a Python process imports the module from the working directory, and calls the function with each
+    kraft_log.Job. The function may be blocking or async. If it returns, the job is done. If it raises kraft_log.Reject,
+    the job becomes a dead letter. After any other exception the job runs again, and the exception's text is kept as the
+    reason. A process that crashes is replaced.
 
-    If the worker loses the lock of a job, it cancels an async function. A blocking function can't be stopped, so it
-    goes on while another worker may run the same job.
+    At the time limit, an async function is cancelled. If a function still runs 3 s later, its process finishes its
+    other jobs, and is then killed and replaced.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, arguments = current(), click.get_current_context().meta[_COMMAND]
     if function is not None:
         _check_function(function, arguments)
     elif not arguments:
         raise click.UsageError("Name the command after --, as in: kraft work mails -g senders -- ./send-mail")
+    elif processes_count is not None:
+        raise click.UsageError("--processes needs --call. Each run of a command is a process already: use -j.")
     if not group_id:
         raise click.UsageError("-g is empty: name the group.")
     if arguments and shutil.which(arguments[0]) is None:
         raise Failure(f"{arguments[0]}: there is no such command, or it is not executable", ExitCode.NOT_FOUND)
-    client, names = HttpClient.of(invocation), list(dict.fromkeys(topics))
-    add_nodes(invocation, client)
-    if function is not None:
-        become_worker(invocation, client, function, names, group_id, slots=slots, drains=drain)
-    Worker(invocation, client, group_id, names, arguments, slots=slots).run(drains=drain)
+    client = HttpClient.of(invocation)
+    add_nodes(invocation, client, brokers := list_brokers(client))
+    client.close()  # it has reported a wrong address or login with advice, and the workers have their own connections
+    order = WorkOrder(topics, group_id, slots, drain, time_limit_s=time_limit_s, wait_ms=WAIT_MS)
+    access = access_of(client, brokers[0]["cluster_id"] if brokers else None, invocation.timeout_s)
+    crew = Crew(invocation, access, order)
+    if function is None:
+        crew.run([partial(crew.work, CommandHandler(crew, arguments))])
+    else:
+        call = Call(function, _function_environment(invocation, access.settings), invocation.quiet)
+        crew.run([partial(keep_process, crew, call)] * (processes_count or 1))
+
+
+def _function_environment(invocation: Invocation, settings: Settings) -> dict[bytes, bytes]:
+    """Return an environment in which a `Client()` of the function finds the cluster that the options have chosen."""
+    is_typed = "bootstrap_servers" in invocation.typed or invocation.data_directory is not None
+    urls = (f"{server.scheme}://{server._replace(scheme='http')}" for server in settings.servers)
+    chosen = {
+        b"KRAFT_BOOTSTRAP_SERVER": ",".join(urls) if is_typed else None,
+        b"KRAFT_DATA_DIR": None if "bootstrap_servers" in invocation.typed else invocation.data_directory,
+        b"KRAFT_USER": invocation.user,
+        b"KRAFT_PASSWORD_FILE": invocation.password_file,
+        b"KRAFT_COMMAND_CONFIG": invocation.command_config,
+    }
+    return os.environb | {name: os.fsencode(text) for name, text in chosen.items() if text is not None}
 
 
 def _check_function(function: str, arguments: list[str]) -> None:

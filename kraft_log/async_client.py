@@ -15,7 +15,7 @@ from kraft_log.core.member import Member, check_batch_limits, check_timeout
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.reader import Item, Pages, Reader
 from kraft_log.core.settings import BaseClient
-from kraft_log.core.worker import Worker
+from kraft_log.core.worker import WorkOrder, work
 from kraft_log.records import Message, Schedule, ScheduledMessage
 
 if TYPE_CHECKING:
@@ -201,16 +201,16 @@ class AsyncClient(BaseClient):
         drain: bool = False,
         stop: Stop | None = None,
         schema: bool = False,
+        time_limit_s: float | None = None,
     ) -> None:
         """Await `handler` for each job of a queue, in up to `concurrency` tasks. See `Client.work`.
 
-        A handler is cancelled if its job loses its lock. If you cancel `work`, it cancels all handlers and gives their
-        jobs back to the queue. If you set the event `stop` instead, the running handlers finish first.
+        A handler is cancelled if its job loses its lock, or runs longer than `time_limit_s`. If you cancel `work`, it
+        cancels all handlers and gives their jobs back to the queue, which does not count as a delivery. If you set the
+        event `stop` instead, the running handlers finish first.
         """
-        session, names = self._parts.session, topic_names(topics)
-        await Worker(
-            session, names, handler, group, concurrency=concurrency, drain=drain, schema=schema, stop=stop
-        ).run()
+        order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, time_limit_s)
+        await work(self._parts.session, order, handler, stop)
 
 
 class _Items(Generic[Item]):

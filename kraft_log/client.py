@@ -236,6 +236,7 @@ class Client(BaseClient):
         drain: bool = False,
         stop: Stop | None = None,
         schema: bool = False,
+        time_limit_s: float | None = None,
     ) -> None:
         """Call `handler` for each job of a queue, in up to `concurrency` threads, and renew the jobs' locks meanwhile.
 
@@ -247,13 +248,15 @@ class Client(BaseClient):
 
         If a job loses its lock, `job.has_lock` becomes False, and another worker may run the job too. The handler keeps
         running then, because Python can't kill a thread.
-        """
-        from kraft_log.core.worker import Worker  # noqa: PLC0415 - its modules inspect and logging are slow to import
 
-        session, names = self._parts.session, topic_names(topics)
-        run(
-            Worker(session, names, handler, group, concurrency=concurrency, drain=drain, schema=schema, stop=stop).run()
-        )
+        A job that runs longer than `time_limit_s` counts as failed, and `job.is_overdue` becomes True. Its thread can't
+        be killed either, so the job keeps its lock and its slot until the handler returns. To end jobs that hang, use
+        `AsyncClient.work` or `kraft work --call`.
+        """
+        from kraft_log.core.worker import WorkOrder, work  # noqa: PLC0415 - inspect and logging are slow to import
+
+        order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, time_limit_s)
+        run(work(self._parts.session, order, handler, stop))
 
 
 def _owner() -> tuple[int, type]:

@@ -132,6 +132,8 @@ class Job(Record, gc=False, kw_only=True):
 
     Once it is False, another worker may run the job too.
     """
+    is_overdue: bool = False
+    """Whether the job has run past its time limit. This delivery has then failed, so the handler should return."""
 
 
 def _as_builtins(value: object) -> object:

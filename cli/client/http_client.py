@@ -223,13 +223,6 @@ class HttpClient:
         """Close the connections."""
         self._runtime.release()
 
-    def stop_waiting(self) -> None:
-        """Make the server end the running long poll early. An answer that is already on its way still arrives.
-
-        This may be called from a signal handler or from another thread.
-        """
-        self._runtime.stop_waiting()
-
     def next_server(self) -> None:
         """Move the current server to the end of the list, so that the next request goes to another server."""
         self._requester.put_last(self.server)

@@ -1,1 +1,1 @@
-"""The parts of `kraft work`: the worker, the lock of a job, and its command."""
+"""The parts of `kraft work` that run jobs in other processes, and `kraft group retry`. The worker is `kraft_log`'s."""

@@ -39,16 +39,17 @@ _NEVER_READ: Final = (0, -math.inf)
 class Session:
     """A client's access to its cluster in one process or event loop. Any thread may call it."""
 
-    def __init__(self, settings: Settings, runtime: Runtime) -> None:
+    def __init__(self, settings: Settings, runtime: Runtime, *, program: str = "kraft_log") -> None:
         self.runtime = runtime
         self.timeout_s = settings.timeout_s
         self.attempt_s = min(ATTEMPT_S, self.timeout_s / 2)
         self.pid = os.getpid()
+        self.secrets = settings.secrets
         self._settings = settings
         cluster = ClusterCheck(settings.servers, self._forget_cluster)
         self._requester = Requester(runtime, settings.servers, settings, settings.timeout_s, cluster)
         host = socket.gethostname().encode("ascii", "replace").decode()
-        self._requester.user_agent = f"kraft_log (pid {self.pid} on {host})"  # a worker's name in the console
+        self._requester.user_agent = f"{program} (pid {self.pid} on {host})"  # a worker's name in the console
         self._nodes: dict[int, Server] = {}
         self._nodes_read_s = -math.inf
         self._leaders: dict[tuple[str, int], int] = {}

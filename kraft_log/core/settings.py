@@ -24,6 +24,8 @@ LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 FIRST_HTTP_PORT: Final = 8082
 FIRST_KAFKA_PORT: Final = 9092
 PORTS_A_NODE: Final = 10
+TOKENS_KEPT: Final = 8
+"""How many results of a token function count as secrets. A long job may have seen a token that was replaced since."""
 _PASSWORD_FILE: Final = "sasl.password.file"  # noqa: S105 - a name, no password
 _VARIABLES_OF_KEYS: Final = {"bootstrap.servers": "KRAFT_BOOTSTRAP_SERVER", "sasl.username": "KRAFT_USER"}
 _SYNONYMS: Final = {
@@ -162,6 +164,7 @@ class Settings:
             self.servers, local_config = _local_cluster(scheme)
             config = local_config | config
         self._token = token
+        self._used_tokens: tuple[str, ...] = ()
         self._basic = None if token is not None else _basic_login(user, password, config, environment)
         self._tls = tls
         self._create_tls: Callable[[], ssl.SSLContext] | None = None
@@ -182,7 +185,15 @@ class Settings:
         token = (self._token() if callable(self._token) else self._token).strip()
         if not (token.isascii() and token.isprintable()):  # the HTTP library would quote it in its error
             raise ValueError("the token must be one line of ASCII")
+        if token not in self._used_tokens:
+            self._used_tokens = (token, *self._used_tokens[: TOKENS_KEPT - 1])
         return f"Bearer {token}"
+
+    def secrets(self) -> list[str]:
+        """Return the texts that would give this process's login away: its password or its latest tokens."""
+        encoded = (self._basic or "").removeprefix("Basic ")
+        password = base64.b64decode(encoded).decode().partition(":")[2]
+        return [password, encoded, os.environ.get("KRAFT_PASSWORD", ""), *self._used_tokens]
 
     def tls_context(self, server: Server) -> ssl.SSLContext:  # noqa: ARG002 - as above
         """Return the client's TLS context, which is the same for all servers."""

@@ -1,64 +1,96 @@
-"""Implements `work`: acquires jobs from a queue, runs the handler for each, and reports the verdicts.
+"""The worker of a queue, for `work` of both clients and for the command `kraft work`.
 
-One loop acquires jobs for the free slots, and each job runs in its own thread or task. A second loop renews the locks
-and sends the verdicts: accept, release or reject.
+One loop acquires jobs for the free slots. A second loop, in `job_locks.py`, renews their locks and sends the verdicts.
+A third watches the time limit and the event that stops the worker. The handler (`handlers.py`) runs the jobs.
 
-Invariants:
-- A job is accepted only after its handler has returned.
-- A job's slot is freed only when its handler has ended, and the cluster has the verdict or the lock is lost.
+Invariants (Q7):
+- A job starts only after its lock was renewed, because only a renewed lock survives a change of the partition's leader.
+- A job's lock is renewed until the job has really ended, and only then does the job get a verdict.
 - A job at its last delivery runs alone, so that a job which kills the worker costs no other job its last delivery.
 """
 
 from __future__ import annotations
 
-import contextlib
-import inspect
-import logging
 import math
-import threading
 import time
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
 from msgspec import Struct
 
-from kraft_log.core.reader import TRY_AGAIN, JsonRecord, content_of
+from kraft_log.core.handlers import (
+    ACCEPT,
+    GIVE_BACK,
+    FunctionHandler,
+    UnusableHandlerError,
+    Verdict,
+    fate_after_failure,
+    job_name,
+    log,
+)
+from kraft_log.core.job_locks import JOBS_MAX, PAUSE_S, SLOW_ANSWER_S, HeldJob, JobLocks
+from kraft_log.core.reader import JsonRecord, content_of
+from kraft_log.core.reasons import stored_reason
 from kraft_log.core.runtime import Background
 from kraft_log.core.session import CALLS
-from kraft_log.errors import KraftError, Refused, Reject, Retry, Unavailable
+from kraft_log.errors import KraftError, Refused, Unavailable
 from kraft_log.records import Job
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from kraft_log.api_types import AcknowledgeRequest, AcquireRequest
+    from kraft_log.api_types import AcquireRequest
+    from kraft_log.core.handlers import Handler
     from kraft_log.core.session import Session
 
-CONCURRENCY_MAX: Final = 10_000
 WAIT_MS: Final = 1_000
-"""The longest wait for jobs, and so the longest time until the worker notices that it is to stop."""
+"""The longest wait for jobs, and so the longest time that an idle worker takes to stop."""
 DRAIN_WAIT_MS: Final = 250
-PAUSE_S: Final = 0.1
+WATCH_S: Final = 0.25
+"""The longest time for which the caller's thread waits without waking.
+
+Python handles a signal only in the main thread. If the kernel gives the signal to another thread, its handler therefore
+runs only when the main thread wakes.
+"""
 ASK_AGAIN_S: Final = 0.5
 """How long a busy worker stops acquiring when the next job is at its last delivery, and so must run alone.
 
 The pause doubles each time, until the worker has no running job.
 """
-FIRST_RENEWAL_S: Final = 0.2
-"""How soon a job's lock is first renewed. It is early, because only a renewed lock survives a change of the leader."""
-SLOW_ANSWER_S: Final = 15.0
-"""How long a node may hold a request while it waits for a leader or a coordinator."""
-LAST_VERDICTS_S: Final = 30.0
-"""The longest time for which a stopping worker keeps trying to send its last verdicts."""
-REASON_LENGTH_MAX: Final = 500
-
-_log: Final = logging.getLogger("kraft_log")
+NO_BACKLOG_S: Final = 1.0
+"""How long a worker stops acquiring ahead after it has found no job in that way."""
+GATHER_S_MAX: Final = 0.01
+"""The longest wait for the end of one more short job, before the worker asks for new jobs."""
+QUIET_S: Final = 5.0
+"""The worker reports that the cluster is unavailable only when that has lasted this long."""
 
 
 class Stop(Protocol):
     """An event that stops `work` when it is set, such as a `threading.Event` or an `asyncio.Event`."""
 
     def is_set(self) -> bool: ...
+
+
+class WorkOrder(Struct, frozen=True):
+    """Which jobs a worker takes, and how it runs them. `Client.work` explains the fields."""
+
+    topics: Sequence[str]
+    group: str
+    concurrency: int = 1
+    drain: bool = False
+    schema: bool = False
+    time_limit_s: float | None = None
+    wait_ms: int = WAIT_MS
+    """How long a request waits for jobs. A caller that can end the request when the worker stops may raise it."""
+
+    def __post_init__(self) -> None:
+        if not self.topics or not self.group:
+            raise ValueError("work needs a topic and the name of a group")
+        if not 1 <= self.concurrency <= JOBS_MAX:
+            raise ValueError(f"concurrency must be from 1 to {JOBS_MAX}, not {self.concurrency}")
+        if self.time_limit_s is not None and not self.time_limit_s > 0:
+            raise ValueError(f"time_limit_s must be above 0, or None for no limit, not {self.time_limit_s}")
 
 
 class _AcquiredRecord(JsonRecord, gc=False):
@@ -77,167 +109,208 @@ class _Acquired(Struct):
 _decode_acquired: Final = msgspec.json.Decoder(_Acquired).decode
 
 
-class _Verdict(NamedTuple):
-    name: Literal["accept", "release", "reject"]
-    reason: str | None = None
-    delay_ms: int | None = None
-
-
-_ACCEPT: Final = _Verdict("accept")
-_GIVE_BACK: Final = _Verdict("release", "the worker was stopped", 0)
-
-
-class _Slot(Struct, eq=False):
-    """A job that this worker has acquired. `verdict` is None while the job's handler is running."""
-
-    job: Job
-    receipt: str
-    lock_s: float
-    due_s: float
-    """The time at which the job's lock must next be renewed."""
-    verdict: _Verdict | None = None
-    cancel: Callable[[], object] = lambda: None
+async def work(session: Session, order: WorkOrder, function: Callable[[Job], object], stop: Stop | None) -> None:
+    """Call the function for each job. This implements `Client.work`."""
+    # The function gets a runtime of its own, so that it uses no more threads, and so no more thread-local resources
+    # such as database connections, than there are slots.
+    runtime = session.runtime.sibling()
+    try:
+        await Worker(session, order, FunctionHandler(function, runtime), stop).run()
+    finally:
+        await runtime.close()
 
 
 class Worker:
-    """The state of one call of `work`."""
+    """Acquires jobs, has the handler run them, and decides their verdicts. It runs once."""
 
     def __init__(
-        self,
-        session: Session,
-        topics: Sequence[str],
-        handler: Callable[[Job], object],
-        group: str,
-        *,
-        concurrency: int,
-        drain: bool,
-        schema: bool,
-        stop: Stop | None,
+        self, session: Session, order: WorkOrder, handler: Handler, stop: Stop | None, *, advises: bool = True
     ) -> None:
-        if not topics or not group:
-            raise ValueError("work needs a topic and the name of a group")
-        if not 1 <= concurrency <= CONCURRENCY_MAX:
-            raise ValueError(f"concurrency must be from 1 to {CONCURRENCY_MAX}, not {concurrency}")
-        if not callable(handler) or inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
-            raise TypeError(f"the handler must be a function that takes a job and does not yield, not {handler!r}")
-        if inspect.iscoroutinefunction(handler) and not session.runtime.can_await:
-            raise TypeError("the handler is async: use AsyncClient")
+        """With `advises`, the worker warns at its start of group settings that may surprise the user."""
         self._session = session
-        self._topics = list(dict.fromkeys(topics))
+        self._order = order
+        self._topics = list(dict.fromkeys(order.topics))
+        self._time_limit_s = order.time_limit_s or math.inf
         self._handler = handler
-        self._group = group
-        self._concurrency = concurrency
-        self._drains = drain
-        self._schema = schema
         self._stop = stop
-        self._handlers = session.runtime.sibling()
-        """The runtime in which the handlers run.
-
-        It is separate so that handlers use no more threads, and so no more thread-local resources, than there are
-        slots.
-        """
-        self._mutex = threading.Lock()
-        self._slots: dict[str, _Slot] = {}
-        self._slot_freed = session.runtime.signal()
-        self._has_news = session.runtime.signal()
+        self._advises = advises
+        self._locks = JobLocks(session, order.group, start_jobs=self._start_jobs, on_failure=self._fail)
         self._is_stopping = False
         self._is_cancelled = False
-        self._is_acquiring = True
-        self._has_blocked_loop = False
         self._failure: BaseException | None = None
-        self._answered_s = time.monotonic()
+        self._request_s = 0.0
+        """How long the cluster took for the last request for jobs that did not wait."""
+        self._last_run_s = math.inf
+        """How long the job has run that has succeeded last."""
         self._failing_since_s = math.inf
+        self._has_reported_absence = False
 
     async def run(self) -> None:
         """Work until the queue is drained, the worker is stopped or a request fails for good."""
-        work = Background(self._session.runtime, self._work())
+        working = Background(self._session.runtime, self._work())
         try:
-            await work.ended.wait()
+            await self._watch(working)
         except BaseException:  # Ctrl-C or a cancellation; a second one ends this wait too
-            self._is_stopping, self._is_cancelled = True, self._session.runtime.can_await
-            for slot in self._all_slots():
-                slot.cancel()
-            await work.ended.wait()
+            self._is_stopping = True
+            if self._session.runtime.can_await:
+                self.cancel()
+            await self._watch(working)
             raise
-        await work.result()
+        await working.result()
+
+    @property
+    def running_count(self) -> int:
+        """The number of jobs that are running."""
+        return sum(held.is_running for held in self._locks.held_jobs())
+
+    def cancel(self) -> None:
+        """Stop the worker and interrupt its jobs. Each job is given back when it has ended, unless it has succeeded."""
+        self._is_stopping = self._is_cancelled = True
+        for held in self._locks.held_jobs():
+            if held.is_running and held.interrupt is not None:
+                held.interrupt()
+        self._locks.wake()
+
+    def must_stop(self) -> bool:
+        """Return whether the worker takes no more jobs, for any reason."""
+        if self._stop is not None and self._stop.is_set():
+            self._is_stopping = True
+        return self._is_stopping
+
+    def _fail(self, error: BaseException) -> None:
+        """Stop the worker. `run` raises the first such error after the running jobs have ended."""
+        self._failure, self._is_stopping = self._failure or error, True
 
     async def _work(self) -> None:
-        settling = Background(self._session.runtime, self._settle_all())
+        settling = Background(self._session.runtime, self._locks.run())
         try:
             await self._acquire_all()
         finally:
-            self._is_acquiring = False
-            self._has_news.set()
-            try:
-                await settling.result()
-            finally:
-                await self._handlers.close()
+            self._is_stopping = True
+            self._locks.close()
+            await settling.result()
         if self._failure is not None:
             raise self._failure
 
-    def _all_slots(self) -> list[_Slot]:
-        with self._mutex:
-            return list(self._slots.values())
+    async def _watch(self, working: Background[None]) -> None:
+        """Wait until the work has ended, and meanwhile interrupt each job that reaches the time limit."""
+        while not working.ended.is_set():
+            now_s, wait_s = time.monotonic(), min(WATCH_S, max(self._time_limit_s, PAUSE_S))
+            for held in self._locks.held_jobs() if self._time_limit_s < math.inf else ():
+                if held.started_s is None or held.interrupt is None or held.verdict is not None or held.job.is_overdue:
+                    continue
+                if (left_s := held.started_s + self._time_limit_s - now_s) > 0:
+                    wait_s = min(wait_s, left_s)
+                else:
+                    self._mark_overdue(held.job)
+                    held.interrupt()
+            await working.ended.wait(wait_s)
 
     # ---- acquiring
 
     async def _acquire_all(self) -> None:
-        """Acquire and start jobs whenever slots are free, until the worker stops or the queue is drained."""
-        must_be_alone, pause_s, due_s = False, ASK_AGAIN_S, 0.0
-        while not self._is_stopping and not (self._stop is not None and self._stop.is_set()):
-            self._slot_freed.clear()
-            running_count = len(self._slots)
-            if not running_count:
+        """Acquire jobs whenever slots are free, until the worker stops or the queue is drained.
+
+        While the queue has a backlog, the worker acquires ahead: it replaces a job as soon as that job has succeeded,
+        and one request then accepts the old job and renews the lock of the new job. So the renewal before the start
+        costs no request of its own.
+        """
+        locks, must_be_alone, pause_s, due_s, ahead_from_s = self._locks, False, ASK_AGAIN_S, 0.0, 0.0
+        while True:
+            await self._gather_short_jobs()
+            locks.slot_freed.clear()
+            if self.must_stop():
+                return
+            jobs, is_ahead = locks.held_jobs(), locks.expects_jobs
+            taken_count = sum(not is_ahead or held.verdict is not ACCEPT or held.is_troubled for held in jobs)
+            free_count = min(self._order.concurrency - taken_count, 2 * self._order.concurrency - len(jobs))
+            if not jobs:
                 must_be_alone, pause_s, due_s = False, ASK_AGAIN_S, 0.0
-            elif must_be_alone or running_count >= self._concurrency or time.monotonic() < due_s:
-                await self._slot_freed.wait(ASK_AGAIN_S)
+            elif must_be_alone or free_count <= 0 or time.monotonic() < due_s:
+                await locks.slot_freed.wait(WATCH_S)
                 continue
-            if (acquired := await self._acquire(running_count)) is None:
+            # The first request may create the group. It does not wait, so that advice on the settings comes at once.
+            acquired = await self._acquire(free_count, is_busy=bool(jobs), waits=not (is_ahead or self._advises))
+            records, now_s = [] if acquired is None else acquired.records, time.monotonic()
+            must_be_alone = any(record.is_last_delivery for record in records)
+            if acquired is not None and acquired.last_delivery_waits:
+                pause_s, due_s = 2 * pause_s, now_s + pause_s
+            if is_ahead and not records:
+                # The next job may become available only with the accept, as in a queue that keeps its jobs in order.
+                ahead_from_s = now_s + NO_BACKLOG_S
+            locks.expects_jobs = len(records) == free_count and not must_be_alone and now_s >= max(ahead_from_s, due_s)
+            if acquired is None:
+                locks.wake()
                 continue
-            for record in acquired.records:
-                self._start(record, (acquired.lock_ms or 0) / 1000)
-            must_be_alone = any(record.is_last_delivery for record in acquired.records)
-            if acquired.last_delivery_waits:
-                pause_s, due_s = 2 * pause_s, time.monotonic() + pause_s
-            if acquired.records:
-                self._has_news.set()
-            elif self._drains and not self._slots and await self._is_drained():
+            locks.add([_held_job(record, (acquired.lock_ms or 0) / 1000) for record in records])
+            if self._advises:
+                self._advises = False
+                await self._advise()
+            if self._order.drain and not records and not locks.held_jobs() and await self._is_drained():
                 return
 
-    async def _acquire(self, running_count: int) -> _Acquired | None:
+    async def _gather_short_jobs(self) -> None:
+        """Wait for the jobs that have just begun, if jobs are about as short as a request, and while they keep ending.
+
+        Asking for one new job as soon as the first has ended would double the number of requests, which are nearly
+        the whole cost of such jobs.
+        """
+        locks, short_s = self._locks, 2 * self._request_s
+        if not locks.expects_jobs or self._last_run_s > short_s:
+            return
+        since_s = time.monotonic() - short_s
+        young = [held for held in locks.held_jobs() if held.renewal_due_s and (held.started_s or math.inf) > since_s]
+        while True:
+            locks.slot_freed.clear()
+            while young and young[-1].verdict is not None:
+                young.pop()
+            if not young:
+                return
+            await locks.slot_freed.wait(min(self._request_s / 2, GATHER_S_MAX))
+            if not locks.slot_freed.is_set():
+                return
+
+    async def _acquire(self, count: int, *, is_busy: bool, waits: bool) -> _Acquired | None:
         """Ask for jobs once, and return the answer, or None after a temporary failure.
 
         If an answer with jobs is lost, these jobs are delivered again when their locks have expired.
         """
-        request: AcquireRequest = {
-            "topics": self._topics,
-            "max_records": self._concurrency - running_count,
-            "timeout": DRAIN_WAIT_MS if self._drains else WAIT_MS,
-            "is_busy": running_count > 0,
-        }
-        call = CALLS.acquire_share_group_records(self._group, request, format="schema" if self._schema else None)
-        began_s = time.monotonic()
+        order = self._order
+        wait_ms = 0 if not waits else DRAIN_WAIT_MS if order.drain else order.wait_ms
+        request: AcquireRequest = {"topics": self._topics, "max_records": count, "timeout": wait_ms, "is_busy": is_busy}
+        call = CALLS.acquire_share_group_records(order.group, request, format="schema" if order.schema else None)
+        expected_s = time.monotonic() + wait_ms / 1000
         try:
             answer = await self._session.request(call, retry=False, patient=False, timeout_s=SLOW_ANSWER_S)
         except KraftError as error:
-            await self._wait_out(error, began_s)
+            await self._wait_out(error, expected_s)
             return None
-        self._answered_s, self._failing_since_s = time.monotonic(), math.inf
+        self._locks.answered_s, self._failing_since_s, self._has_reported_absence = time.monotonic(), math.inf, False
+        if not waits:
+            self._request_s = self._locks.answered_s - expected_s
         return _decode_acquired(answer.body)
 
-    async def _wait_out(self, error: KraftError, began_s: float) -> None:
-        """Pause after a failed request. Raise instead after a refusal, or once failures outlast the timeout."""
+    async def _wait_out(self, error: KraftError, expected_s: float) -> None:
+        """Pause after a failed request. Raise instead after a refusal, or once failures outlast the timeout.
+
+        `expected_s` is the time by which a healthy node would have answered.
+        """
+        if self.must_stop():
+            return
         if isinstance(error, Refused):
             raise error
         # A quota only slows the worker down. The cluster is answering, so this does not count towards the timeout.
         if error.retry_after_s is not None:
-            await self._session.runtime.sleep(min(error.retry_after_s, SLOW_ANSWER_S))
+            end_s = time.monotonic() + min(error.retry_after_s, SLOW_ANSWER_S)
+            while (left_s := end_s - time.monotonic()) > 0 and not self.must_stop():
+                await self._session.runtime.sleep(min(left_s, WATCH_S))
             return
-        if self._failing_since_s == math.inf:
-            _log.warning("no jobs of group %s: %s; still trying", self._group, error)
-            self._failing_since_s = began_s
-        if time.monotonic() > self._failing_since_s + self._session.timeout_s:
+        self._failing_since_s = min(self._failing_since_s, expected_s, now_s := time.monotonic())
+        if now_s > self._failing_since_s + self._session.timeout_s:
             raise Unavailable(str(error), error.status, error.details) from error
+        if now_s > self._failing_since_s + QUIET_S and not self._has_reported_absence:
+            self._has_reported_absence = True
+            log.warning("no jobs of group %s: %s; still trying", self._order.group, error)
         self._session.change_node(error)
         await self._session.runtime.sleep(PAUSE_S)
 
@@ -245,194 +318,102 @@ class Worker:
         """Whether the group has no unfinished job in any of the worker's topics, not even at other workers."""
         began_s = time.monotonic()
         try:
-            group = await self._session.ask(CALLS.get_share_group(self._group), retry=False, patient=False)
+            group = await self._session.ask(CALLS.get_share_group(self._order.group), retry=False, patient=False)
         except KraftError as error:
             await self._wait_out(error, began_s)
             return False
         own = [partition for partition in group["partitions"] if partition["topic_name"] in self._topics]
         return {*self._topics} == {entry["topic_name"] for entry in own} and all(entry["lag"] == 0 for entry in own)
 
+    async def _advise(self) -> None:
+        """Warn of group settings that may surprise the user, such as a missing topic for dead letters."""
+        call = CALLS.get_share_group(self._order.group)
+        try:
+            settings = (await self._session.ask(call, retry=False, patient=False, timeout_s=QUIET_S))["settings"]
+        except KraftError:
+            return  # the jobs matter more, and the next request for them meets the same failure if it lasts
+        letters_topic = settings["errors.deadletterqueue.topic.name"]
+        if letters_topic in self._topics:
+            log.warning(
+                "%s has this group's own dead letters, so a job of it that the group gives up is dropped. To run the "
+                "original jobs again, use kraft group retry.",
+                letters_topic,
+            )
+        elif not letters_topic:
+            log.warning(
+                "the group has no dead letters, so a job that it gives up is dropped. To keep such jobs, name a topic "
+                "in errors.deadletterqueue.topic.name with kraft group config."
+            )
+        if self._order.concurrency > 1 and settings["share.delivery.count.limit"] == "1":
+            log.warning(
+                "the worker runs one job at a time, not %d: with share.delivery.count.limit=1 every job is a last "
+                "delivery, which runs alone. Start more workers, or raise the limit with kraft group config.",
+                self._order.concurrency,
+            )
+
     # ---- a job
 
-    def _start(self, record: _AcquiredRecord, lock_s: float) -> None:
-        job = Job(
-            topic=record.topic_name,
-            partition=record.partition_id,
-            offset=record.offset,
-            timestamp=record.timestamp,
-            key=content_of(record.key),
-            value=content_of(record.value),
-            all_headers=record.headers,
-            delivery_count=record.delivery_count,
-            is_last_delivery=record.is_last_delivery,
-        )
-        slot = _Slot(job, record.receipt, lock_s, time.monotonic() + min(FIRST_RENEWAL_S, lock_s / 3))
-        with self._mutex:
-            self._slots[slot.receipt] = slot
-        if self._is_cancelled:
-            slot.verdict = _GIVE_BACK
-            return
+    def _start_jobs(self, waiting: list[HeldJob]) -> None:
+        """Start the waiting jobs whose locks were renewed. A worker that is stopping gives all of them back instead."""
+        for held in waiting:
+            is_unable = self._is_cancelled or self._failure is not None
+            if is_unable or (self._locks.can_give_back and self.must_stop()):
+                self._locks.settle(held, GIVE_BACK)
+            elif held.renewal_due_s and held.job.has_lock:
+                self._start(held)
+        if waiting:
+            self._handler.flush()
+
+    def _start(self, held: HeldJob) -> None:
+        held.started_s = time.monotonic()
         try:
-            slot.cancel = self._handlers.spawn(self._run(slot))
+            held.interrupt = self._handler.start(held.job, partial(self._on_end, held))
         except RuntimeError as error:  # no thread can be started; without a verdict the lock would be renewed for ever
-            slot.verdict = _GIVE_BACK
             self._fail(error)
-
-    async def _run(self, slot: _Slot) -> None:
-        """Call the handler for a job, and store the verdict that follows from its return or its exception."""
-        job = slot.job
-        try:
-            result = self._handler(job)
-            if inspect.isawaitable(result):
-                if not self._handlers.can_await:
-                    getattr(result, "close", lambda: None)()
-                    self._fail(TypeError("the handler has returned a coroutine: use AsyncClient"))
-                    raise Retry("its handler is async", delay_s=0)  # noqa: TRY301 - it must not be accepted
-                await result
-            elif self._handlers.can_await and not self._has_blocked_loop:
-                self._has_blocked_loop = True
-                _log.warning("the handler is not async, so no lock is renewed while it runs: use Client")
-            verdict = _ACCEPT
-        except Reject as error:
-            verdict = _Verdict("reject", _reason(str(error) or "rejected"))
-            _log.warning("%s: rejected: %s", _name(job), error)
-        except Retry as error:
-            delay_ms = None if error.delay_s is None else round(error.delay_s * 1000)
-            verdict = _Verdict("release", _reason(str(error) or "its handler asked for a retry"), delay_ms)
-        except BaseException as error:  # noqa: BLE001 - also `sys.exit` in a handler fails its job, and not the worker
-            verdict = _GIVE_BACK
-            # If the worker itself has cancelled the handler, the job is only given back. All else is its failure.
-            if isinstance(error, Exception) or (job.has_lock and not self._is_cancelled):
-                verdict = _Verdict("release", _reason(_described(error)))
-                _log.exception("%s failed, %s", _name(job), "given up" if job.is_last_delivery else "it will run again")
-        slot.verdict = verdict
-        self._has_news.set()
-
-    def _fail(self, error: BaseException) -> None:
-        """Stop the worker. `run` raises the first such error after the running jobs have ended."""
-        self._failure, self._is_stopping = self._failure or error, True
-
-    # ---- locks and verdicts
-
-    async def _settle_all(self) -> None:
-        """Renew locks and send verdicts, until the worker has stopped acquiring and all slots are free."""
-        give_up_s = math.inf
-        while True:
-            self._has_news.clear()
-            is_acquiring, slots, now_s = self._is_acquiring, self._all_slots(), time.monotonic()
-            if not is_acquiring and all(slot.verdict is not None for slot in slots):
-                if not slots:
-                    return
-                give_up_s = min(give_up_s, now_s + min(LAST_VERDICTS_S, self._session.timeout_s))
-            for slot in slots:
-                if now_s > give_up_s:
-                    self._lose(slot, "the cluster has not confirmed its verdict")
-                if slot.verdict is not None and not slot.job.has_lock:
-                    self._free(slot)
-            locked = [slot for slot in slots if slot.job.has_lock]
-            request, named = _next_request(locked, now_s)
-            if named:
-                await self._acknowledge(request, named)
-            elif locked or is_acquiring or any(slot.verdict is None for slot in slots):
-                await self._has_news.wait(min((slot.due_s for slot in locked), default=now_s + SLOW_ANSWER_S) - now_s)
-
-    async def _acknowledge(self, request: AcknowledgeRequest, slots: list[_Slot]) -> None:
-        """Send verdicts and renewals once, and update their slots. Temporary failures go into the next request."""
-        began_s = time.monotonic()
-        attempt_s = min(max(min(slot.lock_s for slot in slots) / 3, 1.0), 5.0)
-        call = CALLS.acknowledge_share_group_records(self._group, request)
-        try:
-            answer = await self._session.ask(call, retry=False, patient=False, timeout_s=attempt_s)
-        except Exception as error:  # noqa: BLE001 - raised by `_work`, unless it may pass
-            await self._on_failed_request(error, request, slots)
+            self._locks.settle(held, GIVE_BACK)
             return
-        self._answered_s = time.monotonic()
-        failures, renewed = {failure["receipt"]: failure for failure in answer["failures"]}, set(request["renew"])
-        for slot in slots:
-            if (failure := failures.get(slot.receipt)) is not None:
-                if failure["error_code"] != TRY_AGAIN:
-                    self._lose(slot, failure["message"])
-            elif slot.receipt in renewed:
-                slot.due_s = began_s + slot.lock_s / 3
-            else:
-                self._free(slot)
-        if any(failure["error_code"] == TRY_AGAIN for failure in failures.values()):
-            self._session.change_node()  # this node may be cut off from the others
-            await self._session.runtime.sleep(PAUSE_S)
+        if self._is_cancelled or not held.job.has_lock:  # another thread has found nothing to interrupt yet
+            held.interrupt()
 
-    async def _on_failed_request(self, error: Exception, request: AcknowledgeRequest, slots: list[_Slot]) -> None:
-        """Handle a failed request with verdicts and renewals, and give up the locks that must be taken as lost.
+    def _on_end(self, held: HeldJob, verdict: Verdict) -> None:
+        """Choose the verdict on a job that has ended. The handler's `verdict` counts unless the job was interrupted."""
+        assert held.started_s is not None
+        if verdict.stops_worker:
+            self._fail(UnusableHandlerError(verdict.reason))
+        if (run_s := time.monotonic() - held.started_s) >= self._time_limit_s:
+            self._mark_overdue(held.job)  # `_watch` misses a job that has blocked the event loop
+            verdict = Verdict("release", self._overdue_reason)
+        elif verdict.name == "accept":
+            verdict, self._last_run_s = ACCEPT, run_s
+        elif verdict.name == "give_back" or (verdict.name == "release" and self._is_cancelled):
+            verdict = GIVE_BACK
+        else:
+            reason = stored_reason(verdict.reason or "", self._session.secrets())
+            verdict = Verdict(verdict.name, reason, verdict.delay_ms)
+        self._locks.settle(held, verdict)
+        if verdict is ACCEPT and self._locks.expects_jobs:
+            self._locks.slot_freed.set()
 
-        A temporary error does not end a lock, because the lock's time starts again at a new leader. A lock is given up
-        after a lasting error, or when no node has answered for the lock's duration plus `SLOW_ANSWER_S`.
-        """
-        if isinstance(error, Refused) and error.status == 400 and "reason" in request:
-            for slot in slots:  # a node of release 0.2.0 knows no reason
-                slot.verdict = slot.verdict and slot.verdict._replace(reason=None)
-            return
-        is_final = isinstance(error, Refused) or not isinstance(error, KraftError)
-        if isinstance(error, KraftError) and error.status is not None:
-            self._answered_s = time.monotonic()
-            self._session.change_node(error)
-        if is_final:
-            self._fail(error)
-        for slot in slots:
-            if is_final or time.monotonic() > self._answered_s + slot.lock_s + SLOW_ANSWER_S:
-                self._lose(slot, str(error))
-        await self._session.runtime.sleep(PAUSE_S)
+    @property
+    def _overdue_reason(self) -> str:
+        return f"it ran longer than the time limit of {self._time_limit_s:g} s"
 
-    def _lose(self, slot: _Slot, reason: str) -> None:
-        """Mark a job's lock as lost, cancel its handler if that is a task, and log the reason."""
-        if slot.job.has_lock:
-            slot.job.has_lock = False
-            slot.cancel()
-            goes_on = slot.verdict is None and not self._handlers.can_await
-            more = "; its handler can't be stopped, and goes on" if goes_on else ""
-            _log.warning("%s has lost its lock, and may run again: %s%s", _name(slot.job), reason, more)
-
-    def _free(self, slot: _Slot) -> None:
-        with self._mutex, contextlib.suppress(KeyError):
-            del self._slots[slot.receipt]
-        self._slot_freed.set()
+    def _mark_overdue(self, job: Job) -> None:
+        if not job.is_overdue:
+            job.is_overdue = True
+            log.warning("%s: %s, %s", job_name(job), self._overdue_reason, fate_after_failure(job))
 
 
-def _next_request(slots: list[_Slot], now_s: float) -> tuple[AcknowledgeRequest, list[_Slot]]:
-    """Return the next request with verdicts and renewals, and the slots that the request names.
-
-    It has all accepted jobs and all renewals that are due. Of the failed jobs it has only those with the same verdict
-    as the first, because a request has only one reason and one delay.
-    """
-    verdicts = [(slot, slot.verdict) for slot in slots]  # handlers set them meanwhile
-    failure = next((verdict for _, verdict in verdicts if verdict not in (None, _ACCEPT)), None)
-    accepted = [slot for slot, verdict in verdicts if verdict == _ACCEPT]
-    failed = [slot for slot, verdict in verdicts if failure is not None and verdict == failure]
-    due = [
-        slot
-        for slot, verdict in verdicts
-        if slot.due_s <= now_s and verdict != _ACCEPT and (verdict is None or verdict != failure)
-    ]
-    request: AcknowledgeRequest = {
-        "accept": [slot.receipt for slot in accepted],
-        "renew": [slot.receipt for slot in due],
-    }
-    if failure is not None:
-        request[failure.name] = [slot.receipt for slot in failed]
-        request["delay_ms"] = failure.delay_ms
-        if failure.reason is not None:
-            request["reason"] = failure.reason
-    return request, [*accepted, *failed, *due]
-
-
-def _described(error: BaseException) -> str:
-    with contextlib.suppress(Exception):  # its `__str__` is the application's, and the job needs a verdict in any case
-        return f"{type(error).__name__}: {error}".removesuffix(": ")
-    return type(error).__name__
-
-
-def _reason(text: str) -> str:
-    """Return the text as a reason that a node accepts: shortened, and without characters that UTF-8 can't encode."""
-    return text[:REASON_LENGTH_MAX].encode(errors="replace").decode()
-
-
-def _name(job: Job) -> str:
-    return f"{job.topic}-{job.partition} offset {job.offset}, delivery {job.delivery_count}"
+def _held_job(record: _AcquiredRecord, lock_s: float) -> HeldJob:
+    job = Job(
+        topic=record.topic_name,
+        partition=record.partition_id,
+        offset=record.offset,
+        timestamp=record.timestamp,
+        key=content_of(record.key),
+        value=content_of(record.value),
+        all_headers=record.headers,
+        delivery_count=record.delivery_count,
+        is_last_delivery=record.is_last_delivery,
+    )
+    return HeldJob(job, record.receipt, lock_s)

@@ -2,8 +2,6 @@
 
 import asyncio
 import gc
-import json
-import os
 import socket
 import subprocess
 import sys
@@ -16,8 +14,7 @@ import pytest
 from cli.client.bootstrap import Server
 from cli.client.http_client import HttpClient
 from cli.client.login import Login, ServerAccess
-from cli.jobs.function_call import become_worker
-from cli.terminal.invocation import Invocation
+from cli.jobs.worker_sessions import access_of
 from kraft_log import AsyncClient, Client, OutcomeUnknown, Unavailable
 from kraft_log.core.blocking_runtime import BlockingRuntime
 from kraft_log.core.calls import Answer, Call
@@ -202,7 +199,7 @@ def test_a_job_that_gets_no_thread_is_given_back(kraft_client, topic, monkeypatc
     start, deliveries = threading.Thread.start, []
 
     def start_no_handler(thread):
-        if thread.name == "kraft" and thread._args[0].__qualname__ == "Worker._run":
+        if thread.name == "kraft" and thread._args[0].__qualname__ == "FunctionHandler._run":
             raise RuntimeError("can't start new thread")
         start(thread)
 
@@ -212,7 +209,7 @@ def test_a_job_that_gets_no_thread_is_given_back(kraft_client, topic, monkeypatc
         with pytest.raises(RuntimeError, match="new thread"):
             kraft_client.work(topic, deliveries.append, group=topic, drain=True)
     kraft_client.work(topic, deliveries.append, group=topic, drain=True)
-    assert [2] == [job.delivery_count for job in deliveries]
+    assert [1] == [job.delivery_count for job in deliveries]
 
 
 async def test_an_async_worker_warns_of_a_handler_that_blocks(kraft_cluster, topic, caplog):
@@ -234,13 +231,7 @@ def test_a_file_that_the_program_names_goes_before_the_environment(tmp_path, mon
     assert (repr(expected), expected._settings._basic) == (repr(kraft), kraft._settings._basic)
 
 
-def test_a_called_function_gets_only_the_servers_that_its_login_is_for(monkeypatch):
-    def show_orders(program, arguments, environment):
-        raise SystemExit(json.loads(os.read(int(arguments[-1]), 2**16))["servers"])
-
-    monkeypatch.setattr(os, "execve", show_orders)
+def test_the_workers_of_the_command_get_only_the_servers_that_their_login_is_for():
     own = [Server("https", "127.0.0.1", port, ServerAccess(Login("admin", _password="sesame"))) for port in (1, 2)]
-    client = HttpClient([*own, Server("http", "other", 3)])
-    with pytest.raises(SystemExit) as end:
-        become_worker(Invocation(), client, "app:run", ["t"], "g", slots=1, drains=False)
-    assert ["https://127.0.0.1:1", "https://127.0.0.1:2"] == end.value.code
+    settings = access_of(HttpClient([*own, Server("http", "other", 3)]), "id", None).settings
+    assert ["https://127.0.0.1:1", "https://127.0.0.1:2"] == [*map(str, settings.servers)]

@@ -1,12 +1,20 @@
 """A worker of either client turns the end of a handler into a verdict, and keeps the lock until then."""
 
 import asyncio
+import itertools
+import json
 import sys
 import threading
+from functools import partial
+from urllib.parse import quote
 
 import pytest
 
-from kraft_log import AsyncClient, Refused, Reject, Retry
+from kraft_log import AsyncClient, Client, Refused, Reject, Retry, Unavailable
+from kraft_log.core import job_locks
+from kraft_log.core.job_locks import JobLocks
+from kraft_log.core.reasons import stored_reason
+from kraft_log.core.session import Session
 from tests.waiting import wait_until
 
 
@@ -72,6 +80,7 @@ def test_a_job_outlasts_its_lock_and_a_lost_verdict_is_sent_again(connect, proxy
 
 def test_a_handler_learns_that_its_lock_is_lost(kraft, kraft_cluster, caplog):
     topic, jobs = kraft_cluster.create_topic(), []
+    configure(kraft, topic, share_record_lock_duration_ms=2_000)
     kraft.send(topic, "x")
 
     def handle(job):
@@ -95,6 +104,100 @@ def test_a_blocking_client_never_accepts_a_job_whose_coroutine_has_not_run(kraft
     assert [1] == [row["lag"] for row in kraft_client.api.get_share_group(topic)["partitions"]]
 
 
+def test_a_handler_that_returns_a_generator_stops_the_worker_and_accepts_nothing(kraft_cluster, kraft_client, topic):
+    def lazy(job):
+        yield
+
+    async def awaited(job):
+        return lazy(job)
+
+    async def work_async():
+        async with AsyncClient(kraft_cluster.http_servers) as kraft:
+            await kraft.work(topic, awaited, group=topic, drain=True)
+
+    kraft_client.send(topic, "x")
+    with pytest.raises(TypeError, match="must not yield"):
+        kraft_client.work(topic, lambda job: lazy(job), group=topic, drain=True)  # noqa: PLW0108 - as a decorator
+    with pytest.raises(TypeError, match="must not yield"):
+        asyncio.run(work_async())
+    assert [1] == [row["lag"] for row in kraft_client.api.get_share_group(topic)["partitions"]]
+
+
+def test_a_thread_learns_of_its_time_limit_and_fails_although_it_returns(kraft_client, topic):
+    configure(kraft_client, topic, share_delivery_count_limit=1)
+    kraft_client.send(topic, "x")
+    kraft_client.work(topic, lambda job: wait_until(lambda: job.is_overdue), group=topic, drain=True, time_limit_s=0.1)
+    (letter,) = kraft_client.api.list_share_group_dead_letters(topic)["letters"]
+    assert "it ran longer than the time limit of 0.1 s" == letter["reason"]
+
+
+def test_with_a_backlog_the_renewal_before_a_job_costs_no_request(connect, proxy, topic, monkeypatch):
+    monkeypatch.setattr(job_locks, "ACCEPT_WAIT_S", 60)  # a slow machine must not change the count
+    kraft = connect(proxy.address)
+    kraft.send_many(topic, range(20))
+    kraft.work(topic, lambda job: None, group=topic, drain=True)
+    assert 21 == sum("acknowledge" in request for request in proxy.requests)
+
+
+@pytest.mark.parametrize("knows_give_back", [True, False])
+def test_a_job_that_arrives_after_the_stop_loses_no_delivery(kraft_client, topic, monkeypatch, knows_give_back):
+    """A cluster of release 0.3.0 refuses the field `give_back`, so there the worker runs the job."""
+    ask, add, stop, jobs = Session.request, JobLocks.add, threading.Event(), []
+
+    async def ask_older_cluster(session, call, *more, **options):
+        if b"give_back" in (call.body or b""):
+            raise Refused("unknown field give_back", 400)
+        return await ask(session, call, *more, **options)
+
+    monkeypatch.setattr(Session, "request", ask if knows_give_back else ask_older_cluster)
+    monkeypatch.setattr(JobLocks, "add", lambda locks, new: (new and stop.set(), add(locks, new)))
+    kraft_client.send(topic, "x")
+    kraft_client.work(topic, jobs.append, group=topic, stop=stop)
+    jobs = [job.delivery_count for job in jobs]
+    waiting = kraft_client.api.acquire_share_group_records(topic, {"topics": [topic]})["records"]
+    assert (([], [1]) if knows_give_back else ([1], [])) == (jobs, [job["delivery_count"] for job in waiting])
+
+
+def test_a_partition_that_does_not_answer_holds_up_no_job_of_another(kraft_client, kraft_cluster, monkeypatch):
+    topics, ask, done = [kraft_cluster.create_topic(), kraft_cluster.create_topic()], Session.request, []
+    receipts, add, is_back, stop = [], JobLocks.add, threading.Event(), threading.Event()
+
+    def note_receipts(locks, jobs):
+        receipts.extend(held.receipt.encode() for held in jobs if held.job.text == "stuck")
+        add(locks, jobs)
+
+    async def ask_with_a_silent_leader(session, call, *more, **options):
+        if not is_back.is_set() and any(receipt in (call.body or b"") for receipt in receipts):
+            raise Unavailable("timed out")
+        return await ask(session, call, *more, **options)
+
+    def handle(job):
+        done.append(job.text)
+        if len(done) >= 5:
+            (stop if is_back.is_set() else is_back).set()
+
+    monkeypatch.setattr(JobLocks, "add", note_receipts)
+    monkeypatch.setattr(Session, "request", ask_with_a_silent_leader)
+    kraft_client.send(topics[0], "stuck")
+    kraft_client.send_many(topics[1], list("abcde"))
+    kraft_client.work(topics, handle, group=topics[0], concurrency=2, stop=stop)
+    assert [*"abcde", "stuck"] == [*sorted(done[:5]), *done[5:]]
+
+
+@pytest.mark.parametrize("show", [str, repr, ascii, json.dumps, partial(quote, safe=""), lambda text: text.encode()])
+def test_a_reason_has_no_part_of_the_workers_password_or_tokens(show):
+    password, tokens = 'sesame\'s \\ "key"/', iter(["sesame-old", "sesame-new"])
+    with_password = Client("a", user="u", password=password)._settings
+    with_tokens = Client("a", token=lambda: next(tokens))._settings
+    for settings, secrets in (
+        (with_password, [password, with_password.authorization(None)]),
+        (with_tokens, [with_tokens.authorization(None), with_tokens.authorization(None)]),
+    ):
+        for secret, position in itertools.product(secrets, (0, 485)):
+            reason = stored_reason(f"{'.' * position}{show(secret)}", settings.secrets())
+            assert ("***" in reason, "ses" in reason, "dTpz" in reason) == (True, False, False), reason
+
+
 async def test_a_cancelled_worker_gives_its_jobs_back_at_once(kraft_cluster, topic):
     has_begun, deliveries = asyncio.Event(), []
 
@@ -112,4 +215,4 @@ async def test_a_cancelled_worker_gives_its_jobs_back_at_once(kraft_cluster, top
         with pytest.raises(asyncio.CancelledError):
             await worker
         await asyncio.wait_for(kraft.work(topic, handle, group=topic, drain=True), 20)  # a lock lasts 30 s
-    assert [1, 2] == deliveries
+    assert [1, 1] == deliveries

@@ -2,15 +2,20 @@
 
 import contextlib
 import os
+import queue
 import signal
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from cli.jobs import commands as commands_module
-from cli.jobs.commands import Commands
-from cli.records.record_format import parse_records
+from cli.jobs import guarded_processes
+from cli.jobs.command_handler import CommandHandler
+from cli.jobs.guarded_processes import GuardedProcesses
+from kraft_log import Job
+from kraft_log.core.handlers import Verdict
+from tests.cli.jobs.workers import is_running
 
 STUBBORN = "sh -c 'trap \"\" TERM; echo $$ >> pids; exec sleep 60'"
 ESCAPES = (
@@ -20,24 +25,31 @@ ESCAPES = (
     f"(env -i timeout 60 {STUBBORN} &);",  # no environment, and no parent
     f"env -i setsid {STUBBORN} &",  # known only by its parent, which SIGTERM ends first
 )
-VALUE = {"type": "STRING", "data": "the value"}
-DOCUMENT = {"offset": 0, "timestamp": 0, "key": None, "value": VALUE, "headers": []}
 
 
 @pytest.fixture
 def start(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(commands_module, "KILL_AFTER_S", 0.2)
+    monkeypatch.setattr(guarded_processes, "GRACE_S", 0.2)
     with contextlib.ExitStack() as stack:
 
         def start_script(script):
-            commands = stack.enter_context(contextlib.closing(Commands(["sh", "-c", script])))
-            command = commands.start(parse_records("t", 0, [dict(DOCUMENT)]).record(0), 1)
-            stack.callback(commands.forget, command)
-            stack.callback(commands.abort)
-            return commands, command
+            processes = stack.enter_context(contextlib.closing(GuardedProcesses()))
+            process = processes.start(["sh", "-c", script], os.environb)
+            stack.callback(processes.forget, process)
+            stack.callback(processes.abort)
+            return processes, process
 
         yield start_script
+
+
+def run_job(script):
+    """The verdict of a command on a job."""
+    verdicts = queue.SimpleQueue()
+    with contextlib.closing(GuardedProcesses()) as processes:
+        crew = SimpleNamespace(processes=processes, fail=verdicts.put)
+        CommandHandler(crew, ["sh", "-c", script]).start(Job(value=b"the value"), verdicts.put)
+        return verdicts.get(timeout=60)
 
 
 def await_pids(count):
@@ -48,24 +60,37 @@ def await_pids(count):
     return pids
 
 
-def is_running(pid):
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
-    return False
-
-
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_ending_a_job_ends_all_its_processes_and_no_others(start, number):
     _, neighbour = start("exec sleep 60")
-    commands, command = start(" ".join([*ESCAPES, "wait"]))
+    processes, process = start(" ".join([*ESCAPES, "wait"]))
     pids = await_pids(len(ESCAPES))
-    assert [] == (commands.end(command) if number == signal.SIGTERM else commands.abort())
+    processes.end(process) if number == signal.SIGTERM else processes.abort()
     assert [] == list(filter(is_running, pids))
-    assert -number == commands.wait(command)
+    assert -number == process.wait()
     assert is_running(neighbour.run.pid)
 
 
-def test_a_python_without_files_in_memory_gives_the_job_its_value(start, monkeypatch):
+def test_a_python_without_files_in_memory_gives_the_job_its_value(monkeypatch):
     monkeypatch.delattr(os, "memfd_create", raising=False)
-    commands, command = start("cat > value; exit 3")
-    assert (3, "the value") == (commands.wait(command), Path("value").read_text())
+    assert Verdict("release", "exit code 3: the value") == run_job("cat >&2; exit 3")
+
+
+@pytest.mark.parametrize(
+    ("text", "delay_ms", "warning"),
+    [
+        ("1.5", 1500, ""),
+        ("0", 0, ""),
+        ("1e9", 12 * 3_600_000, "too long"),
+        *((text, None, "no number of seconds") for text in ("", "-1", "nan", "5m")),
+    ],
+)
+def test_a_command_names_its_delay_on_any_line_which_is_not_its_reason(text, delay_ms, warning, caplog):
+    script = f"echo KRAFT_DELAY_S=7 >&2; echo busy >&2; printf KRAFT_DELAY_S={text} >&2; exit 1"
+    assert Verdict("release", "exit code 1: busy", delay_ms) == run_job(script)
+    assert (warning in caplog.text, bool(warning)) == (True, "KRAFT_DELAY_S" in caplog.text)
+
+
+def test_the_reason_is_the_beginning_of_a_line_that_is_too_long():
+    """A cut at the front could go through a password, whose rest would then not be masked."""
+    assert run_job("printf 'begin%0200000d' 0 >&2; exit 1").reason.startswith("exit code 1: begin000")

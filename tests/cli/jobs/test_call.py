@@ -1,7 +1,6 @@
 """`kraft work --call` runs an application's function, also if the application has packages with Kraft's names."""
 
 import os
-import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -9,7 +8,7 @@ from pathlib import Path
 import pytest
 
 APPLICATION = """
-import os, sys, time
+import os
 import schemas
 from kraft_log import Client, Reject
 
@@ -21,13 +20,17 @@ def blocking(job):
 async def awaited(job):
     blocking(job)
 
-def held(job):
-    print("running", flush=True)
-    sys.stdin.readline()
+def yields(job):
+    yield
 
 def without_arguments():
     pass
 """
+
+
+@pytest.fixture
+def topic(kraft_topic):
+    return kraft_topic
 
 
 @pytest.fixture
@@ -48,20 +51,8 @@ def test_one_interpreter_runs_all_jobs(work, kraft_client, topic, function):
     with work("--call", f"api:{function}", "-j", "2", "--drain") as worker:
         errors = worker.communicate(timeout=60)[1]
     assert (0, f"kraft: {topic}-0 offset 1, delivery 1: rejected: no address\n") == (worker.returncode, errors)
-    assert [f"application {worker.pid}"] * 2 == [record.text for record in kraft_client.read(f"{topic}-done")]
-
-
-def test_a_signal_lets_the_running_job_finish(work, kraft_client, topic):
-    kraft_client.send_many(topic, ["a", "b"])
-    with work("--call", "api:held") as worker:
-        assert "running\n" == worker.stdout.readline()
-        worker.send_signal(signal.SIGTERM)
-        assert "waiting for running jobs" in worker.stderr.readline()
-        worker.communicate("\n", timeout=60)
-    assert (0, [1]) == (
-        worker.returncode,
-        [row["lag"] for row in kraft_client.api.get_share_group(topic)["partitions"]],
-    )
+    first, second = (record.text for record in kraft_client.read(f"{topic}-done"))
+    assert (first, "application") == (second, first.split()[0])
 
 
 @pytest.mark.long
@@ -74,6 +65,8 @@ def test_a_signal_lets_the_running_job_finish(work, kraft_client, topic):
         (["api:nothing"], 3, "api has no nothing"),
         (["broken:run"], 1, "No module named 'lacking'"),
         (["api:without_arguments"], 1, "takes one argument"),
+        (["api:yields"], 1, "does not yield"),
+        (["api:blocking", "--time-limit", "0"], 2, "seconds above 0"),
         (["api:blocking", "missing-topic"], 3, "does not exist"),
     ],
 )

@@ -1,0 +1,172 @@
+"""Runs the workers of one `kraft work` in threads, and stops them at a signal or at the first failure.
+
+A command has one worker, and `--call` has one for each of its processes. The workers themselves always run in the
+command's own process. So they keep renewing their locks whatever a job does, even if it crashes or holds the GIL.
+"""
+
+import contextlib
+import logging
+import queue
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from cli.client.http_client import RequestFailure
+from cli.jobs.guarded_processes import GuardedProcesses
+from cli.jobs.worker_sessions import ClusterAccess, WorkerSession
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.invocation import Invocation
+from cli.terminal.rendering import count
+from kraft_log.core.blocking_runtime import run
+from kraft_log.core.handlers import Handler, log
+from kraft_log.core.worker import WATCH_S, Worker, WorkOrder
+from kraft_log.errors import KraftError, Refused
+
+GIVING_BACK_S: Final = 3.0
+"""How long the command waits after a second signal for the cluster to take back the jobs that were killed."""
+
+
+class _Either:
+    """A `Stop` that is set when one of some events is set."""
+
+    def __init__(self, *events: threading.Event) -> None:
+        self._events = events
+
+    def is_set(self) -> bool:
+        return any(event.is_set() for event in self._events)
+
+
+class _Notices(logging.Handler):
+    """Prints the log of `kraft_log` as the command's notices."""
+
+    def __init__(self, invocation: Invocation) -> None:
+        super().__init__()
+        self._invocation = invocation
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self._invocation.notice(f"kraft: {record.getMessage()}")
+
+
+class Crew:
+    """The workers and the processes of one `kraft work`."""
+
+    def __init__(self, invocation: Invocation, access: ClusterAccess, order: WorkOrder) -> None:
+        self.processes = GuardedProcesses()
+        self.stop = threading.Event()
+        """The event that lets all workers finish their jobs and end."""
+        self.has_signal = threading.Event()
+        self._invocation = invocation
+        self._access = access
+        self._order = order
+        self._lock = threading.Lock()
+        self._workers: dict[Worker, WorkerSession] = {}
+        self._has_advised = False
+        self._failure: BaseException | None = None
+        self._signals: list[int] = []
+        self._news: queue.SimpleQueue[None] = queue.SimpleQueue()
+        """What wakes the main thread. Unlike an event, this queue may be used by a signal handler."""
+
+    def work(self, handler: Handler, *stops: threading.Event) -> None:
+        """Run a worker in the calling thread, until the queue is drained, the crew stops or one of `stops` is set."""
+        session = WorkerSession(self._access)
+        with self._lock:
+            worker = Worker(session, self._order, handler, _Either(self.stop, *stops), advises=not self._has_advised)
+            self._workers[worker], self._has_advised = session, True
+        try:
+            run(worker.run())
+        finally:
+            with self._lock:
+                del self._workers[worker]
+            run(session.runtime.close())
+
+    def fail(self, error: BaseException) -> bool:
+        """Stop all workers, and return whether this is the first error, which `run` raises when the jobs have ended."""
+        with self._lock:
+            self._failure = self._failure or error
+        self.stop.set()
+        self.wake()
+        return self._failure is error
+
+    def wake(self) -> None:
+        """Have the main thread end the wait for jobs of each worker that must stop."""
+        self._news.put(None)
+
+    def run(self, tasks: Sequence[Callable[[], None]]) -> None:
+        """Run each task in a thread, and wait for all of them. When one task ends, the others are stopped.
+
+        Raise the first failure of a task, or KeyboardInterrupt after Ctrl-C or a second signal.
+        """
+        ended: list[Callable[[], None]] = []
+
+        def run_task(task: Callable[[], None]) -> None:
+            try:
+                task()
+            except KraftError as error:
+                self.fail(_failure_of(error))
+            except Exception as error:  # noqa: BLE001 - the main thread raises it
+                self.fail(error)
+            finally:
+                self.stop.set()
+                ended.append(task)
+                self.wake()
+
+        with self._signals_and_notices(), contextlib.closing(self.processes):
+            for task in tasks:
+                threading.Thread(target=run_task, args=(task,), daemon=True).start()
+            while len(ended) < len(tasks) and len(self._signals) < 2:
+                self._attend()
+            if len(ended) < len(tasks):
+                self._abort()
+                deadline_s = time.monotonic() + GIVING_BACK_S
+                while len(ended) < len(tasks) and time.monotonic() < deadline_s:
+                    self._attend()
+        if self._failure is not None:
+            raise self._failure
+        if signal.SIGINT in self._signals or len(self._signals) > 1:
+            raise KeyboardInterrupt
+
+    @contextlib.contextmanager
+    def _signals_and_notices(self) -> Iterator[None]:
+        def on_signal(number: int, _: object) -> None:
+            self._signals.append(number)
+            self.wake()
+
+        usual = {number: signal.signal(number, on_signal) for number in (signal.SIGTERM, signal.SIGINT)}
+        log.addHandler(notices := _Notices(self._invocation))
+        try:
+            yield
+        finally:
+            log.removeHandler(notices)
+            for number, handler in usual.items():
+                signal.signal(number, handler)
+
+    def _attend(self) -> None:
+        """Wait for news, but no longer than `WATCH_S`, and then act on the first signal and on workers that stop."""
+        with contextlib.suppress(queue.Empty):
+            self._news.get(timeout=WATCH_S)
+        with self._lock:
+            workers = dict(self._workers)
+        if self._signals and not self.has_signal.is_set():
+            self.stop.set()
+            self.has_signal.set()
+            if running_count := sum(worker.running_count for worker in workers):
+                log.warning("waiting for %s; another signal ends them", count(running_count, "running job"))
+        for worker, session in workers.items():
+            if worker.must_stop():
+                session.stop_waiting()
+
+    def _abort(self) -> None:
+        self.stop.set()
+        with self._lock:
+            workers = list(self._workers)
+        for worker in workers:
+            worker.cancel()
+        self.processes.abort()
+
+
+def _failure_of(error: KraftError) -> Failure:
+    if error.status is not None:
+        return RequestFailure(error)
+    return Failure(str(error), ExitCode.FAILURE if isinstance(error, Refused) else ExitCode.UNAVAILABLE)

@@ -1,0 +1,273 @@
+"""The program that imports the function of `kraft work --call`, and calls it for the jobs that the command sends it.
+
+The command runs this file as a script in a new interpreter, because the application may have packages with the same
+names as Kraft's. So the file imports only `kraft_log` and msgspec. The command imports the messages from here.
+
+The process holds no lock and has no connection to the cluster. Blocking functions run in threads, and coroutines on one
+event loop in the main thread.
+"""
+
+import asyncio
+import contextlib
+import importlib
+import inspect
+import logging
+import os
+import signal
+import socket
+import sys
+import threading
+import traceback
+from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from kraft_log.core.blocking_runtime import BlockingRuntime
+from kraft_log.core.handlers import Verdict, await_function, call_function, check_function, job_name, log
+from kraft_log.records import Job
+
+SIZE_BYTES: Final = 4
+READ_BYTES: Final = 2**16
+STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+WAKE_S: Final = 1.0
+"""How often the main thread wakes, because only then does it handle a signal that another thread has received."""
+
+
+class Message(Struct, tag=True, array_like=True):
+    """What the command and this process send each other over a socket, as its size and then MessagePack."""
+
+
+class StartJob(Message):
+    number: int
+    job: Job
+
+
+class InterruptJob(Message):
+    number: int
+    has_lock: bool
+    is_overdue: bool
+
+
+class Ready(Message):
+    """The function was imported."""
+
+
+class Unusable(Message):
+    """The function could not be imported, or is no handler. The process then exits."""
+
+    problem: str
+    is_missing: bool = False
+    traceback: str = ""
+
+
+class JobEnded(Message):
+    number: int
+    verdict: Verdict
+
+
+class Signalled(Message):
+    """The process has got SIGTERM or SIGINT, and asks to be ended when its jobs have finished."""
+
+
+_decode: Final = msgspec.msgpack.Decoder(StartJob | InterruptJob | Ready | Unusable | JobEnded | Signalled).decode
+
+
+def frame_of(message: Message) -> bytes:
+    content = msgspec.msgpack.encode(message)
+    return len(content).to_bytes(SIZE_BYTES) + content
+
+
+def read_messages(link: socket.socket) -> Iterator[list[Message]]:
+    """Yield the messages that arrive together on the socket, until the other process closes it or ends."""
+    unread = bytearray()
+    with contextlib.suppress(ConnectionError):
+        while chunk := link.recv(READ_BYTES):
+            unread += chunk
+            messages = []
+            while len(unread) >= (end := SIZE_BYTES + int.from_bytes(unread[:SIZE_BYTES])):
+                messages.append(_decode(unread[SIZE_BYTES:end]))
+                del unread[:end]
+            yield messages
+
+
+@dataclass(slots=True)
+class _RunningJob:
+    number: int
+    job: Job
+    task: asyncio.Task[None] | None = None
+    is_interrupted: bool = False
+
+
+class _Host:
+    """Runs the jobs that arrive on the socket, and sends their verdicts."""
+
+    def __init__(self, function: Callable[[Job], object], link: socket.socket) -> None:
+        self._function = function
+        self._is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
+        self._link = link
+        self._sending = threading.Lock()
+        self._loop = asyncio.get_running_loop()
+        self._threads = BlockingRuntime()
+        self._jobs: dict[int, _RunningJob] = {}
+
+    async def serve(self) -> None:
+        """Run jobs until the command closes the socket."""
+        closed = self._loop.create_future()
+        _handle_signals(lambda: self._loop.call_soon_threadsafe(self._send, Signalled()))
+        threading.Thread(target=self._read_all, args=(closed,), daemon=True).start()
+        self._send(Ready())
+        while not closed.done():
+            await asyncio.wait([closed], timeout=WAKE_S)
+        await self._threads.close()
+
+    def _read_all(self, closed: asyncio.Future[None]) -> None:
+        try:
+            for messages in read_messages(self._link):
+                self._start([_RunningJob(one.number, one.job) for one in messages if isinstance(one, StartJob)])
+                for message in messages:
+                    if isinstance(message, InterruptJob) and (running := self._jobs.get(message.number)) is not None:
+                        running.job.has_lock, running.job.is_overdue = message.has_lock, message.is_overdue
+                        self._loop.call_soon_threadsafe(self._interrupt, running)
+        except Exception:  # noqa: BLE001 - such as when no thread can be started; the command replaces the process
+            traceback.print_exc()
+            os._exit(1)
+        if self._jobs:  # the command has died, and other workers will get these jobs
+            os.killpg(0, signal.SIGKILL)
+        self._loop.call_soon_threadsafe(closed.set_result, None)
+
+    def _start(self, jobs: list[_RunningJob]) -> None:
+        self._jobs.update((running.number, running) for running in jobs)
+        if self._is_async:
+            self._loop.call_soon_threadsafe(self._call_on_loop, jobs)
+        else:
+            for running in jobs:
+                self._threads.spawn(self._call_in_thread(running))
+
+    def _call_on_loop(self, jobs: list[_RunningJob]) -> None:
+        for running in jobs:
+            self._await(running, call_function(self._function, running.job))
+
+    async def _call_in_thread(self, running: _RunningJob) -> None:
+        result = call_function(self._function, running.job)
+        if isinstance(result, Verdict):
+            self._end(running, result)
+        else:  # a plain decorator has hidden that the function is async
+            self._loop.call_soon_threadsafe(self._await, running, result)
+
+    def _await(self, running: _RunningJob, result: Verdict | Awaitable[object]) -> None:
+        async def finish() -> None:
+            if isinstance(result, Verdict):
+                verdict = result
+            else:
+                verdict = await await_function(result, running.job, lambda: running.is_interrupted)
+            self._end(running, verdict)
+
+        running.task = asyncio.Task(finish())
+        if running.is_interrupted:
+            self._interrupt(running)
+
+    def _interrupt(self, running: _RunningJob) -> None:
+        running.is_interrupted = True
+        if running.task is not None:
+            # The cancellation is deferred, because a task that is cancelled before its first step sends no verdict.
+            self._loop.call_soon(running.task.cancel)
+        elif not running.job.has_lock and running.number in self._jobs:
+            log.warning("%s: its function runs in a thread, which can't be stopped, and goes on", job_name(running.job))
+
+    def _end(self, running: _RunningJob, verdict: Verdict) -> None:
+        # What the job has printed would be lost if the process is killed later because of another job.
+        with contextlib.suppress(Exception):
+            sys.stdout.flush()
+        del self._jobs[running.number]
+        self._send(JobEnded(running.number, verdict))
+
+    def _send(self, message: Message) -> None:
+        with self._sending, contextlib.suppress(ConnectionError):  # `_read_all` notices that the command has died
+            self._link.sendall(frame_of(message))
+
+
+def _handle_signals(on_signal: Callable[[], object]) -> None:
+    """Call `on_signal` at SIGTERM and SIGINT, but only in this process.
+
+    A child that a job forks gets the former handlers back. Otherwise it would survive SIGTERM, and a
+    `multiprocessing.Pool` would wait for it for ever. The signals are blocked during the fork, because a signal that
+    reached the child before its handlers are back would be lost.
+    """
+    masks = threading.local()
+
+    def handler(*_: object) -> None:
+        with contextlib.suppress(RuntimeError):  # the loop is closed, so the process is ending anyway
+            on_signal()
+
+    def before_fork() -> None:
+        masks.former = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
+
+    def after_fork() -> None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, masks.former)
+
+    def after_fork_in_child() -> None:
+        for number, former in formers.items():
+            if signal.getsignal(number) is handler:  # else this is a grandchild, and its parent has set a handler
+                signal.signal(number, former or signal.SIG_DFL)
+        after_fork()
+
+    formers = {number: signal.signal(number, handler) for number in STOP_SIGNALS}
+    os.register_at_fork(before=before_fork, after_in_parent=after_fork, after_in_child=after_fork_in_child)
+
+
+def _load(name: str) -> Any:
+    """Import the function that `module:function` names. Return it, or else an `Unusable`."""
+    module_name, _, path = name.partition(":")
+    try:
+        function: Any = importlib.import_module(module_name)
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - shown to the user
+        if isinstance(error, ModuleNotFoundError) and f"{module_name}.".startswith(f"{error.name}."):
+            return Unusable(f"there is no module {error.name} in {Path.cwd()} or {sys.prefix}", is_missing=True)
+        shown = traceback.format_exc().encode(errors="backslashreplace").decode()
+        return Unusable(f"the import of {module_name} has failed", traceback=shown)
+    for attribute in path.split("."):
+        if (function := getattr(function, attribute, None)) is None:
+            return Unusable(f"{module_name} has no {path}", is_missing=True)
+    try:
+        inspect.signature(function).bind("job")
+    except TypeError:  # otherwise every job would fail, and end in the dead letters
+        return Unusable("it must be a function that takes one argument, the job")
+    except ValueError:  # a built-in function without a signature
+        pass
+    try:
+        check_function(function)
+    except TypeError as error:
+        return Unusable(str(error))
+    return function
+
+
+def main() -> None:
+    """Serve the command. The arguments are the function's name, the socket's descriptor, and `quiet` or `loud`."""
+    name, descriptor, is_quiet = sys.argv[1], int(sys.argv[2]), sys.argv[3] == "quiet"
+    del sys.argv[1:]
+    os.set_inheritable(descriptor, False)  # noqa: FBT003 - the function takes no keyword
+    sys.path.insert(0, str(Path.cwd()))
+    function = _load(name)
+    # The socket gets its object only now, because the application may have replaced that class, as gevent does.
+    with socket.socket(fileno=descriptor) as link:
+        link.settimeout(None)
+        if isinstance(function, Unusable):
+            link.sendall(frame_of(function))
+            return
+        os.register_at_fork(after_in_child=link.close)  # only this process may report the end of a job
+        if not log.hasHandlers():  # else the application has chosen where its log goes
+            log.addHandler(handler := logging.NullHandler() if is_quiet else logging.StreamHandler())
+            handler.setFormatter(logging.Formatter("kraft: %(message)s"))
+
+        async def serve() -> None:
+            await _Host(function, link).serve()
+
+        asyncio.run(serve())
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,278 @@
+"""The handler of `kraft work --call`: a Python process that calls the function, and its replacement when it has ended.
+
+`function_host.py` is the program of that process. Python can't stop a thread, so a function that ignores its time limit
+is ended together with its process.
+
+Invariant (Q7): the jobs of a process that crashes or is killed get their verdicts only when that process and all its
+descendants have ended.
+"""
+
+import contextlib
+import itertools
+import socket
+import sys
+import threading
+import time
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
+
+import click
+
+from cli.jobs import function_host
+from cli.jobs.crew import Crew
+from cli.jobs.function_host import InterruptJob, JobEnded, Message, Ready, Signalled, StartJob, Unusable
+from cli.jobs.guarded_processes import GRACE_S, GuardedProcess, exit_text
+from cli.terminal.failure import ExitCode, Failure
+from kraft_log.core.handlers import GIVE_BACK, UnusableHandlerError, Verdict, fate_after_failure, job_name, log
+from kraft_log.core.worker import WATCH_S
+from kraft_log.records import Job
+
+FIRST_PAUSE_S: Final = 0.25
+PAUSE_S_MAX: Final = 30.0
+"""The longest pause before a crashed process is replaced. The pause doubles with each crash in a row."""
+HEALTHY_S: Final = 60.0
+"""A crash is not the next in a row if the process has run for this long, or has done a job."""
+EXIT_S: Final = 30.0
+"""How long a process without jobs may take to exit, for the application's `atexit` functions and threads."""
+
+
+class Call(NamedTuple):
+    """The function as `module:function`, and the environment of the processes that call it."""
+
+    function: str
+    environment: Mapping[bytes, bytes]
+    is_quiet: bool
+
+
+def keep_process(crew: Crew, call: Call) -> None:
+    """Work on the queue with one process after another, until the queue is drained or the crew stops.
+
+    Raise Failure if the first process can't import the function. If a later process can't, the cause may pass, as
+    during a deployment, so that counts as a crash.
+    """
+    pause_s, has_been_ready = 0.0, False
+    while not crew.stop.wait(pause_s):
+        with contextlib.closing(FunctionProcess(crew, call)) as process:
+            if process.wait_until_ready():
+                has_been_ready, ready_s = True, time.monotonic()
+                try:
+                    crew.work(process, process.retired)
+                except UnusableHandlerError as error:
+                    raise Failure(f"--call {call.function}: {error}") from None
+                if not process.retired.is_set():
+                    return
+                if process.has_done_job or time.monotonic() > ready_s + HEALTHY_S:
+                    pause_s = 0.0
+        if crew.stop.is_set():
+            return
+        if process.crash is None:
+            pause_s = 0.0
+            continue
+        if not has_been_ready:
+            exit_code = ExitCode.NOT_FOUND if process.crash.is_missing else ExitCode.FAILURE
+            # Usually all processes fail in the same way, and only the first should show its traceback.
+            if crew.fail(Failure(f"--call {call.function}: {process.crash.problem}", exit_code)):
+                click.echo(process.crash.traceback, err=True, nl=False)
+            return
+        pause_s = min(max(2 * pause_s, FIRST_PAUSE_S), PAUSE_S_MAX)
+        click.echo("" if call.is_quiet else process.crash.traceback, err=True, nl=False)
+        log.warning("--call %s: %s; a new process starts in %g s", call.function, process.crash.problem, pause_s)
+
+
+class FunctionProcess:
+    """One process that calls the function, as the `Handler` of one worker."""
+
+    def __init__(self, crew: Crew, call: Call) -> None:
+        """Start the process. Raises OSError if that fails."""
+        self.retired = threading.Event()
+        """The event that is set when the process should get no more jobs, because it has ended or is to be replaced."""
+        self.crash: Unusable | None = None
+        """Why the process has ended, if the command did not want it to end."""
+        self.has_done_job = False
+        self._crew = crew
+        self._lock = threading.Lock()
+        self._numbers = itertools.count()
+        self._jobs: dict[int, tuple[Job, Callable[[Verdict], None]]] = {}
+        self._stuck_numbers: set[int] = set()
+        """The jobs that have gone on for `GRACE_S` after their time limit."""
+        self._is_ending = False
+        """Whether the process has ended or is being ended, so that it can't take a job."""
+        self._is_ready = False
+        self._has_reported = threading.Event()
+        self._has_exited = threading.Event()
+        self._is_over = threading.Event()
+        self._link, other_end = socket.socketpair()
+        self._outbox = _Outbox(self._link)
+        with other_end:
+            loudness, descriptor = "quiet" if call.is_quiet else "loud", other_end.fileno()
+            arguments = [sys.executable, "-P", function_host.__file__, call.function, str(descriptor), loudness]
+            self._process = crew.processes.start(arguments, call.environment, pass_fds=[descriptor])
+        if self._process is None:
+            self._is_over.set()
+        else:
+            threading.Thread(target=self._await_exit, args=(self._process,), daemon=True).start()
+            threading.Thread(target=self._read_all, args=(self._process,), daemon=True).start()
+
+    def wait_until_ready(self) -> bool:
+        """Wait until the process has imported the function. Return False if it has failed, or if the crew stops."""
+        while not self._crew.stop.is_set() and not self._has_reported.wait(WATCH_S):
+            pass
+        return self._is_ready
+
+    def start(self, job: Job, on_end: Callable[[Verdict], None]) -> Callable[[], object]:
+        """Prepare the job for the process, and return a function that interrupts the job."""
+        with self._lock:
+            number, is_ending = next(self._numbers), self._is_ending
+            if not is_ending:
+                self._jobs[number] = job, on_end
+        if is_ending:
+            on_end(GIVE_BACK)
+        else:
+            self._outbox.add(StartJob(number, job))
+        return lambda: self._interrupt(number, job)
+
+    def flush(self) -> None:
+        """Send the prepared jobs."""
+        self._outbox.flush()
+
+    def close(self) -> None:
+        """Let the process exit, which has no jobs any more, and wait until it has."""
+        with self._lock:
+            self._is_ending = True
+        if self._process is not None:
+            with contextlib.suppress(OSError):
+                self._link.shutdown(socket.SHUT_WR)
+            # A process that is still importing the function does not read its socket.
+            if not self._is_ready:
+                self._crew.processes.end(self._process)
+            elif not self._has_exited.wait(EXIT_S):
+                log.warning("process %d has not exited %g s after its last job, and is killed", self._pid, EXIT_S)
+                self._crew.processes.end(self._process, at_once=True)
+            self._is_over.wait()
+            self._crew.processes.forget(self._process)
+        self._link.close()
+
+    @property
+    def _pid(self) -> int:
+        assert self._process is not None
+        return self._process.run.pid
+
+    def _retire(self) -> None:
+        self.retired.set()
+        self._crew.wake()
+
+    # ---- the time limit
+
+    def _interrupt(self, number: int, job: Job) -> None:
+        if number not in self._jobs:
+            return
+        self._outbox.add(InterruptJob(number, job.has_lock, job.is_overdue))
+        self._outbox.flush()
+        if job.is_overdue:
+            timer = threading.Timer(GRACE_S, self._on_stuck, (number, job))
+            timer.daemon = True
+            timer.start()
+
+    def _on_stuck(self, number: int, job: Job) -> None:
+        with self._lock:
+            if number not in self._jobs or number in self._stuck_numbers:
+                return
+            self._stuck_numbers.add(number)
+        self._retire()
+        log.warning("%s goes on, so process %d is replaced when it has no other job", job_name(job), self._pid)
+        self._kill_if_only_stuck()
+
+    def _kill_if_only_stuck(self) -> None:
+        with self._lock:
+            if self._is_ending or not self._jobs or not self._jobs.keys() <= self._stuck_numbers:
+                return
+            self._is_ending = True
+        assert self._process is not None
+        self._crew.processes.end(self._process, at_once=True)
+
+    # ---- the threads that watch the process
+
+    def _await_exit(self, process: GuardedProcess) -> None:
+        process.wait()
+        # This ends `_read_all` after the last message, even if a child of the process still has the socket open.
+        with contextlib.suppress(OSError):
+            self._link.shutdown(socket.SHUT_RDWR)
+        self._has_exited.set()
+
+    def _read_all(self, process: GuardedProcess) -> None:
+        """Act on the messages of the process. When it has ended, end its descendants and fail its remaining jobs."""
+        for messages in function_host.read_messages(self._link):
+            for message in messages:
+                self._on_message(message)
+        with self._lock:
+            was_wanted, self._is_ending = self._is_ending or self._crew.processes.is_aborted, True
+        if self._jobs or not was_wanted:
+            self._retire()
+            self._has_exited.wait(GRACE_S)  # the process may have closed the socket first, and its exit code says more
+            self._crew.processes.end(process)
+        self._has_exited.wait()
+        how = exit_text(process.wait())
+        if not was_wanted:
+            when = "" if self._is_ready else " during the import"
+            self.crash = self.crash or Unusable(f"process {self._pid} has ended{when} ({how})")
+        for job, on_end in self._jobs.values():
+            if not was_wanted:
+                log.warning("%s: its process has ended (%s), %s", job_name(job), how, fate_after_failure(job))
+            on_end(Verdict("release", f"its process has ended ({how})"))
+        self._has_reported.set()
+        self._is_over.set()
+
+    def _on_message(self, message: Message) -> None:
+        if isinstance(message, JobEnded):
+            with self._lock:
+                _, on_end = self._jobs.pop(message.number)
+            self.has_done_job |= message.verdict.name == "accept"
+            on_end(message.verdict)
+            if self._stuck_numbers:
+                self._kill_if_only_stuck()
+        elif isinstance(message, Ready):
+            self._is_ready = True
+            self._has_reported.set()
+        elif isinstance(message, Unusable):
+            self.crash = message
+        elif isinstance(message, Signalled):
+            self._retire()
+
+
+class _Outbox:
+    """Sends messages in their order without blocking the caller, because a process that hangs does not read them."""
+
+    def __init__(self, link: socket.socket) -> None:
+        self._link = link
+        self._lock = threading.Lock()
+        self._unsent = bytearray()
+        self._has_thread = False
+        """Whether a thread is sending what the socket had no space for."""
+
+    def add(self, message: Message) -> None:
+        with self._lock:
+            self._unsent += function_host.frame_of(message)
+
+    def flush(self) -> None:
+        with self._lock:
+            if self._has_thread or not self._unsent:
+                return
+            try:
+                del self._unsent[: self._link.send(self._unsent, socket.MSG_DONTWAIT)]
+            except BlockingIOError:
+                pass
+            except OSError:  # the process has ended, which the reader of the socket notices
+                return
+            if self._unsent:
+                threading.Thread(target=self._send_rest, daemon=True).start()
+                self._has_thread = True
+
+    def _send_rest(self) -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                with self._lock:
+                    rest, self._unsent = self._unsent, bytearray()
+                    if not rest:
+                        self._has_thread = False
+                        return
+                self._link.sendall(rest)

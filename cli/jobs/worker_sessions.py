@@ -1,0 +1,87 @@
+"""Gives the workers of `kraft work` their access to the cluster, with the servers and the login of the command."""
+
+import math
+from typing import Final, NamedTuple
+
+from cli.client.bootstrap import Server
+from cli.client.client_properties import certificates_in
+from cli.client.http_client import HttpClient, trusting_context
+from kraft_log.core import settings as client_settings
+from kraft_log.core.blocking_runtime import BlockingRuntime
+from kraft_log.core.calls import Answer
+from kraft_log.core.runtime import Attempt
+from kraft_log.core.session import Session
+from kraft_log.core.settings import Settings
+
+WAIT_MS: Final = 10_000
+"""How long an idle worker waits for jobs in one request. `WorkerSession.stop_waiting` ends the wait early."""
+
+
+class ClusterAccess(NamedTuple):
+    """What the command knows of its cluster, in the terms of `kraft_log`."""
+
+    settings: Settings
+    """The login, and the servers that the operator has given."""
+    cluster_id: str | None
+    advertised: list[client_settings.Server]
+    """The other nodes, which a worker may use only while they lead to the same cluster (N1)."""
+
+
+def access_of(client: HttpClient, cluster_id: str | None, timeout_s: float | None) -> ClusterAccess:
+    """Return the access for a `kraft_log` client that reaches the same nodes as `client`, with the same login."""
+    # Such a client has one login for all its servers, so it gets only those servers that this login is for.
+    servers = [server for server in client.servers if _login_of(server) == _login_of(client.server)]
+    login, accesses = client.server.access.login, [server.access for server in servers]
+    files = {access.authority_file for access in accesses if access.authority_file is not None}
+    texts = [file.read_text("latin-1") for file in files] + [access.authority or "" for access in accesses]
+    is_encrypted = any(server.scheme == "https" for server in servers)
+    settings = Settings(
+        [server.url for server in servers if server.learned_by is None],
+        {},  # the command has read the environment already
+        finds_nodes=True,
+        user=None if login is None else login.user,
+        password=None if login is None else login.read_password(),
+        token=None,
+        ca_file=None,
+        certificate=None,
+        tls=trusting_context(None, certificates_in("".join(texts)) or None) if is_encrypted else None,
+        config_file=None,
+        timeout_s=timeout_s or math.inf,
+    )
+    advertised = [client_settings.parse_server(server.url) for server in servers if server.learned_by is not None]
+    return ClusterAccess(settings, cluster_id, advertised)
+
+
+def _login_of(server: Server) -> object:
+    login = server.access.login
+    return login and (login.user, login.password_file)
+
+
+class _Runtime(BlockingRuntime):
+    """Keeps the connections of long polls apart, so that ending them can't break a request that has verdicts."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.long_polls = BlockingRuntime()
+
+    async def exchange(self, attempt: Attempt) -> Answer:
+        return await (self.long_polls.exchange(attempt) if attempt.call.wait_s else super().exchange(attempt))
+
+    async def close(self) -> None:
+        await self.long_polls.close()
+        await super().close()
+
+
+class WorkerSession(Session):
+    """The session of one worker, whose wait for jobs another thread can end."""
+
+    def __init__(self, access: ClusterAccess) -> None:
+        runtime = _Runtime()
+        super().__init__(access.settings, runtime, program="kraft work")
+        self.stop_waiting = runtime.long_polls.stop_waiting
+        # The worker may begin while the given servers are down, so it starts with the nodes that the command has found.
+        # Their keys would be broker ids, which only a session that writes or reads partitions uses.
+        self._nodes = dict(enumerate(access.advertised))
+        if access.cluster_id is not None:
+            self._requester.cluster.learn(access.cluster_id, access.advertised)
+        self._requester.servers = [*access.settings.servers, *access.advertised]

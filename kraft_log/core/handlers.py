@@ -1,0 +1,168 @@
+"""What a worker needs from the handler of its jobs, and how the end of a Python function becomes a verdict.
+
+`work` has a function as its handler. The `kraft` command has two more handlers, which run the jobs in other processes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import logging
+from typing import TYPE_CHECKING, Final, Literal, Protocol
+
+from msgspec import Struct
+
+from kraft_log.errors import Reject, Retry
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from kraft_log.core.runtime import Runtime
+    from kraft_log.records import Job
+
+REASON_LENGTH_MAX: Final = 2**16
+"""The length of a reason until the worker has masked the secrets in it. The worker then shortens it much further."""
+
+log: Final = logging.getLogger("kraft_log")
+
+
+class Verdict(Struct, frozen=True, array_like=True):
+    """What is to become of a job. `name` is the list of `records:acknowledge` that gets the job's receipt."""
+
+    name: Literal["accept", "release", "reject", "give_back"]
+    reason: str | None = None
+    delay_ms: int | None = None
+    stops_worker: bool = False
+    """Whether the handler is unusable, so that the worker must raise `UnusableHandlerError` with the reason."""
+
+
+ACCEPT: Final = Verdict("accept")
+GIVE_BACK: Final = Verdict("give_back")
+
+
+class UnusableHandlerError(TypeError):
+    """A function has returned without doing its job, and would do the same with every other job."""
+
+
+class Handler(Protocol):
+    """Runs the jobs of one worker."""
+
+    def start(self, job: Job, on_end: Callable[[Verdict], None]) -> Callable[[], object]:
+        """Begin the job without waiting for it, and return a function that interrupts the job, also without waiting.
+
+        `on_end` must be called once, when nothing of the job runs any more. Before the worker interrupts a job that has
+        lost its lock or is past its time limit, it sets `job.has_lock` or `job.is_overdue`.
+        """
+
+    def flush(self) -> None:
+        """The worker calls this after some calls of `start`, so that a handler may pass these jobs on together."""
+
+
+class FunctionHandler:
+    """Calls a function for each job, in a thread or a task of `runtime`."""
+
+    def __init__(self, function: Callable[[Job], object], runtime: Runtime) -> None:
+        check_function(function)
+        if inspect.iscoroutinefunction(function) and not runtime.can_await:
+            raise TypeError("the handler is async: use AsyncClient")
+        self._function = function
+        self._runtime = runtime
+        self._has_blocked_loop = False
+
+    def start(self, job: Job, on_end: Callable[[Verdict], None]) -> Callable[[], object]:
+        """Begin the job. The returned function cancels a task, but can only report that a thread goes on."""
+        is_interrupted = False
+
+        def interrupt() -> None:
+            nonlocal is_interrupted
+            is_interrupted = True
+            if not self._runtime.can_await:
+                log.warning("%s: its handler runs in a thread, which can't be stopped, and goes on", job_name(job))
+            cancel()
+
+        cancel = self._runtime.spawn(self._run(job, on_end, lambda: is_interrupted))
+        return interrupt
+
+    def flush(self) -> None:
+        """Do nothing, because `start` has begun each job."""
+
+    async def _run(self, job: Job, on_end: Callable[[Verdict], None], is_interrupted: Callable[[], bool]) -> None:
+        result = call_function(self._function, job)
+        if isinstance(result, Verdict):
+            if result is ACCEPT and self._runtime.can_await and not self._has_blocked_loop:
+                self._has_blocked_loop = True
+                log.warning("the handler is not async, so no lock is renewed while it runs: use Client")
+            on_end(result)
+        elif self._runtime.can_await:
+            on_end(await await_function(result, job, is_interrupted))
+        else:
+            getattr(result, "close", lambda: None)()
+            on_end(_unusable("the handler has returned a coroutine: use AsyncClient"))
+
+
+def check_function(function: object) -> None:
+    """Raise TypeError if a call of `function` could not do a job."""
+    if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(f"the handler must be a function that takes a job and does not yield, not {function!r}")
+
+
+def call_function(function: Callable[[Job], object], job: Job) -> Verdict | Awaitable[object]:
+    """Call the function and return the verdict. If the function returns an awaitable, return that for `await_function`.
+
+    Only the result shows whether a function is async, because a plain decorator hides that.
+    """
+    try:
+        result = function(job)
+    except BaseException as error:  # noqa: BLE001 - also `sys.exit` in a handler fails its job, and not the worker
+        return _verdict_after(error, job)
+    return result if result is not None and inspect.isawaitable(result) else _verdict_for(result)
+
+
+async def await_function(awaitable: Awaitable[object], job: Job, is_interrupted: Callable[[], bool]) -> Verdict:
+    """Await what a function has returned, and return the verdict."""
+    try:
+        result = await awaitable
+        while inspect.iscoroutine(result):  # an async decorator that has not awaited the function inside it
+            result = await result
+    except BaseException as error:  # noqa: BLE001 - as in `call_function`
+        if is_interrupted() and not isinstance(error, Exception):
+            return Verdict("release", "it was cancelled")  # the worker has logged why, and chooses the real verdict
+        return _verdict_after(error, job)
+    return _verdict_for(result)
+
+
+def _verdict_for(result: object) -> Verdict:
+    if result is not None and (inspect.isgenerator(result) or inspect.isasyncgen(result)):
+        return _unusable("the handler has returned a generator, whose code has not run: a handler must not yield")
+    return ACCEPT
+
+
+def _unusable(reason: str) -> Verdict:
+    # The delivery counts. If only this job leads to the faulty code, it would otherwise stop every worker for ever.
+    return Verdict("release", reason, 0, stops_worker=True)
+
+
+def _verdict_after(error: BaseException, job: Job) -> Verdict:
+    """Return the verdict on a job whose function has raised `error`, and log the error unless it is a `Retry`."""
+    text = ""
+    with contextlib.suppress(Exception):  # its `__str__` is the application's, and the job needs a verdict in any case
+        text = str(error)[:REASON_LENGTH_MAX].encode(errors="replace").decode()
+    if isinstance(error, Reject):
+        log.warning("%s: rejected: %s", job_name(job), text)
+        return Verdict("reject", text or "rejected")
+    if isinstance(error, Retry):
+        delay_s = getattr(error, "delay_s", None)  # a subclass may not have called `Retry.__init__`
+        delay_ms = None if delay_s is None else round(delay_s * 1000)
+        return Verdict("release", text or "its handler asked for a retry", delay_ms)
+    log.error("%s failed, %s", job_name(job), fate_after_failure(job), exc_info=error)
+    return Verdict("release", f"{type(error).__name__}: {text}".removesuffix(": "))
+
+
+def job_name(job: Job) -> str:
+    """Return the words with which a log line names this delivery of a job."""
+    return f"{job.topic}-{job.partition} offset {job.offset}, delivery {job.delivery_count}"
+
+
+def fate_after_failure(job: Job) -> str:
+    """Return the words with which a log line says what becomes of a job that has failed."""
+    return "given up" if job.is_last_delivery else "it will run again"

@@ -1,0 +1,309 @@
+"""Renews the locks of a worker's jobs and sends their verdicts, while nodes restart and leaders change.
+
+One request carries whatever is due for all jobs. A node's answer "try again" does not mean that a lock is lost, because
+a new leader starts the lock's time again. So a lock counts as lost only when the cluster says so, or when no node has
+answered for as long as the lock lasts.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import threading
+import time
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+
+from kraft_log.core.handlers import ACCEPT, GIVE_BACK, Verdict, job_name, log
+from kraft_log.core.reader import TRY_AGAIN
+from kraft_log.core.runtime import Background
+from kraft_log.core.session import CALLS
+from kraft_log.errors import KraftError, Refused
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from kraft_log.api_types import AcknowledgeRequest
+    from kraft_log.core.session import Session
+    from kraft_log.records import Job
+
+JOBS_MAX: Final = 10_000
+"""The most jobs that a node takes in one request."""
+PAUSE_S: Final = 0.1
+SLOW_ANSWER_S: Final = 15.0
+"""How long a node may hold a request while it waits for a leader or a coordinator."""
+LAST_VERDICTS_S: Final = 30.0
+"""The longest time for which a stopping worker keeps trying to send its last verdicts."""
+ACCEPT_WAIT_S: Final = 0.05
+"""The longest time for which an accept waits to share a request with the first renewals of the next jobs."""
+OLD_NODE_S: Final = 60.0
+"""For how long the worker sends no reasons after a node has refused them. That node may be upgraded meanwhile."""
+_RELEASE_AT_STOP: Final = Verdict("release", "the worker was stopped", 0)
+
+
+class _Failure(Struct, gc=False):
+    receipt: str
+    error_code: int
+    message: str
+
+
+class _Acknowledged(Struct):
+    """The part of an answer that the worker needs. Parsing the successes too would take longer than a short job."""
+
+    failures: list[_Failure]
+
+
+_decode_acknowledged: Final = msgspec.json.Decoder(_Acknowledged).decode
+
+
+class HeldJob(Struct, eq=False):
+    """A job that this worker has acquired, until the cluster has its verdict or it has ended without its lock."""
+
+    job: Job
+    receipt: str
+    lock_s: float
+    renewal_due_s: float = 0.0
+    """The time at which the lock must next be renewed. It is 0 until the cluster has confirmed the first renewal."""
+    started_s: float | None = None
+    interrupt: Callable[[], object] | None = None
+    verdict: Verdict | None = None
+    verdict_due_s: float = math.inf
+    is_troubled: bool = False
+    """Whether the last request for this job has failed temporarily, so that its partition has requests of its own."""
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the job was started and has not ended."""
+        return self.verdict is None and self.started_s is not None
+
+
+class JobLocks:
+    """The jobs that one worker holds. Any thread may add a job, or give a job its verdict."""
+
+    def __init__(
+        self,
+        session: Session,
+        group: str,
+        *,
+        start_jobs: Callable[[list[HeldJob]], None],
+        on_failure: Callable[[BaseException], None],
+    ) -> None:
+        """`start_jobs` is called before each request, with the jobs that have neither been started nor a verdict."""
+        self.slot_freed = session.runtime.signal()
+        """A signal that is set when the worker may have a free slot again."""
+        self.answered_s = time.monotonic()
+        """The time at which a node last answered this worker."""
+        self.can_give_back = True
+        """False once the cluster has refused the verdict `give_back`, which needs metadata version 6."""
+        self.expects_jobs = False
+        """Whether the worker replaces an accepted job at once, so that the accept may wait for `ACCEPT_WAIT_S`."""
+        self._session = session
+        self._group = group
+        self._start_jobs = start_jobs
+        self._on_failure = on_failure
+        self._mutex = threading.Lock()
+        self._jobs: dict[str, HeldJob] = {}
+        self._has_news = session.runtime.signal()
+        self._asleep_until_s = math.inf
+        self._is_closed = False
+        self._sends_reasons_from_s = 0.0
+        self._retries: dict[tuple[str, int], Background[None]] = {}
+        """The loop that sends the requests for the troubled jobs of each topic and partition."""
+
+    def held_jobs(self) -> list[HeldJob]:
+        """Return all jobs that the worker holds, in the order of their arrival."""
+        with self._mutex:
+            return list(self._jobs.values())
+
+    def add(self, jobs: list[HeldJob]) -> None:
+        """Hold these jobs, and send their first renewals together with the accepts that have waited for them."""
+        with self._mutex:
+            self._jobs.update((held.receipt, held) for held in jobs)
+        self.wake()
+
+    def settle(self, held: HeldJob, verdict: Verdict) -> None:
+        """Have the verdict sent. The job's lock is renewed until then."""
+        held.verdict_due_s = time.monotonic() + (ACCEPT_WAIT_S if verdict is ACCEPT else 0.0)
+        held.verdict = verdict
+        if not self.expects_jobs or held.verdict_due_s < self._asleep_until_s or not held.job.has_lock:
+            self.wake()
+
+    def wake(self) -> None:
+        """Make `run` look at all jobs again."""
+        self._has_news.set()
+
+    def close(self) -> None:
+        """Let `run` return when it holds no more jobs."""
+        self._is_closed, self.expects_jobs = True, False
+        self.wake()
+
+    async def run(self) -> None:
+        """Renew locks and send verdicts, until `close` was called and no job is left."""
+        give_up_s = math.inf
+        while True:
+            self._asleep_until_s = math.inf
+            self._has_news.clear()
+            is_closed, jobs, now_s = self._is_closed, self.held_jobs(), time.monotonic()
+            if is_closed and not jobs:
+                break
+            self._start_jobs([held for held in jobs if held.started_s is None and held.verdict is None])
+            if is_closed and not any(held.is_running for held in jobs):
+                give_up_s = min(give_up_s, now_s + min(LAST_VERDICTS_S, self._session.timeout_s))
+            else:
+                give_up_s = math.inf
+            for held in jobs:
+                if now_s > give_up_s:
+                    self._lose(held, "the cluster has not confirmed its verdict")
+                if not held.job.has_lock and not held.is_running:
+                    self._forget(held)
+                    self.wake()
+                elif held.is_troubled and held.job.has_lock:
+                    self._retry_apart(held.job.topic, held.job.partition)
+            usual = [held for held in jobs if held.job.has_lock and not held.is_troubled]
+            due_s = min(map(self._due_s, usual), default=math.inf)
+            if due_s <= time.monotonic():
+                await self._acknowledge(usual)
+            else:
+                has_troubles = any(held.is_troubled for held in jobs)
+                self._asleep_until_s = min(due_s, give_up_s, now_s + (PAUSE_S if has_troubles else SLOW_ANSWER_S))
+                await self._has_news.wait(self._asleep_until_s - time.monotonic())
+        for retries in self._retries.values():
+            await retries.result()
+
+    def _due_s(self, held: HeldJob) -> float:
+        """Return the time at which the next request for this job is due."""
+        if held.verdict is None:
+            return held.renewal_due_s
+        return min(held.renewal_due_s, held.verdict_due_s) if self.expects_jobs else 0.0
+
+    def _retry_apart(self, topic: str, partition: int) -> None:
+        """Begin a loop that sends the requests for a partition's troubled jobs, unless that loop is running.
+
+        A node answers only when it has waited for the leaders of all partitions in the request. So a partition without
+        a leader would otherwise delay the renewals and the verdicts of all other jobs.
+        """
+
+        async def retry() -> None:
+            while True:
+                await self._session.runtime.sleep(PAUSE_S)
+                own = [held for held in self.held_jobs() if (held.job.topic, held.job.partition) == (topic, partition)]
+                if not (troubled := [held for held in own if held.is_troubled and held.job.has_lock]):
+                    return
+                await self._acknowledge(troubled)
+                self.wake()
+
+        if (running := self._retries.get((topic, partition))) is None or running.ended.is_set():
+            # If no thread can be started now, `run` tries again after its pause.
+            with contextlib.suppress(RuntimeError):
+                self._retries[topic, partition] = Background(self._session.runtime, retry())
+
+    async def _acknowledge(self, jobs: list[HeldJob]) -> None:
+        """Send the next request for these jobs once, and note its outcome for each job that it names."""
+        began_s = time.monotonic()
+        request, named = _next_request(jobs, began_s, can_give_back=self.can_give_back)
+        if not named:
+            return
+        if began_s < self._sends_reasons_from_s:
+            request.pop("reason", None)
+        attempt_s = min(max(min(held.lock_s for held in named) / 3, 1.0), 5.0)
+        call = CALLS.acknowledge_share_group_records(self._group, request)
+        try:
+            answer = await self._session.request(call, retry=False, patient=False, timeout_s=attempt_s)
+            failures = {failure.receipt: failure for failure in _decode_acknowledged(answer.body).failures}
+        except Exception as error:  # noqa: BLE001 - the worker raises it, unless it may pass
+            self._on_failed_request(error, request, named)
+            return
+        self.answered_s, renewed = time.monotonic(), set(request["renew"])
+        for held in named:
+            failure = failures.get(held.receipt)
+            if failure is None and held.receipt in renewed:
+                held.renewal_due_s, held.is_troubled = began_s + held.lock_s / 3, False
+            elif failure is None:
+                self._forget(held)
+            elif failure.error_code == TRY_AGAIN:
+                held.is_troubled = True
+            else:
+                self._lose(held, failure.message)
+        if any(failure.error_code == TRY_AGAIN for failure in failures.values()):
+            self._session.change_node()  # this node may be cut off from the others
+
+    def _on_failed_request(self, error: Exception, request: AcknowledgeRequest, jobs: list[HeldJob]) -> None:
+        """Prepare the next attempt after a request has failed as a whole, or give up the locks that it was for."""
+        if isinstance(error, Refused) and error.status == 400 and self._adapt_to_older_cluster(request):
+            return
+        is_final = isinstance(error, Refused) or not isinstance(error, KraftError)
+        if isinstance(error, KraftError) and error.status is not None:
+            self.answered_s = time.monotonic()
+            self._session.change_node(error)
+        if is_final:
+            self._on_failure(error)
+        # A node that has taken the request without answering may be waiting for a leader, so it gets extra time.
+        extra_s = SLOW_ANSWER_S if getattr(error.__cause__, "is_sent", True) else 0.0
+        for held in jobs:
+            held.is_troubled = True
+            if is_final or time.monotonic() > self.answered_s + held.lock_s + extra_s:
+                self._lose(held, str(error))
+
+    def _adapt_to_older_cluster(self, request: AcknowledgeRequest) -> bool:
+        """Leave out of the next requests what the cluster may not know. Return False if `request` had no such field."""
+        if "give_back" in request:
+            self.can_give_back = False
+            for held in self.held_jobs():
+                if held.started_s is None:
+                    held.verdict = None  # giving it back would now cost it a delivery, so the worker may rather run it
+            return True
+        if "reason" in request:  # a node of release 0.2.0 knows no reason
+            self._sends_reasons_from_s = time.monotonic() + OLD_NODE_S
+            return True
+        return False
+
+    def _lose(self, held: HeldJob, reason: str) -> None:
+        """Mark a job's lock as lost, log the reason, and interrupt the job if it is running."""
+        if held.job.has_lock:
+            held.job.has_lock = False
+            when = "and may run again" if held.started_s is not None else "before it was started"
+            log.warning("%s has lost its lock, %s: %s", job_name(held.job), when, reason)
+            if held.is_running and held.interrupt is not None:
+                held.interrupt()
+
+    def _forget(self, held: HeldJob) -> None:
+        with self._mutex:
+            self._jobs.pop(held.receipt, None)
+        self.slot_freed.set()
+
+
+def _next_request(
+    jobs: list[HeldJob], now_s: float, *, can_give_back: bool
+) -> tuple[AcknowledgeRequest, list[HeldJob]]:
+    """Return the next request with verdicts and renewals, and the jobs that the request names.
+
+    It has all accepts and all renewals that are due. Of the other verdicts it has only those that are equal to the
+    first, because a request has only one reason and one delay.
+    """
+    request: AcknowledgeRequest = {}
+    receipts: dict[str, list[str]] = {"accept": [], "renew": [], "other": []}
+    named: list[HeldJob] = []
+    other: Verdict | None = None
+    for held in jobs:
+        verdict = held.verdict  # read once, because a handler may set it meanwhile
+        if verdict is ACCEPT:
+            kind = "accept"
+        elif verdict is not None and verdict == (other := other or verdict):
+            kind = "other"
+        elif held.renewal_due_s <= now_s:
+            kind = "renew"
+        else:
+            continue
+        receipts[kind].append(held.receipt)
+        named.append(held)
+        if len(named) == JOBS_MAX:
+            break
+    request["accept"], request["renew"] = receipts["accept"], receipts["renew"]
+    if other is not None:
+        other = _RELEASE_AT_STOP if other is GIVE_BACK and not can_give_back else other
+        request[other.name], request["delay_ms"] = receipts["other"], other.delay_ms
+        if other.reason is not None:
+            request["reason"] = other.reason
+    return request, named

@@ -1,0 +1,222 @@
+"""What a worker promises, whether it runs a command, has `--call`, or is one of the two clients (Q7)."""
+
+import asyncio
+import contextlib
+import os
+import signal
+from pathlib import Path
+
+import pytest
+import pytest_asyncio
+
+from api.http.shares import acknowledge
+from broker.groups.share.state import Verdict
+from broker.shares import leader as share_leader
+from broker.shares.calls import Acquisition
+from broker.shares.leader import ShareLeader
+from tests.api.http.queues import HttpQueue, deliveries
+from tests.api.http.real_groups import group_cluster
+from tests.cli.jobs.workers import KINDS, PASSWORD, ended, lines, reasons, said, work, worker_of
+from tests.faults.harness import Cluster
+from tests.faults.rolling_restarts import ask
+from tests.waiting import until
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+
+def for_kinds(*names, fast=()):
+    """Run a test for these kinds, or else for all. Each run starts a process, so only the kinds `fast` are not long."""
+    kinds = [pytest.param(name, marks=[] if name in fast else pytest.mark.long) for name in names or KINDS]
+    return pytest.mark.parametrize("kind", kinds)
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def nodes(tmp_path_factory):
+    async with group_cluster(tmp_path_factory.mktemp("workers"), size=1) as api:
+        yield api
+
+
+@pytest.fixture
+def worker(kind, tmp_path):
+    return lambda queue, **options: worker_of(queue, KINDS[kind], tmp_path, **options)
+
+
+@pytest.fixture
+def log(tmp_path):
+    return lambda: lines(tmp_path / "log")
+
+
+@pytest.fixture
+def go(tmp_path):
+    """Lets the jobs `hold` finish."""
+    return (tmp_path / "go").touch
+
+
+@for_kinds(fast=KINDS)
+async def test_the_end_of_a_job_decides_and_drain_waits_for_every_retry(nodes, worker, log):
+    settings = {"share_retry_delays_ms": 50, "share_delivery_count_limit": 3}
+    queue = await HttpQueue(nodes).create("fine", "flaky", "bad", "broken", **settings)
+    async with worker(queue, concurrency=3, drain=True) as process:
+        errors = await ended(process)
+    runs = ["bad 1", "broken 1", "broken 2", "broken 3", "fine 1", "flaky 1", "flaky 2"]
+    assert [*(f"begin {run}" for run in runs), "done fine 1", "done flaky 2"] == sorted(log())
+    assert 3 == errors.count("it will run again")
+    stored = await reasons(queue, 2)
+    assert (True, True) == (stored[2].endswith("no address"), stored[3].endswith(": no login with ***")), stored
+    assert PASSWORD in errors
+
+
+@for_kinds()
+async def test_a_job_names_its_own_delay(nodes, worker, log):
+    queue = await HttpQueue(nodes).create("later", "fine", share_retry_delays_ms=0)
+    async with worker(queue):
+        await queue.described(lag=1, delayed_count=1)
+    assert ["begin later 1", "begin fine 1", "done fine 1"] == log()
+
+
+@for_kinds(fast=["Client"])
+async def test_a_job_starts_only_when_its_lock_would_survive_a_new_leader(nodes, worker, log, monkeypatch):
+    queue, settle, seen = await HttpQueue(nodes).create("fine"), ShareLeader.settle_jobs, []
+
+    async def settle_slowly(leader, call):
+        await asyncio.sleep(0.3)  # a worker that does not wait has begun by then
+        seen.append((call.settlements[0].verdict, log()))
+        return await settle(leader, call)
+
+    monkeypatch.setattr(ShareLeader, "settle_jobs", settle_slowly)
+    async with worker(queue, drain=True) as process:
+        await ended(process)
+    assert [(Verdict.RENEW, []), (Verdict.ACCEPT, ["begin fine 1", "done fine 1"])] == seen
+
+
+@for_kinds(fast=["command", "Client"])
+async def test_a_signal_to_any_thread_lets_the_running_job_finish_and_takes_no_other(nodes, worker, log, go):
+    queue = await HttpQueue(nodes).create("hold", "fine")
+    async with worker(queue) as process:
+        await until(log)
+        threads = {int(task.name) for task in Path(f"/proc/{process.pid}/task").iterdir()}  # noqa: ASYNC240 - in memory
+        os.kill(min(threads - {process.pid}), signal.SIGTERM)  # Linux prefers the named thread
+        await said(process, "waiting for")
+        go()
+        await ended(process)
+    assert ["begin hold 1", "done hold 1"] == log()
+    assert [("fine", 1)] == deliveries(await queue.acquire())
+
+
+async def interrupt(process, log):
+    """Stop a worker as a deployment does that can't wait for the running job."""
+    count = len(log())
+    await until(lambda: len(log()) > count)
+    process.terminate()
+    await said(process, "waiting for")
+    process.terminate()
+    await ended(process, 130)
+
+
+@for_kinds("command", "call", "async-call", "AsyncClient", fast=["command", "call"])
+async def test_a_deployment_does_not_use_up_even_the_last_delivery(nodes, worker, log):
+    queue = await HttpQueue(nodes).create("hold", share_delivery_count_limit=1)
+    async with worker(queue) as process:
+        await interrupt(process, log)
+    assert [("hold", 1)] == deliveries(await queue.acquire())
+
+
+@for_kinds("command", "call", "async-call", "AsyncClient", fast=["AsyncClient"])
+async def test_a_cluster_that_can_take_no_job_back_gets_it_released_at_once(nodes, worker, log, monkeypatch):
+    monkeypatch.setattr(acknowledge, "PROGRESS_METADATA_VERSION", 99)
+    queue = await HttpQueue(nodes).create("hold", share_retry_delays_ms=3_600_000)
+    async with worker(queue) as process:
+        await interrupt(process, log)
+    assert [("hold", 2)] == deliveries(await queue.acquire())
+
+
+@for_kinds(fast=["AsyncClient", "Client"])
+async def test_a_job_past_its_time_limit_fails_and_never_runs_beside_its_retry(nodes, kind, worker, log, go):
+    settings = {"share_record_lock_duration_ms": 2000, "share_delivery_count_limit": 2, "share_retry_delays_ms": 0}
+    queue = await HttpQueue(nodes).create("hold", **settings)
+    async with worker(queue, concurrency=2, time_limit_s=1, drain=True) as process:
+        await said(process, "delivery 1: it ran longer than the time limit of 1 s, it will run again")
+        if kind == "Client":  # its thread goes on, beyond the time of a lock
+            while (await queue.described())["longest_run_ms"] < 2500:  # noqa: ASYNC110 - the node has no event for it
+                await asyncio.sleep(0.2)
+            go()
+        await ended(process)
+    if kind == "Client":
+        assert ["begin hold 1", "done hold 1", "begin hold 2", "done hold 2"] == log()
+    else:
+        assert ["begin hold 1", "begin hold 2"] == log()
+        assert {0: "it ran longer than the time limit of 1 s"} == await reasons(queue, 1)
+
+
+@for_kinds(fast=["command"])
+async def test_a_busy_worker_goes_on_when_another_has_taken_the_last_delivery(nodes, worker, log, monkeypatch):
+    queue = await HttpQueue(nodes).create("last", "hold", share_delivery_count_limit=2)
+    held, refusals = await queue.acquire(1), []
+    monkeypatch.setattr(
+        share_leader, "Acquisition", lambda jobs, waits: refusals.append(waits) or Acquisition(jobs, waits)
+    )
+    async with worker(queue, concurrency=2):
+        await until(log)
+        await queue.acknowledge("release", held, delay_ms=0)
+        await until(lambda: any(refusals))
+        assert [("last", 2)] == deliveries(await queue.acquire())
+        await queue.produce("fine")
+        await until(lambda: "done fine 1" in log())
+
+
+@for_kinds(fast=["Client"])
+async def test_a_worker_warns_at_its_start_of_dropped_jobs_and_of_unused_slots(nodes, worker):
+    queue = await HttpQueue(nodes).create(errors_deadletterqueue_topic_name="", share_delivery_count_limit=1)
+    async with worker(queue, concurrency=4) as process:
+        await said(process, "has no dead letters")
+        await said(process, "one job at a time, not 4")
+
+
+@for_kinds(fast=["command"])
+async def test_a_worker_warns_if_it_reads_the_dead_letters_of_its_own_group(nodes, worker):
+    queue = HttpQueue(nodes)
+    queue.name = f"dlq.{queue.name}"
+    await queue.create(errors_deadletterqueue_topic_name=queue.name)
+    async with worker(queue) as process:
+        await said(process, "own dead letters")
+
+
+@for_kinds()
+async def test_a_job_that_kills_its_worker_ends_alone_in_the_dead_letters(nodes, worker, log):
+    settings = {"share_record_lock_duration_ms": 2000, "share_delivery_count_limit": 3}
+    queue, codes = await HttpQueue(nodes).create("a", "poison", "b", "c", **settings), []
+    while 0 not in codes and len(codes) < 5:
+        async with worker(queue, concurrency=4, drain=True) as process:
+            codes.append(await process.wait())
+    assert [*[-signal.SIGKILL] * 3, 0] == codes
+    assert ["poison"] == await nodes.values(f"dlq.{queue.name}")
+    assert {*"abc"} == {line.split()[1] for line in log() if line.startswith("done")}
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+async def test_a_job_longer_than_its_lock_runs_once_while_every_node_restarts(tmp_path):
+    """With real processes, which keep their ports. A worker of each kind has its own queue."""
+    folders = {kind: tmp_path / kind for kind in KINDS}
+    async with contextlib.AsyncExitStack() as stack:
+        cluster, processes = stack.enter_context(contextlib.closing(Cluster(tmp_path / "cluster", 3))), []
+        for kind, folder in folders.items():
+            folder.mkdir()
+            cluster.kraft("topic", "create", kind, "-p", "1")
+            cluster.kraft("group", "config", kind, "-c", "share.record.lock.duration.ms=6000")
+            ask(cluster[1], "POST", f"/topics/{kind}/records", {"value": {"type": "STRING", "data": "hold"}})
+            running = work(kind, cluster.servers, KINDS[kind], folder, concurrency=2, drain=True)
+            processes.append(await stack.enter_async_context(running))
+        await until(lambda: all(lines(folder / "log") for folder in folders.values()))
+        for node in cluster.nodes.values():
+            node.signal(signal.SIGTERM)
+            await until(lambda node=node: not node.is_running())
+            await asyncio.sleep(2)  # sleeps: together longer than the lock
+            node.start()
+            cluster.wait_ready()
+            for kind in KINDS:
+                cluster.wait_well(kind, 1)
+        for folder, process in zip(folders.values(), processes, strict=True):
+            (folder / "go").touch()
+            await ended(process)
+            assert ["begin hold 1", "done hold 1"] == lines(folder / "log"), folder.name
