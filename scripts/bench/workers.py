@@ -1,0 +1,122 @@
+"""Jobs a second of each kind of worker, beside those of another checkout, and two processes beside one.
+
+    python -m scripts.bench.workers --against PATH    # the checkout PATH, with its own .venv, runs the same jobs
+    python -m scripts.bench.workers --processes
+
+All workers use one node of this checkout, one after the other and by turns. A job notes the time and does nothing else,
+so a rate leaves out the start and the end of the worker. With `--processes` each job computes for about 20 ms.
+"""
+
+import itertools
+import statistics
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from kraft_log import Client
+from scripts.bench.nodes import cluster
+from scripts.bench.report import bound, parser, show
+
+NOISE: Final = 0.95
+"""The lowest ratio that counts as "no slower", because two runs of the same code differ by this much."""
+TWO_PROCESSES_MIN: Final = 1.6
+COMPUTING_JOBS: Final = 150
+APPLICATION: Final = """
+import asyncio, atexit, sys, time
+from kraft_log import AsyncClient, Client
+times = []
+atexit.register(lambda: sys.stdout.write("".join(f"{at}\\n" for at in times)))
+def blocking(job):
+    times.append(time.time())
+async def awaited(job):
+    times.append(time.time())
+def computing(job):
+    sum(number * number for number in range(400_000))
+    times.append(time.time())
+async def work_async(address, topic, **how):
+    async with AsyncClient(address) as kraft:
+        await kraft.work(topic, awaited, **how)
+if __name__ == "__main__":
+    kind, address, topic, slots = sys.argv[1:]
+    how = {"group": topic, "concurrency": int(slots), "drain": True}
+    if kind == "Client":
+        Client(address).work(topic, blocking, **how)
+    else:
+        asyncio.run(work_async(address, topic, **how))
+"""
+
+
+class Kind(NamedTuple):
+    name: str
+    options: tuple[str, ...] | None
+    """What follows the usual options of `kraft work`, or None for a client of this name."""
+    jobs_by_slots: dict[int, int]
+
+
+KINDS: Final = (
+    Kind("command", ("--", "date", "+%s.%N"), {1: 100, 32: 200}),
+    Kind("--call, blocking", ("--call", "jobs:blocking"), {1: 250, 32: 3000}),
+    Kind("--call, async", ("--call", "jobs:awaited"), {1: 250, 32: 3000}),
+    Kind("Client", None, {1: 250, 32: 3000}),
+    Kind("AsyncClient", None, {1: 250, 32: 3000}),
+)
+
+
+class Workers:
+    """Runs workers in `folder`, each on a new topic of the node at `address`."""
+
+    def __init__(self, address: str, folder: str) -> None:
+        self._address, self._folder, self._numbers = address, folder, itertools.count()
+        Path(folder, "jobs.py").write_text(APPLICATION, encoding="utf-8")
+
+    def rate(self, programs: Path, kind: Kind, slots: int) -> float:
+        """Jobs a second of one worker, which comes from the folder `programs` of an environment."""
+        topic, count = f"jobs-{next(self._numbers)}", kind.jobs_by_slots[slots]
+        with Client(self._address) as kraft:
+            kraft.create_topic(topic, partitions=1)
+            kraft.send_many(topic, [b"x" * 100] * count)
+        command: tuple[object, ...] = (programs / "python", "jobs.py", kind.name, self._address, topic, slots)
+        if kind.options is not None:
+            usual = ("work", topic, "-g", topic, "-b", self._address, "-j", slots, "--drain")
+            command = (programs / "kraft", *usual, *kind.options)
+        ended = subprocess.run([*map(str, command)], cwd=self._folder, stdout=subprocess.PIPE, check=True, timeout=120)
+        times = sorted(map(float, ended.stdout.split()))
+        assert count == len(times), (kind.name, count, len(times))
+        return (count - 1) / (times[-1] - times[0])
+
+
+def compared(what: str, pairs: list[tuple[float, float]], at_least: float) -> dict[str, object]:
+    ratio = statistics.median(ours / other for ours, other in pairs)
+    ours, other = map(statistics.median, zip(*pairs, strict=True))
+    return {"what": what, "a second": ours, "other": other, "ratio": ratio, "bound": bound(ratio, at_least=at_least)}
+
+
+def main() -> None:
+    options = parser(__doc__ or "")
+    which = options.add_mutually_exclusive_group(required=True)
+    which.add_argument("--against", metavar="PATH", type=Path, help="another checkout, such as the last release")
+    which.add_argument("--processes", action="store_true", help="compare two processes with one")
+    options.add_argument("--slots", type=int, choices=(1, 32), default=32, help="jobs at a time, with --against")
+    options.add_argument("--rounds", type=int, default=5)
+    chosen = options.parse_args()
+    ours, rounds = Path(sys.executable).parent, range(chosen.rounds)
+    with cluster(1, directory=chosen.directory) as made, tempfile.TemporaryDirectory() as folder:
+        workers, rows = Workers(f"127.0.0.1:{made.nodes[0].port}", folder), []
+        if chosen.processes:
+            two, one = (
+                Kind("computing", ("--processes", count, "--call", "jobs:computing"), {1: COMPUTING_JOBS})
+                for count in "21"
+            )
+            pairs = [(workers.rate(ours, two, 1), workers.rate(ours, one, 1)) for _ in rounds]
+            rows.append(compared("jobs that compute: two processes, to one", pairs, TWO_PROCESSES_MIN))
+        for kind in () if chosen.processes else KINDS:
+            theirs = chosen.against.resolve() / ".venv/bin"
+            pairs = [(workers.rate(ours, kind, chosen.slots), workers.rate(theirs, kind, chosen.slots)) for _ in rounds]
+            rows.append(compared(f"{kind.name}, {chosen.slots} at a time", pairs, NOISE))
+    show("workers", rows, as_json=chosen.json)
+
+
+if __name__ == "__main__":
+    main()
