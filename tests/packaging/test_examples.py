@@ -4,13 +4,19 @@ The application has its own packages `api` and `cli`. Kraft comes from a wheel o
 libraries come from the package index, so these tests need the network.
 """
 
+import base64
 import contextlib
+import email.utils
 import hmac
+import http.server
+import itertools
 import json
 import os
 import shutil
 import signal
 import subprocess
+import threading
+import time
 import tomllib
 import urllib.request
 
@@ -22,6 +28,30 @@ from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
 LIBRARIES = tomllib.loads((PROJECT / "pyproject.toml").read_text())["dependency-groups"]["examples"]
+SHOP_CHECKS = """# mypy: ignore-errors
+import django_shop
+from django.db import connection
+from django.db.backends.sqlite3.base import DatabaseWrapper
+from django.test import Client
+
+def handle(job):
+    django_shop.send_receipt(job)
+    # A database server may close a connection at any time. SQLite has no server, so its check is always true.
+    connection.connection.close()
+    connection.broken = connection.connection
+
+DatabaseWrapper.is_usable = lambda wrapper: wrapper.connection is not getattr(wrapper, "broken", None)
+if __name__ == "__main__":
+    browser = Client(headers={"host": "localhost"})
+    orders = [{"address": f"{name}@example.com", "quantity": count} for name, count in zip("abc", (1, 11, 2))]
+    print(*(browser.post("/orders", order).status_code for order in orders))
+"""
+VERIFY_WEBHOOKS = """
+import json, sys
+from standardwebhooks import Webhook
+for request in json.loads(sys.argv[2]):
+    print(Webhook(sys.argv[1]).verify(request["body"], request["headers"])["to"])
+"""
 
 
 class Application:
@@ -94,7 +124,8 @@ def application(request, tmp_path_factory, libraries):
 
 def test_mypy_accepts_the_examples_and_sees_the_clients_types(application):
     (application.folder / "mypy.ini").write_text(
-        "[mypy]\nstrict = True\n[mypy-celery.*]\nignore_missing_imports = True\n"
+        "[mypy]\nstrict = True\n[mypy-celery.*,django.*]\nignore_missing_imports = True\n"
+        "[mypy-django_shop]\ndisallow_subclassing_any = False\ndisallow_untyped_decorators = False\n"  # no types
     )
     (application.folder / "misspelt.py").write_text(
         "from kraft_log import Client\n"
@@ -159,3 +190,79 @@ def test_faststream_answers(application):
         kraft.send("names", "Alice")
         with application.running("-m", "faststream", "run", "faststream_app:app"):
             wait_until(lambda: ["Hello, Alice!"] == [record.text for record in kraft.read("greetings")])
+
+
+def test_django_sends_only_after_a_commit_and_its_worker_outlives_a_broken_connection(application):
+    (application.folder / "shop_checks.py").write_text(SHOP_CHECKS)
+    application.kraft.create_topic("receipts")
+    application.run("python", "django_shop.py", "createtable")
+    assert "201 409 201\n" == application.run("python", "shop_checks.py")
+    with application.kraft.client() as kraft:
+        assert [{"order_id": 1}, {"order_id": 2}] == sorted((job.json() for job in kraft.read("receipts")), key=str)
+    output = application.run("kraft", "work", "receipts", "-g", "receipts", "--drain", "--call", "shop_checks:handle")
+    assert ["Receipt for order 1 of a@example.com", "Receipt for order 2 of c@example.com"] == sorted(
+        output.splitlines()
+    )
+
+
+def test_one_trace_leads_from_the_sender_to_the_job(application):
+    output = application.run("python", "traced_jobs.py")
+    output += application.run("kraft", "work", "thumbnails", "-g", "sizes", "--drain", "--call", "traced_jobs:resize")
+    spans = {span["name"]: span for span in map(json.loads, output.splitlines())}
+    chain = [spans[name] for name in ("upload", "send thumbnails", "process thumbnails", "scale")]
+    assert 1 == len({span["context"]["trace_id"] for span in chain})
+    assert [None, *(span["context"]["span_id"] for span in chain[:-1])] == [span["parent_id"] for span in chain]
+
+
+@contextlib.contextmanager
+def receiver(answers):
+    """Answers the requests to each path with its next status and headers. Yields its URL and the list of requests."""
+    requests = []
+
+    class Receiver(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers.get("content-length", 0))).decode()
+            requests.append({"path": self.path[1:], "body": body, "headers": dict(self.headers), "at": time.time()})
+            status, headers = next(answers[self.path[1:]])
+            self.send_response(status)
+            for name, value in headers.items():
+                self.send_header(name, value)
+            self.end_headers()
+
+        do_GET = do_POST  # noqa: N815 - the name that the server looks for
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}", requests
+        finally:
+            server.shutdown()
+
+
+def test_webhooks_are_signed_and_each_answer_is_honoured(application):
+    def busy_until_a_date():
+        yield 503, {"Retry-After": email.utils.formatdate(time.time() + 3, usegmt=True)}
+        yield 200, {}
+
+    secret = "whsec_" + base64.b64encode(b"a secret of enough bytes").decode()
+    answers = {
+        "fine": itertools.repeat((204, {})),
+        "seconds": iter([(429, {"Retry-After": "2"}), (200, {})]),
+        "date": busy_until_a_date(),
+        "gone": itertools.repeat((410, {})),
+        "moved": itertools.repeat((302, {"Location": "/fine"})),
+    }
+    with receiver(answers) as (url, requests), application.kraft.client() as kraft:
+        endpoints = {name: {"url": f"{url}/{name}", "secret": secret} for name in answers}
+        (application.folder / "endpoints.json").write_text(json.dumps(endpoints))
+        kraft.create_topic("deliveries")
+        kraft.send_many("deliveries", [{"endpoint": name, "id": name, "event": {"to": name}} for name in answers])
+        application.run("kraft", "group", "config", "hooks", "-c", "share.retry.delays.ms=0")
+        application.run("kraft", "work", "deliveries", "-g", "hooks", "--drain", "--call", "webhook_sender:deliver")
+        letters = kraft.api.list_share_group_dead_letters("hooks")["letters"]
+    assert {"gone has answered 410", "moved has answered 302"} == {letter["reason"] for letter in letters}
+    times = {name: [request["at"] for request in requests if request["path"] == name] for name in answers}
+    assert [1, 2, 2, 1, 5] == [*map(len, times.values())]
+    assert min(times[name][1] - times[name][0] for name in ("seconds", "date")) > 1.99
+    verified = application.run("python", "-c", VERIFY_WEBHOOKS, secret, json.dumps(requests))
+    assert [request["path"] for request in requests] == verified.split()
