@@ -93,7 +93,10 @@ class ScheduleClient:
     async def cancel(self, topic: Topic, schedule_id: str, request: bytes) -> bool:
         """Remove a schedule, and return whether it was pending. If so, it writes no record after this call (D3)."""
         if not await self.is_used():
-            return False
+            if self._node.image.cluster_metadata_version < PROGRESS_METADATA_VERSION:
+                return False
+            # Without a receipt, a late repetition of this request could cancel a schedule that is stored later (D4).
+            await self._host.make_topic()
         shard = _shard_of(topic, schedule_id)
         return await self._ask(shard, calls.CancelSchedule(shard, topic.topic_id, schedule_id, request), is_change=True)
 

@@ -27,6 +27,8 @@ from archive.checkpoints import (
     create_checkpoint,
     encode_checkpoint,
     read_checkpoint,
+    schedule_pages_of,
+    with_schedule_pages,
 )
 from archive.completeness import hold_groups_back, may_lack_results, with_gaps
 from archive.folder_store import FolderStore
@@ -94,7 +96,7 @@ async def copy_cluster(client: HttpClient, store: Store, choices: BackupChoices,
     state, earlier = await prepare(client, store, choices)
     if isinstance(store, FolderStore):
         store.make_folder()
-    run = _Run(store, with_schedules(client, state), earlier)
+    run = _Run(store, await _with_newest_schedules(client, store, state), earlier)
     await run.copy_records(client, wait_s)
     checkpoint = run.checkpoint(_transactional_ids(client) if run.waiting_jobs() else {})
     if gone_ids := {key[0] for key, failure in run.failures.items() if failure.exit_code is ExitCode.NOT_FOUND}:
@@ -145,6 +147,21 @@ async def publish(store: Store, result: BackupResult) -> None:
     )
 
 
+async def _with_newest_schedules(client: HttpClient, store: Store, state: Checkpoint) -> Checkpoint:
+    """Return `state` with the pending schedules, or with those of the previous checkpoint if a coordinator is away.
+
+    The checkpoint is then incomplete. The records of a cluster in trouble must still be backed up.
+    """
+    try:
+        return with_schedules(client, state)
+    except Failure as failure:
+        if failure.exit_code is not ExitCode.UNAVAILABLE:
+            raise
+        previous = await _previous_checkpoint(store, await checkpoint_numbers(store), state)
+        pages = [] if previous is None else schedule_pages_of(previous)
+        return replace(with_schedule_pages(state, pages), earlier_schedules_reason=failure.message)
+
+
 def _transactional_ids(client: HttpClient) -> dict[int, str]:
     """Return the transactional id of each open transaction that the user may describe, by producer id.
 
@@ -157,7 +174,7 @@ def _transactional_ids(client: HttpClient) -> dict[int, str]:
 
 
 async def _previous_checkpoint(store: Store, numbers: list[int], state: Checkpoint) -> Checkpoint | None:
-    """Return the newest readable checkpoint that `state` continues, as a source of earlier offsets for the groups.
+    """Return the newest readable checkpoint that `state` continues, as a source of earlier offsets and schedules.
 
     A checkpoint of other topics is not used, because its groups may be ahead of results in topics that it leaves out.
     """

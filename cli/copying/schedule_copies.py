@@ -29,7 +29,7 @@ def with_schedules(client: HttpClient, checkpoint: Checkpoint) -> Checkpoint:
         except RequestFailure as failure:
             if failure.status == 404 and following == (0, 0):
                 return checkpoint  # while a node runs an earlier release, its cluster can't have schedules
-            failure.message = f"the pending schedules can't be read: {failure.message}"
+            failure.message = f"the schedules can't be read: {failure.message}"
             raise
         part = decode_export(content, place=f"the answer of {client.server}")
         pages += (page for page in part.pages if page.topic_id in topic_ids)

@@ -33,9 +33,16 @@ async def test_a_record_is_written_at_its_time_with_its_key_and_headers(site):
 
 
 async def test_a_cluster_without_schedules_has_no_topic_for_them(site):
-    assert ([], False) == (await site.pending(), await site.cancel("none"))
+    assert [] == await site.pending()
     assert [] == (await site.http("GET", "/schedules"))["data"]
     assert ["t"] == list(site.node.image.topic_ids)
+
+
+async def test_a_repeated_cancel_spares_even_the_first_schedule_of_a_cluster(site):
+    assert not await site.cancel("a", by={"Idempotency-Key": "1"})
+    await site.schedule(id="a", delay_s=HOUR_S)
+    assert not await site.cancel("a", by={"Idempotency-Key": "1"})
+    assert 1 == len(await site.pending())
 
 
 async def test_an_id_replaces_and_a_cancel_says_whether_it_came_in_time(site):

@@ -5,6 +5,7 @@ import pytest
 from broker.remote import pending_schedules
 from broker.schedules import views
 from cli.copying import backup_run
+from cli.terminal.failure import ExitCode, Failure
 from tests.broker.remote.sites import TIERED, stored_site
 from tests.schedules.sites import HOUR_S, SchedulingSite, text
 
@@ -55,6 +56,21 @@ async def test_a_record_that_becomes_due_during_a_backup_is_not_lost(old, new, k
     await kraft(old, "backup", folder)
     await kraft(new, "restore", folder)
     assert ["meanwhile"] == await new.delivered(left=1)
+
+
+async def test_a_backup_that_cannot_read_the_schedules_has_the_records_and_the_earlier_schedules(
+    old, new, kraft, folder, monkeypatch
+):
+    def refuse(*_):
+        raise Failure("no coordinator", ExitCode.UNAVAILABLE)
+
+    await kraft(old, "backup", folder)
+    await old.schedule("later", delay_s=0)
+    await old.delivered(left=2)
+    monkeypatch.setattr(backup_run, "with_schedules", refuse)
+    assert "those of an earlier checkpoint: no coordinator" in (await kraft(old, "backup", folder, code=1)).err
+    await kraft(new, "restore", folder, "--checkpoint", "2")
+    assert (["later"], await facts(old)) == (await new.delivered(left=2), await facts(new))
 
 
 async def test_a_topic_under_another_name_gets_its_schedules_only_on_request(old, new, kraft, folder):

@@ -126,6 +126,7 @@ def _copies() -> list[Route]:
             summary="Add a page of schedules from a backup, except those whose ids are in use.",
             about="The client becomes the owner of the schedules, unless it has Alter on the cluster.",
             body={OCTET_STREAM: bytes},
+            example={},
             answers={200: views.RestoredSchedules},
             quota=WRITES,
             is_repeatable=True,

@@ -10,7 +10,7 @@ from api.http.console.console_files import ASSETS
 from tests.api.http.conftest import quick
 
 TOPICS = "/v3/clusters/-/topics"
-BYTES_MAX = 300_000
+BYTES_MAX = 310_000
 FIRST_PAGE_BYTES_MAX = 120_000
 
 
