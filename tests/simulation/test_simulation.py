@@ -100,6 +100,7 @@ FIRST_SEEDS = {
     "slow_replicas_always_leave": 1,
     "stamps_by_its_own_clock": 2,
     "leads_with_a_wrong_clock": 2,
+    "an_unreached_leader_stays": 6,
     "commits_stay_beyond_a_cut": 18,
     "the_store_is_compared_by_epochs": 22,
     "older_metadata_forgets_the_store": 31,

@@ -5,6 +5,7 @@ from unittest.mock import patch
 
 from api.kafka.records import produced_transaction
 from broker.coordinators import Coordinators
+from broker.handovers.port_probes import PortProbes
 from broker.lost_contact import LostContact
 from broker.replication.replica import Replica
 from tests.simulation.kinds import PROGRESS
@@ -44,4 +45,10 @@ def a_cut_off_node_keeps_those_that_wait() -> Iterator[None]:
 @mutant("a node without a controller lets HTTP requests wait for the next leader", "L6", kind=PROGRESS)
 def a_node_is_never_out_of_touch() -> Iterator[None]:
     with patch.object(LostContact, "is_out_of_touch", new=False):
+        yield
+
+
+@mutant("followers do not report a port that they can't reach, so its leader keeps its partitions", "L6", kind=PROGRESS)
+def an_unreached_leader_stays() -> Iterator[None]:
+    with patch.object(PortProbes, "unreached_ports", lambda _: ()):
         yield
