@@ -19,6 +19,7 @@ from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.groups.cuts import Cut, Move
+from broker.replication.epoch_search import find_epoch_end
 from broker.steps import Pace, gather
 from kraft.background.backoff import Backoff, wait_for_event
 from metadata.broker_reports import MOVED_NAMED_MAX, MovedGroup
@@ -36,6 +37,8 @@ if TYPE_CHECKING:
 
 FIRST_PAUSE_S: Final = 0.05
 LONGEST_PAUSE_S: Final = 2.0
+SEARCH_S: Final = 4.0
+"""How long a leader searches the store for cuts before it answers. It is well below the timeout of a call."""
 GROUP_ID_SHOWN_MAX: Final = 255
 NOTICE_MS: Final = 3_600_000
 """How long health names a group after a commit of that group was last moved back."""
@@ -121,20 +124,27 @@ class CutWatch:
         return cut_offsets
 
     async def _find_cuts(self, call: FindCuts) -> list[int | None]:
-        return await Pace().collect(map(self._offset_of, call.cuts))
+        pace, offsets = Pace(), list[int | None]()
+        # The caller asks again for the cuts that get no answer, and a download from the store goes on meanwhile.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SEARCH_S):
+                for cut in call.cuts:
+                    offsets.append(await self._offset_of(cut))
+                    await pace.pause_if_due()
+        return offsets + [None] * (len(call.cuts) - len(offsets))
 
-    def _offset_of(self, cut: Cut) -> int | None:
+    async def _offset_of(self, cut: Cut) -> int | None:
         """Return the offset of the cut in this broker's log, or None if this broker can't answer as the leader.
 
         From that offset on, the log has only records that no group had read before the cut.
         """
         try:
             replica = self._node.replica(cut.topic_id, cut.partition)
+            if replica.leader_epoch < cut.leader_epoch:  # it does not lead, or its image lacks the cut
+                return None
+            end_offset = await find_epoch_end(replica, cut.leader_epoch - 1)
         except RefusedError:
             return None
-        if replica.leader_epoch < cut.leader_epoch:  # it does not lead, or its image lacks the cut
-            return None
-        end_offset = replica.end_offset_for_epoch(cut.leader_epoch - 1).end_offset
         topic = self._node.image.topics.get(cut.topic_id)
         return None if topic is None else topic.before_forks(cut.partition, cut.leader_epoch - 1, end_offset)
 

@@ -19,6 +19,7 @@ from msgspec import UNSET, UnsetType, structs
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
 from broker.groups.share.state import NOT_STARTED, HttpUse, Opened, RecordState, SavedShare, SharedPartition, ShareState
+from broker.replication.epoch_search import find_epoch_end
 from broker.replication.replica import Replica
 from broker.shares.budget import Budget
 from broker.shares.calls import HttpWorker, OpenShare, ShareProgress
@@ -117,8 +118,9 @@ class Queue:
                     self.presets = self.presets if opened.presets is None else opened.presets
                     self.apply_settings()
                     start_offset = await self._start_offset() if opened.state.next_offset == NOT_STARTED else None
+                    end_offset = await self._shared_end_offset(opened.state)
                     if not self.is_closed:
-                        self._load(opened.state, start_offset)
+                        self._load(opened.state, start_offset, end_offset)
             except (RefusedError, OutcomeUnknownError) as error:
                 self._failure = error.message
                 if error.code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.FENCED_LEADER_EPOCH):
@@ -127,23 +129,17 @@ class Queue:
                 return
             await backoff.pause()
 
-    def _load(self, state: ShareState, start_offset: int | None) -> None:
+    def _load(self, state: ShareState, start_offset: int | None, end_offset: int) -> None:
         """Build the core from the stored state, and open the queue.
 
-        Raises RefusedError if this replica does not lead. `start_offset` is given only if the group has not started in
-        this partition yet.
+        `start_offset` is given only if the group has not started in this partition yet. What the state says about the
+        offsets from `end_offset` on is forgotten.
         """
         replica = self.replica
         self.apply_settings()
         core = SharePartition(state, self._limits(), self._clock.monotonic_ms(), self._clock.wall_ms())
         if start_offset is not None:
             core.next_offset = start_offset
-        # After a cut, such as a recovery, the log may have other records where the last leader had its own.
-        end_offset = replica.end_offset_for_epoch(state.log_epoch).end_offset
-        end_offset = replica.log.log_end_offset if end_offset < 0 else end_offset
-        topic_id, index = replica.key
-        if state.log_epoch >= 0 and (topic := self._context.node.image.topics.get(topic_id)) is not None:
-            end_offset = topic.before_forks(index, state.log_epoch, end_offset)
         core.truncate(end_offset)
         if not state.sequence:  # the group begins here, so records that are gone already do not count as expired
             core.next_offset = max(core.next_offset, replica.earliest_offset)
@@ -158,6 +154,21 @@ class Queue:
         self.look_ahead()
         self._on_progress()
         self._copy_dead_letters()
+
+    async def _shared_end_offset(self, state: ShareState) -> int:
+        """Return the offset up to which this log has the same records as the log of the leader that wrote `state`.
+
+        After a cut, such as a recovery, other records may have the later offsets. Raises RefusedError if this replica
+        does not lead, or if the store is needed and fails.
+        """
+        replica, (topic_id, index) = self.replica, self.replica.key
+        end_offset = replica.end_offset_for_epoch(state.log_epoch).end_offset
+        end_offset = replica.log.log_end_offset if end_offset < 0 else end_offset
+        if state.log_epoch < 0 or (topic := self._context.node.image.topics.get(topic_id)) is None:
+            return end_offset
+        if any(state.log_epoch < cut_epoch <= self.leader_epoch for cut_epoch in topic.cuts_of(index)):
+            end_offset = await find_epoch_end(replica, state.log_epoch)
+        return topic.before_forks(index, state.log_epoch, end_offset)
 
     async def _start_offset(self) -> int:
         """Return the offset at which the group's settings make it start in a partition that it has not read yet.

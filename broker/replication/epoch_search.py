@@ -1,0 +1,44 @@
+"""Finds where a leader epoch ends in a partition, also if those records are only in the store (G4, Q2).
+
+A log forgets the epochs before its start, and takes its start for the end of all of them. After a cut that is too late
+if the first new records have left the disk: a reader that went back only to the log's start would skip them.
+"""
+
+from broker.replication.replica import Replica
+from wire.record_batch import RecordBatch, iterate_batches
+
+
+async def find_epoch_end(replica: Replica, leader_epoch: int) -> int:
+    """Return the offset from which on the partition has only records of later epochs, or -1 as `end_offset_for_epoch`.
+
+    This may download some blocks from the store, so call it only if there was a cut after that epoch. Raise as
+    `Replica.fetch` does.
+    """
+    low, high = replica.earliest_offset, replica.end_offset_for_epoch(leader_epoch).end_offset
+    if not low < high <= replica.log.log_start_offset:
+        return high
+    # Right after a cut the store has no later epoch yet, so a failing store does not keep readers waiting.
+    if replica.store.stored(replica.log).last_leader_epoch <= leader_epoch:
+        return high
+    while low < high:
+        offset = (low + high) // 2
+        batch = await _batch_from(replica, offset, end_offset=high)
+        if batch is None:
+            high = offset
+        elif batch.partition_leader_epoch > leader_epoch:
+            high = max(low, min(offset, batch.base_offset))
+        else:
+            low = batch.next_offset
+    return high
+
+
+async def _batch_from(replica: Replica, offset: int, *, end_offset: int) -> RecordBatch | None:
+    """Return the first batch with an offset in [offset, end_offset), or None if there is only a hole."""
+    while offset < end_offset:
+        found = (await replica.fetch(offset, max_bytes=1)).slice
+        if (batch := next(iterate_batches(found.data), None)) is not None:
+            return batch if batch.base_offset < end_offset else None
+        if found.next_offset <= offset:
+            break
+        offset = found.next_offset
+    return None

@@ -1,0 +1,40 @@
+"""Queues and groups go back to a cut, even if the records after the cut have left the disk meanwhile (G4, Q2)."""
+
+import shutil
+from pathlib import Path
+
+from broker.groups.cut_watch import FindCuts
+from broker.groups.cuts import Cut
+from tests.broker.remote.sites import TIERED
+from tests.cli.copying.queues import acknowledge, acquire
+from tests.waiting import until
+
+
+async def test_q2_g4_a_cut_is_found_in_the_store(site):
+    topic = await site.create(**TIERED)
+    await site.fill(5)
+    await site.free()
+    await site.cluster.members[1].stop()
+    data = site.cluster.directories[1] / "data"
+    (folder,) = data.glob("t-0.*")
+    backup = Path(shutil.copytree(folder, data.with_name("backup")))
+    await site.start_again()
+    await site.fill(4)
+    done = 0
+    while done < 9:
+        jobs = await acquire(site, timeout=60_000, max_records=9)
+        await acknowledge(site, accept=list(jobs.values()))
+        done += len(jobs)
+    assert 5 == site.stored().end_offset
+    await site.cluster.members[1].stop()
+    shutil.rmtree(folder)
+    backup.rename(folder)
+    (data / "recovery-point-offset-checkpoint").unlink()  # as the manual says
+    await site.start_again()
+    await until(lambda: site.node.image.topic("t").cuts_of(0))
+    await site.fill(7)
+    await site.free()
+
+    (cut_epoch,) = site.node.image.topic("t").cuts_of(0)
+    assert [5] == await site.node.calls.call(1, FindCuts([Cut(topic.topic_id, 0, cut_epoch)]))
+    assert [5] == [offset for offset, _ in await acquire(site, timeout=60_000, max_records=1)]
