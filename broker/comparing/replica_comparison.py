@@ -35,6 +35,8 @@ class LogExtent(Struct, frozen=True):
     compacted_end_offset: int
     """The offset below which compaction may have removed records, or have used records to replace others."""
     compacts: bool
+    has_cleaned: bool
+    """Whether this replica's own cleaner has worked on the log, even if the topic is no longer compacted."""
 
 
 class DescribeExtent(BrokerCall[LogExtent], frozen=True):
@@ -97,7 +99,7 @@ class ReplicaComparison:
                 left_out = [str(one) for one in state.replicas if one not in state.in_sync_replicas]
                 return found._replace(problem=f"not in sync: broker {', '.join(left_out)}" if left_out else "")
             has_differed = has_differed or found.verdict == "different"
-        return Comparison("unknown", problem="compaction or retention changed the logs during each attempt")
+        return Comparison("unknown", problem="compaction or retention has changed the logs too much to compare them")
 
     async def _compare_once(self, topic_id: UUID, partition: int, broker_ids: list[int]) -> Comparison:
         question = DescribeExtent(topic_id, partition)
@@ -122,7 +124,13 @@ class ReplicaComparison:
     async def _describe_extent(self, call: DescribeExtent) -> LogExtent:
         log = self._node.replica(call.topic_id, call.partition).log
         end_offset = log.readable_end_offset(committed_only=True)
-        return LogExtent(log.log_start_offset, end_offset, min(log.basis.end_offset, end_offset), log.config.compacts)
+        return LogExtent(
+            start_offset=log.log_start_offset,
+            end_offset=end_offset,
+            compacted_end_offset=min(log.basis.end_offset, end_offset),
+            compacts=log.config.compacts,
+            has_cleaned=log.compaction.clean_end_offset > 0,
+        )
 
     async def _digest_log(self, call: DigestLog) -> Digest | None:
         found = await self._digests.poll(call, partial(self._digest, call))
@@ -145,5 +153,8 @@ def _common_range(extents: list[LogExtent]) -> OffsetRange:
     """Return the offsets that all replicas have. Retention moves each replica's start independently."""
     end_offset = min(extent.end_offset for extent in extents)
     start_offset = min(end_offset, max(extent.start_offset for extent in extents))
+    if not any(extent.compacts or extent.has_cleaned for extent in extents):
+        # A mirror or a restore leaves holes too. Such a topic may have no keys, so its batches must be compared.
+        return OffsetRange(start_offset, start_offset, end_offset)
     compacted_end_offset = max(end_offset if extent.compacts else extent.compacted_end_offset for extent in extents)
     return OffsetRange(start_offset, max(start_offset, min(compacted_end_offset, end_offset)), end_offset)

@@ -23,6 +23,8 @@ class FakeReplication:
         self.throttles: list[int | None] = []
         self.refused: dict[tuple[str, int], str] = {}
         self.elections: list[dict[str, Any]] = []
+        self.comparisons: list[dict[str, Any]] = []
+        """The answers to the next requests that compare replicas."""
         self.reasons: list[str] = []
         self.health: dict[str, Any] = {}
         """More fields of the health resource."""
@@ -104,6 +106,8 @@ class FakeReplication:
                 return self._reassign(document)
             case ("POST", "/partitions:elect-leaders"):
                 return self._elect(document)
+            case ("POST", _) if path.endswith("/replicas:compare"):
+                return 200, self.comparisons.pop(0)
             case ("GET", "/topics/-/partitions/-/reassignment"):
                 return 200, {"data": self._look()}
             case (_, "/replication-throttle"):

@@ -7,7 +7,6 @@ import pytest
 
 from broker.comparing.polled_work import PolledWork
 from broker.comparing.replica_comparison import Comparison
-from cli.diagnosis.replica_comparison import describe_problems
 from kraft.background.tasks import Tasks
 from logstore.log.compaction_state import NO_BASIS
 from tests.broker.cut_replicas import CLEANS_SOON, COMPACTED, elect_the_first, put
@@ -63,17 +62,6 @@ async def test_s25_a_replica_that_was_cut_below_its_compaction_differs(tmp_path:
         await until(lambda: all(node.replica(topic_id, 0).high_watermark == 3 for node in three.nodes.values()))
         found = await compare(three.nodes[1], topic_id)
         assert ("different", [3, 2, 3]) == (found.verdict, [digest.keys_count for _, digest in found.digests])
-
-
-@pytest.mark.parametrize(("keys_count", "kept"), [(11, "3"), (6, "ID")])
-def test_the_advice_keeps_the_fullest_replica_against_a_majority(keys_count, kept) -> None:
-    replicas = [
-        {"broker_id": broker_id, "keys_count": count, "records_count": 0, "checksum": checksum}
-        for broker_id, count, checksum in ((1, 6, "a"), (2, 6, "a"), (3, keys_count, "b"))
-    ]
-    (text,) = describe_problems([{"topic_name": "t", "partition_id": 0, "verdict": "different", "replicas": replicas}])
-    assert f"kraft partition transfer-leader t-0 --to {kept}\n" in text
-    assert f"broker 3: {keys_count} keys" in text
 
 
 async def test_long_work_goes_on_between_polls_and_ends_when_it_is_abandoned(monkeypatch) -> None:
