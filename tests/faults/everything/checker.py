@@ -80,8 +80,14 @@ class _Facts:
 
 def check(evidence: Evidence) -> list[Violation]:
     facts = _Facts(evidence)
-    rules = (_writes, _readers, _offsets, _losses, _isolation, _jobs, _copies, _schemas, _health)
+    rules = (_writes, _readers, _offsets, _losses, _isolation, _jobs, _copies, _schemas, _health, _replicas)
     return [violation for rule in rules for violation in rule(facts)]
+
+
+def _replicas(facts: _Facts) -> Iterator[Violation]:
+    """S6, S25: whichever replica leads, readers get the same records and the same last value of each key."""
+    for partition, difference in facts.evidence.differences:
+        yield Violation("replica-divergence", partition, difference)
 
 
 def _may_be_compacted(seen: Sighting) -> bool:

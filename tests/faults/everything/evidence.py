@@ -162,6 +162,8 @@ class Evidence:
     copies: list[Copy] = field(default_factory=list)
     waits: list[Wait] = field(default_factory=list)
     advice: list[UselessAdvice] = field(default_factory=list)
+    differences: list[tuple[str, str]] = field(default_factory=list)
+    """Each partition whose replicas on the disks have not come to agree after a recipe, with the difference."""
     counts: dict[str, int] = field(default_factory=Counter)
     """What the round has covered; no rule reads it."""
 

@@ -20,6 +20,7 @@ from tests.faults.everything.advisor import REFUSED
 from tests.faults.everything.clients import QUEUE, Group
 from tests.faults.everything.evidence import EVENTS, STATE, TOPICS
 from tests.faults.everything.lasting_producers import LastingProducers
+from tests.faults.everything.replicas import compacted_election, compacted_recovery
 from tests.faults.everything.world import AHEAD, AWAKE, GROUPS, PROTOCOLS, World
 from tests.faults.harness import Cluster, Node
 from tests.faults.history import Outcome, Send
@@ -472,6 +473,7 @@ RECIPES: dict[str, Callable[[World], None]] = {
         *(killed, rejecting_link, new_disk, slow_disk, lost_majority, lost_directories, second_quorum),
         *(restore_everything, restore_data, restore_metadata, restore_two, moved, drill),
         *(restore_topic, restore_beside_clients, keep_backups, twin, open_transaction),
+        *(compacted_recovery, compacted_election),
         *(failing_store, lost_object, lost_cluster, rehearsal),
     )
 }

@@ -16,6 +16,7 @@ from tests.faults.checker import Violation
 from tests.faults.everything import checker
 from tests.faults.everything.evidence import Evidence
 from tests.faults.everything.recipes import RECIPES
+from tests.faults.everything.replicas import lasting_differences
 from tests.faults.everything.world import AHEAD, BEHIND, World
 from tests.faults.history import Outcome
 from tests.faults.operator.checker import crashes
@@ -77,6 +78,7 @@ class EverythingCampaign:
             world.wait_ready()
             _come_late(world)
             world.settle(name)
+            world.evidence.differences += lasting_differences(world)
             world.advisor.facts.clear()
             self.counts[f"recipe: {name}"] += 1
             if checker.check(world.evidence):

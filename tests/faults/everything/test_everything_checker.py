@@ -172,3 +172,7 @@ def test_an_id_may_come_again_after_the_steps_that_the_manual_names():
     registrations = [Registration(100_001, "first", 1, 2), Registration(100_001, "second", 12, 13)]
     steps = [Step("restore everything", 10, 11, may_reuse_schema_ids=True)]
     assert [] == names_after(registrations=registrations, steps=steps)
+
+
+def test_replicas_that_differ_are_found():
+    assert ["replica-divergence"] == names_after(differences=[(STATE, "replica 1 and replica 2 differ at offset 0")])

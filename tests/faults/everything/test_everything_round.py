@@ -31,3 +31,11 @@ def test_a_copy_from_before_the_first_stored_topic_gets_the_store_back(tmp_path)
     campaign.run(0)
     assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
     assert 1 == campaign.counts["take-overs that only the manual advises"]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_s25_compaction_before_a_cut_leaves_all_replicas_the_same(tmp_path):
+    campaign = EverythingCampaign(2, tmp_path, print, ("compacted-election", "compacted-recovery"))
+    campaign.run(0)
+    assert ([], 2) == (campaign.violations, campaign.counts["comparisons of all replicas"])
