@@ -23,7 +23,10 @@ def replication(cluster):
 def test_a_long_comparison_is_awaited_and_a_single_replica_is_left_out(kraft, replication):
     replication.comparisons = [answer("running"), answer("running"), answer("same", 6, 6, 6)]
     ended = kraft("log", "verify", "--replicas")
-    assert (0, [["t", "0", "1,2,3", "0", "11", "same"]]) == (ended.code, list(map(str.split, ended.out.splitlines()[1:])))
+    assert (0, [["t", "0", "1,2,3", "0", "11", "same"]]) == (
+        ended.code,
+        list(map(str.split, ended.out.splitlines()[1:])),
+    )
 
 
 @pytest.mark.parametrize(("third", "kept"), [(11, "3"), (-6, "ID")])
