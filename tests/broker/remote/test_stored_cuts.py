@@ -1,7 +1,6 @@
 """Queues and groups go back to a cut, even if the records after the cut have left the disk meanwhile (G4, Q2)."""
 
 import shutil
-from pathlib import Path
 
 from broker.groups.cut_watch import FindCuts
 from broker.groups.cuts import Cut
@@ -17,7 +16,7 @@ async def test_q2_g4_a_cut_is_found_in_the_store(site):
     await site.cluster.members[1].stop()
     data = site.cluster.directories[1] / "data"
     (folder,) = data.glob("t-0.*")
-    backup = Path(shutil.copytree(folder, data.with_name("backup")))
+    backup = shutil.copytree(folder, data.with_name("backup"))
     await site.start_again()
     await site.fill(4)
     done = 0
@@ -28,7 +27,7 @@ async def test_q2_g4_a_cut_is_found_in_the_store(site):
     assert 5 == site.stored().end_offset
     await site.cluster.members[1].stop()
     shutil.rmtree(folder)
-    backup.rename(folder)
+    shutil.move(backup, folder)
     (data / "recovery-point-offset-checkpoint").unlink()  # as the manual says
     await site.start_again()
     await until(lambda: site.node.image.topic("t").cuts_of(0))
