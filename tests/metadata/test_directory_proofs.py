@@ -7,7 +7,7 @@ from metadata.answers import DirectoriesJudged
 from metadata.applying.history_entries import with_timeline
 from metadata.codec import decode_snapshot, encode_snapshot
 from metadata.commands import BeginTimeline, Proposal
-from metadata.deciding.recovery_plan import PRODUCER_ID_STEP, LogEnd, NodeLogs, plan_recovery
+from metadata.deciding.recovery_plan import PRODUCER_ID_STEP, LogEnd, NodeLogs, next_generation, plan_recovery
 from metadata.directory_proofs import DirectoryProof, has_passed, judge, position_of
 from metadata.image import EPOCH_STEP, TIMELINES_MAX
 from metadata.requests import CreateTopicRequest, ElectLeadersRequest, RegistrationRequest
@@ -242,3 +242,15 @@ def test_r8_the_formation_outlives_its_timeline_and_a_snapshot():
         image = with_timeline(image, an_id(50_000 + number))
     assert formation_id == decode_snapshot(encode_snapshot(image)).formation_id
     assert structs.replace(image, first_timeline_id=None).formation_id is None
+
+
+def test_r8_the_formation_stays_when_the_cluster_grows_and_loses_its_majority():
+    world = World(brokers=1)
+    world.upgrade()
+    world.create("pay", (1,))
+    formation_id, quorum_id = world.image.formation_id, world.image.quorum_id
+    world.start(2)
+    plan = plan_for(world, proof_of(world, 1), {1: (0, 5)})
+    image = next_generation(world.image, plan, index=10**6, timeline_id=an_id(60_000), secret=bytes(16))
+    assert (formation_id, {1, 2}) == (image.formation_id, image.brokers.keys())
+    assert quorum_id != image.quorum_id
