@@ -36,9 +36,9 @@ def traced(handler: Callable[[Job], None]) -> Callable[[Job], None]:
     @functools.wraps(handler)
     def run(job: Job) -> None:
         headers = {name: value.decode(errors="replace") for name, value in job.headers.items() if value is not None}
-        attributes = {"messaging.destination.name": job.topic, "kraft.delivery_count": job.delivery_count}
         sender = propagate.extract(headers)
-        with tracer.start_as_current_span(f"process {job.topic}", sender, SpanKind.CONSUMER, attributes):
+        with tracer.start_as_current_span(f"process {job.topic}", sender, SpanKind.CONSUMER) as span:
+            span.set_attributes({"messaging.destination.name": job.topic, "kraft.delivery_count": job.delivery_count})
             handler(job)
 
     return run

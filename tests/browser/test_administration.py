@@ -148,6 +148,7 @@ async def test_a_queue_shows_its_jobs_by_state(tab, cluster):
     ask(cluster, "POST", "/share-groups/senders/records:acquire", wanted)
     await tab.goto(address(cluster, "/console/groups?group=senders"))
     await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Acquired2Delayed0Dead letters0")
+    await expect(tab.locator(".tiles").last).to_contain_text(re.compile(r"Longest run\d"))
     await expect(tab.get_by_role("table", name="Workers")).to_contain_text("HTTP2")
     await expect(tab.get_by_role("table", name="Settings")).to_contain_text("dlq.senders")
     (job,) = ask(cluster, "POST", "/share-groups/senders/records:acquire", {"topics": ["mails"]})["records"]
