@@ -23,6 +23,8 @@ class ClusterAccess(NamedTuple):
     settings: Settings
     """The login, and the servers that the operator has given."""
     cluster_id: str | None
+    identity: str
+    """The command's `ClusterCheck.identity`, so that a worker skips a twin even before a given server has answered."""
     advertised: list[client_settings.Server]
     """The other nodes, which a worker may use only while they lead to the same cluster (N1)."""
 
@@ -49,7 +51,7 @@ def access_of(client: HttpClient, cluster_id: str | None, timeout_s: float | Non
         timeout_s=timeout_s or math.inf,
     )
     advertised = [client_settings.parse_server(server.url) for server in servers if server.learned_by is not None]
-    return ClusterAccess(settings, cluster_id, advertised)
+    return ClusterAccess(settings, cluster_id, client.cluster.identity, advertised)
 
 
 def _login_of(server: Server) -> object:
@@ -82,6 +84,7 @@ class WorkerSession(Session):
         # The worker may begin while the given servers are down, so it starts with the nodes that the command has found.
         # Their keys would be broker ids, which only a session that writes or reads partitions uses.
         self._nodes = dict(enumerate(access.advertised))
+        self._requester.cluster.identity = access.identity
         if access.cluster_id is not None:
             self._requester.cluster.learn(access.cluster_id, access.advertised)
         self._requester.servers = [*access.settings.servers, *access.advertised]

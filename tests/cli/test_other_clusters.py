@@ -13,9 +13,13 @@ from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
 from cli.diagnosis.cluster_report import read_cluster_report
+from cli.jobs.worker_sessions import WorkerSession, access_of
 from cli.monitor.cluster_view import ClusterView
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
+from kraft_log import Unavailable
+from kraft_log.core.blocking_runtime import run
+from kraft_log.core.session import CALLS
 from tests.cli.copying.sites import running_site
 from tests.cli.mirroring.conftest import running_mirror
 from tests.waiting import until
@@ -108,6 +112,18 @@ async def test_n1_no_client_of_a_command_goes_on_with_a_twin_when_the_tunnel_bre
                 await topics_of(one)
         tunnel.lead_to(far)
         assert ["far-jobs"] == await topics_of(client) == await topics_of(made_from_servers)
+
+
+async def test_n1_a_worker_that_begins_after_the_tunnel_has_broken_skips_the_twin(twins, client):
+    far, _, tunnel = twins
+    await asyncio.to_thread(add_nodes, Invocation(), client)
+    tunnel.lead_to(None)
+    session = WorkerSession(access_of(client, far.cluster.cluster_id, 10))
+    try:
+        with pytest.raises(Unavailable):
+            await asyncio.to_thread(run, session.ask(CALLS.list_topics(), patient=False))
+    finally:
+        await session.runtime.close()
 
 
 async def test_a_command_follows_its_own_address_and_says_so_unless_it_must_not(twins, client, capfd):
