@@ -8,7 +8,6 @@ waiting for it, since L1 limits that time; a kind waits only for what its fault 
 
 import contextlib
 import errno
-import math
 import random
 import resource
 import shutil
@@ -225,7 +224,7 @@ def lasting_cut(strike: Strike) -> Iterator[None]:
             fault = f"{begin(field, strike.victim, chance, rejects=rejects)} ({'rejected' if rejects else 'dropped'})"
             time.sleep(PROGRESS_WITHIN_S + 1)  # sleeps: a shorter fault could stop no client for too long
             yield
-            strike.counts[f"{fault}: no client stood still for more than {math.ceil(clients.check(fault))} s"] += 1
+            strike.counts[clients.check(fault)] += 1
         finally:
             field.network.heal()
 

@@ -58,12 +58,13 @@ class ProgressClients(ClientThreads):
         finally:
             self.stop()
 
-    def check(self, fault: str) -> float:
-        """Return the longest standstill so far, or raise AssertionError if any was too long."""
+    def check(self, fault: str) -> str:
+        """Describe the longest standstill so far, or raise AssertionError if any was too long."""
         longest_s = self.standstills.longest_s()
         stalls = ", ".join(f"{client} ({longest_s[client]:.0f} s)" for client in self.standstills.overdue())
         assert not stalls, f"{fault}: no progress within {PROGRESS_WITHIN_S:.0f} s (L6): {stalls}"
-        return max(longest_s.values())
+        slowest = max(longest_s, key=longest_s.__getitem__)
+        return f"{fault}: the longest standstill was {longest_s[slowest]:.1f} s ({slowest})"
 
     def _have_begun(self) -> bool:
         return bool(self._errors) or not self.standstills.without_step(0)
