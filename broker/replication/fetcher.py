@@ -219,6 +219,7 @@ class LeaderFetcher:
                 if self._reconnects_at_once:
                     self._reconnects_at_once = False
                 else:
+                    self._fail_writers()
                     await self._back_off(self._endpoint, error)
 
     async def _fetch_from(self, endpoint: Endpoint) -> None:
@@ -609,6 +610,15 @@ class LeaderFetcher:
         except TimeoutError:
             return
         self._soon.clear()
+
+    def _fail_writers(self) -> None:
+        """Answer the writers that still wait from this broker's own leadership, with an unknown outcome.
+
+        Only the new leader could say what has become of their records, and it can't be reached (L6).
+        """
+        for followed in self._followed.values():
+            if followed.replica.log.high_watermark < followed.replica.log.log_end_offset:
+                followed.replica.fail_writers()
 
     async def _back_off(self, endpoint: Endpoint, error: OSError) -> None:
         """Wait before the next attempt, or until the leader registers again."""

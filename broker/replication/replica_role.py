@@ -188,7 +188,7 @@ class ReplicaRole:
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether this leader refuses writes because it may have been replaced (`write_admission.py`). Reads go on."""
+        """Whether this leader may have been replaced, and so serves only committed records (`write_admission.py`)."""
         return self._leader is not None and is_cut_off(self._leader, self._context)
 
     @property

@@ -33,9 +33,7 @@ class RecordReader:
                 return content_in(value, kind)
         except DecodeError:
             pass
-        reason = (
-            f"offset {offset} of {self._replica.name} can't be read: see `kraft status`"
-        )
+        reason = f"offset {offset} of {self._replica.name} can't be read: see `kraft status`"
         raise RefusedError(ErrorCode.CORRUPT_MESSAGE, reason)
 
     def _read_from(self, offset: int) -> dict[int, bytes | None]:

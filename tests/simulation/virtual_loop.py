@@ -21,6 +21,7 @@ MACHINE_EPOCH_MS = 1_700_000_000_000
 LATE_S = 1e-8
 TURNS_MAX = 100_000
 """Turns of the loop without progress of time."""
+ROUNDING_TURNS = 100
 
 AnyHandle = TypeVar("AnyHandle", bound=asyncio.Handle)
 
@@ -122,6 +123,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
             # Slightly late, so that callers that round to milliseconds see the deadline as passed.
             self._now_s = max(self._now_s, self._scheduled[0].when()) + LATE_S
             self._turns = 0
+        elif self._turns > ROUNDING_TURNS and not self._ready:
+            self._now_s += LATE_S  # a timer sets itself again because of rounding; a real clock would have moved on
         self._turns += 1
         if self._turns > TURNS_MAX:
             raise StuckError(f"no end to what happens at {self._now_s} s")

@@ -25,6 +25,9 @@ class EndedSession(ControllerSession):
     def _is_within(self, *_: object) -> bool:
         return False
 
+    def overdue_ms(self, now_ms: float) -> float:
+        return 0.0
+
 
 def unanswered(leader: RealNode) -> None:
     """No heartbeat of this broker counts as answered."""
@@ -53,6 +56,8 @@ async def test_s7_writes_are_refused_and_metadata_names_the_broker_that_leads_ne
     assert (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1) == (refused.error_code, refused.current_leader.leader_id)
     assert [(0, heir), (0, heir)] == await named(client, "t")
     assert [b"a"] == values(fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id)))), "reads go on"
+    at_end = fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id, offset=1)))
+    assert ErrorCode.NOT_LEADER_OR_FOLLOWER == at_end.error_code, "L6: the next leader may have more"
     only = three.leader(alone)
     unanswered(only)
     client = await RawClient.connect(only.listener.port)

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import pytest
 
+from broker.errors import OutcomeUnknownError
 from broker.replication.divergence import ReplicaLog
 from broker.replication.fetch_session import FetchSession
 from broker.replication.fetcher import FETCH_VERSION, GATHER_MS, GATHERED_BYTES_MAX, STALE_POLL_S, LeaderFetcher
@@ -163,6 +164,17 @@ async def test_s5_an_old_leader_truncates_records_that_the_new_one_never_had(tmp
         one.follow(two, second)
         await until(lambda: values_of(one.replica()) == [b"kept", b"new"])
         assert values_of(leader) == values_of(three.replica()) == [b"kept", b"new"]
+
+
+async def test_l6_a_write_does_not_wait_at_a_former_leader_that_does_not_reach_the_next_one(tmp_path: Path) -> None:
+    async with brokers(tmp_path, 2) as (one, two):
+        leader = one.lead(state_of((1, 2)))
+        writing = asyncio.ensure_future(leader.append(batch(b"a"), acks=ACKS_ALL, timeout_ms=600_000))
+        await until(lambda: leader.log.synced_end_offset == 1)
+        await two.listener.close()
+        one.follow(two, state_of((1, 2), leader=2, leader_epoch=2, partition_epoch=1))
+        with pytest.raises(OutcomeUnknownError, match="no longer leads"):
+            await asyncio.wait_for(writing, 20)
 
 
 async def test_s8_the_leader_asks_to_add_a_replica_that_has_caught_up(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from broker.async_purgatory import AsyncPurgatory
 from broker.clock import SystemClock
-from broker.errors import ExpectedOffsetError, OutcomeUnknownError
+from broker.errors import CutOffError, ExpectedOffsetError, OutcomeUnknownError
 from broker.record_deletion import delete_records
 from broker.replication.leader import FOLLOWER_GONE_MS
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
@@ -297,9 +297,10 @@ async def test_s12_a_leader_that_may_be_deposed_does_not_answer_offset_out_of_ra
 
 
 async def test_s7_a_leader_that_may_be_deposed_refuses_writes_and_fails_waiting_ones(partition: Partition) -> None:
-    """It reaches neither the controller nor its follower; its records stay readable."""
+    """It reaches neither the controller nor its follower."""
     replica = partition.lead(replicas=(BROKER, 2), in_sync_replicas=(BROKER, 2))
     waiting = asyncio.create_task(replica.append(batch(b"a"), acks=ACKS_ALL, timeout_ms=60_000))
+    reading = asyncio.create_task(replica.fetch(0, max_bytes=1000, timeout_ms=600_000))
     await asyncio.sleep(0)
     partition.has_live_session = False
     assert not replica.is_cut_off, "its follower fetched recently"
@@ -313,11 +314,13 @@ async def test_s7_a_leader_that_may_be_deposed_refuses_writes_and_fails_waiting_
     with pytest.raises(RefusedError, match="nothing was deleted") as refused:
         await delete_records(replica, 0, image=Image, purgatory=partition.purgatory, timeout_s=0)
     assert ErrorCode.NOT_LEADER_OR_FOLLOWER == refused.value.code
-    replica.fail_writers()
+    replica.end_waits()
     with pytest.raises(OutcomeUnknownError) as unknown:
         await waiting
     assert ErrorCode.NOT_LEADER_OR_FOLLOWER == unknown.value.code
-    assert b"" == bytes((await replica.fetch(0, max_bytes=1000)).slice.data)
+    for read in (reading, replica.fetch(0, max_bytes=1000)):
+        with pytest.raises(CutOffError):  # L6: the next leader may have more
+            await read
     partition.has_live_session = True
     assert 1 == replica.append_now(batch(b"b"), acks=ACKS_LEADER).base_offset
 

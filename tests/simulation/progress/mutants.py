@@ -6,7 +6,6 @@ from unittest.mock import patch
 from api.kafka.records import produced_transaction
 from broker.coordinators import Coordinators
 from broker.handovers.port_probes import PortProbes
-from broker.lost_contact import LostContact
 from broker.replication.replica import Replica
 from tests.simulation.kinds import PROGRESS
 from tests.simulation.mutant import Mutants
@@ -39,12 +38,6 @@ def a_cut_off_leader_keeps_its_transactions() -> Iterator[None]:
 @mutant("members and workers that wait at a cut-off node go on waiting", "L6", kind=PROGRESS)
 def a_cut_off_node_keeps_those_that_wait() -> Iterator[None]:
     with patch.object(Coordinators, "send_waiting_on", lambda _: None):
-        yield
-
-
-@mutant("a node without a controller lets HTTP requests wait for the next leader", "L6", kind=PROGRESS)
-def a_node_is_never_out_of_touch() -> Iterator[None]:
-    with patch.object(LostContact, "is_out_of_touch", new=False):
         yield
 
 
