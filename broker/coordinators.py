@@ -51,8 +51,12 @@ class Coordinators:
         self.schedules.resign()
 
     def send_waiting_on(self) -> None:
-        """Refuse the requests that wait at the coordinators and queues whose partition's leader is cut off (L6)."""
-        for host in (self.groups, self.transactions, self.schema_host, self.schedules):
+        """Refuse the requests that wait at the coordinators and queues whose partition's leader is cut off (L6).
+
+        Schedules are left out, because a change must hold its schedule until its write has an outcome (D3). Their
+        requests have a short timeout instead.
+        """
+        for host in (self.groups, self.transactions, self.schema_host):
             for shard in host.loaded_shards():
                 if shard.replica.is_cut_off:
                     shard.send_waiting_on()

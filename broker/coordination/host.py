@@ -14,7 +14,7 @@ Invariant: a shard answers only in its leader epoch (S7), and only after it has 
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final, Generic, TypeVar
 
 from broker.coordination.shard import LogEvents, Shard, not_coordinator
@@ -28,6 +28,8 @@ from metadata.requests import ConfigChange, CreateTopicRequest
 from wire.errors import ErrorCode, RefusedError
 
 CREATE_TIMEOUT_S: Final = 10.0
+RESTART_S: Final = 1.0
+"""The pause before a shard that has stopped by itself is replaced. The image has usually named a new leader by then."""
 MAX_MESSAGE_BYTES: Final = 10 << 20
 """The `max.message.bytes` of the coordinators' topics. It is large because one record holds a whole group with the
 metadata and assignments of all members, or all partitions of a transaction."""
@@ -270,7 +272,22 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         if shard is not None:
             self._resign(partition)
         shard = self._shards[partition] = self._new_shard(replica)
+        shard.on_resign = partial(self._on_resign, partition)
         self._tasks.start(self._load(shard), f"load {replica.name}")
+
+    def _on_resign(self, partition: int) -> None:
+        """Replace a shard that has stopped although the image still names this broker as its partition's leader.
+
+        That happens to a leader that was cut off for a while and not replaced. No request may come to start the next
+        shard, but schedules and the timeouts of transactions need one.
+        """
+
+        async def restart() -> None:
+            await asyncio.sleep(RESTART_S)
+            self._check_soon({partition})
+
+        if partition in self._shards:  # this host takes a shard out before it stops that shard
+            self._tasks.start(restart(), f"lead {self._topic.name} again")
 
     async def _load(self, shard: ShardType) -> None:
         began_s = self._node.loop.time()

@@ -91,6 +91,8 @@ class Shard(ABC, Generic[Core]):
         self._write_timeout_ms = write_timeout_ms
         self.is_loaded = False
         self.is_over = False
+        self.on_resign: Callable[[], None] | None = None
+        """Called once, when this shard stops."""
         self.has_lost_records = False
         """Whether loading has skipped records that were damaged or invalid."""
         self._last_failure = ErrorCode.NONE
@@ -254,6 +256,9 @@ class Shard(ABC, Generic[Core]):
                 self._node.purgatory.cancel(appended.waiter)
         self._pending.clear()
         self.send_waiting_on()
+        on_resign, self.on_resign = self.on_resign, None
+        if on_resign is not None:
+            on_resign()
 
     # ---- effects
 
