@@ -5,6 +5,9 @@ which summer time skips or repeats that local time. A line whose minute or hour 
 """
 
 import datetime as dt
+import math
+from bisect import bisect_left
+from collections import deque
 from collections.abc import Iterator
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
@@ -22,7 +25,7 @@ AHEAD_DAYS_MAX: Final = 3_660
 AHEAD_MS_MAX: Final = AHEAD_DAYS_MAX * 86_400_000
 COUNTED_MAX: Final = 1_000
 """The most missed times of a cron line that are counted, because each of them has to be computed."""
-_MINUTE_MS: Final = 60_000
+_SEARCH_YEARS_MAX: Final = 50
 _CRON_FIELDS: Final = 5
 _CRON_FORM: Final = "give minute, hour, day of the month, month and day of the week, such as '0 3 * * *'"
 
@@ -87,18 +90,14 @@ def occurrence(timing: Timing, due_ms: int, now_ms: int) -> Occurrence:
         return Occurrence(due_ms, missed_count, due_ms + timing.every_ms)
     if timing.cron is None:
         return Occurrence(due_ms, 0, None)
-    passed = _cron_times_between(timing, due_ms, now_ms)
-    missed_count = len(passed)
-    if missed_count == COUNTED_MAX:
-        # Look back from the present over ever longer spans, instead of going through all times of a long outage.
-        span_ms = _MINUTE_MS
-        while not (passed := _cron_times_between(timing, now_ms - span_ms, now_ms, count_max=None)):
-            span_ms *= 2
-    return Occurrence(passed[-1] if passed else due_ms, missed_count, next(_cron_times(timing, now_ms), None))
-
-
-def _cron_times_between(timing: Timing, after_ms: int, until_ms: int, count_max: int | None = COUNTED_MAX) -> list[int]:
-    return list(islice(takewhile(lambda time_ms: time_ms <= until_ms, _cron_times(timing, after_ms)), count_max))
+    passed = list(islice(takewhile(lambda time_ms: time_ms <= now_ms, _cron_times(timing, due_ms)), COUNTED_MAX))
+    latest_ms = passed[-1] if passed else due_ms
+    if len(passed) == COUNTED_MAX:
+        # Going through all times of a long outage would block the node, so find the second after which none has passed.
+        seconds = range(latest_ms, now_ms + 1, 1000)
+        at = bisect_left(seconds, True, key=lambda time_ms: next(_cron_times(timing, time_ms), math.inf) > now_ms)  # noqa: FBT003 - the value to find
+        latest_ms = seconds[at]
+    return Occurrence(latest_ms, len(passed), next(_cron_times(timing, now_ms), None))
 
 
 def _cron_times(timing: Timing, after_ms: int) -> Iterator[int]:
@@ -110,18 +109,51 @@ def _cron_times(timing: Timing, after_ms: int) -> Iterator[int]:
     if len(fields) != _CRON_FIELDS:
         raise _refusal(f"the cron line {line!r} does not have five fields: {_CRON_FORM}")
     start = dt.datetime.fromtimestamp(after_ms // 1000, _zone(timing.timezone))
+    follows_real_time = fields[0].startswith("*") or fields[1].startswith("*")
     try:
-        moments = CronSim(line, start)
+        moments = (
+            _real_moments(CronSim(line, _earliest_local(start)), start) if follows_real_time else CronSim(line, start)
+        )
     except CronSimError as error:
         field = str(error).removeprefix("Bad ")
         raise _refusal(f"the {field} of the cron line {line!r} is invalid or never comes: {_CRON_FORM}") from None
     if timing.timezone is None and set(fields[1:]) != {"*"}:
         raise _refusal(f"the cron line {line!r} needs a timezone, such as 'UTC' or 'Europe/Berlin'")
     for moment in moments:
-        # During the hour that is repeated at the end of summer time, cronsim also yields times of its first pass.
+        # During the hour that is repeated at the end of summer time, there are also times of its first pass.
         if after_ms < (time_ms := int(moment.timestamp()) * 1000) <= TIME_MS_MAX:
             after_ms = time_ms
             yield time_ms
+
+
+def _earliest_local(start: dt.datetime) -> dt.datetime:
+    """Return a local time without a zone that is before all local times that the clocks show after `start`."""
+    repeated_s = start.replace(fold=1).timestamp() - start.replace(fold=0).timestamp()
+    return start.replace(tzinfo=None, fold=0) - dt.timedelta(seconds=repeated_s)
+
+
+def _real_moments(local_times: Iterator[dt.datetime], start: dt.datetime) -> Iterator[dt.datetime]:
+    """Yield each moment at which the clocks in the zone of `start` show one of these local times, in the real order.
+
+    cronsim can do that itself, but only if summer time moves the clocks by whole hours and on the hour. In other zones
+    it leaves times out, and in Pacific/Chatham its search never ends.
+    """
+    second_pass = deque[dt.datetime]()
+    last_year = start.year
+    for local in local_times:
+        first, second = (local.replace(tzinfo=start.tzinfo, fold=fold) for fold in (0, 1))
+        first_s, second_s = first.timestamp(), second.timestamp()
+        if first_s > second_s:  # the clocks skip this time
+            if local.year > last_year + _SEARCH_YEARS_MAX:
+                break
+            continue
+        while second_pass and second_pass[0].timestamp() < first_s:
+            yield second_pass.popleft()
+        yield first
+        last_year = local.year
+        if second_s > first_s:
+            second_pass.append(second)
+    yield from second_pass
 
 
 def _zone(name: str | None) -> dt.tzinfo:
@@ -130,7 +162,7 @@ def _zone(name: str | None) -> dt.tzinfo:
     try:
         if name != "localtime":  # some systems have this file, and it differs from node to node
             return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError, RecursionError):
+    except (ZoneInfoNotFoundError, ValueError, TypeError, OSError, RecursionError):
         pass
     raise _refusal(f"the timezone {name[:64]!r} is not known: give a name such as 'UTC' or 'Europe/Berlin'")
 

@@ -47,6 +47,30 @@ def test_an_hourly_line_follows_the_real_time():
     assert ["31 02:00+0200", "31 02:00+0100", "31 03:00+0100"] == times("0 * * * *", "2027-10-31T01:30+02:00", 3)
 
 
+@pytest.mark.parametrize(
+    ("zone", "day"),
+    [
+        (zone, day)
+        for zone, days in {
+            "Europe/Berlin": ("2027-03-27", "2027-10-30"),
+            "Australia/Lord_Howe": ("2027-04-03", "2027-10-02"),  # the clocks move by half an hour
+            "Pacific/Chatham": ("2027-04-03", "2027-09-25"),  # the clocks move at 2:45 and 3:45
+        }.items()
+        for day in days
+    ],
+)
+@pytest.mark.parametrize(
+    ("line", "minutes", "hours"),
+    [("*/15 3 * * *", (0, 15, 30, 45), (3,)), ("45 */2 * * *", (45,), range(0, 24, 2)), ("0 * * * *", (0,), range(24))],
+)
+def test_a_line_with_a_star_fires_whenever_the_clocks_show_its_time(zone, day, line, minutes, hours):
+    start = f"{day}T00:01Z"
+    quarters = (ms(f"{day}T00:15Z") // 1000 + at * 900 for at in range(2 * 96))
+    shown = (dt.datetime.fromtimestamp(second, ZoneInfo(zone)) for second in quarters)
+    expected = [local.strftime("%d %H:%M%z") for local in shown if local.minute in minutes and local.hour in hours]
+    assert expected == times(line, start, len(expected), zone)
+
+
 def test_after_an_outage_the_latest_time_is_written_and_the_others_are_counted():
     assert (31_000, 3, 41_000) == occurrence(Timing(every_ms=10_000), 1_000, 40_999)
     daily = Timing(cron="0 3 * * *", timezone="UTC")
@@ -89,6 +113,8 @@ def test_the_first_time(timing, due_ms):
         (Timing(cron="0 3 * * *"), "needs a timezone"),
         (Timing(cron="0 0 30 2 *", timezone="UTC"), "day-of-month .* never comes"),
         (Timing(cron="0 0 */30 2 MON#3", timezone="UTC"), "never fires"),
+        (Timing(cron="* 2 * 3 0L", timezone="Europe/Berlin"), "never fires"),
+        (Timing(cron="0 3 * * *", timezone="__init__/x"), "is not known"),
         (Timing(cron="61 * * * *"), "the minute"),
         (Timing(cron="* * * * * *"), "five fields"),
         (Timing(cron="1," * 300 + "1 * * * *"), "at most 500"),
