@@ -17,10 +17,11 @@ from metadata.commands import AlterBrokerConfigs, AlterGroupConfigs, AlterTopicC
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.named_partitions import find_topic_by_name
 from metadata.deciding.stored_topics import check_new_configs
-from metadata.image import OPERATIONS_METADATA_VERSION, Image
+from metadata.image import OPERATIONS_METADATA_VERSION, Image, Topic
 from metadata.remote.topic_rules import STORAGE_ENABLE
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, AlterGroupConfigsRequest, ConfigChange
 from metadata.topic_configs import MIN_IN_SYNC, MIRROR_SOURCE, WITHOUT_BROKER_KEY, ConfigType
+from metadata.topic_names import is_schedule_log
 from metadata.versions import check_command, check_setting
 from wire.errors import ErrorCode, RefusedError
 
@@ -42,6 +43,16 @@ class ConfigChanges(NamedTuple):
         return {name: value for name, value in configs.items() if name not in self.to_delete} | self.to_set
 
 
+def _check_schedule_log(topic: Topic, configs: Mapping[str, str]) -> None:
+    """Refuse the changes with which retention would delete pending schedules, or their log would refuse them (D2)."""
+    for name in ("cleanup.policy", "max.message.bytes"):
+        if configs.get(name) != topic.configs.get(name):
+            reason = (
+                f"config {name!r} of the internal topic {topic.name} can't be changed: pending schedules rely on it"
+            )
+            raise RefusedError(ErrorCode.INVALID_CONFIG, reason)
+
+
 def alter_topic_configs(request: AlterConfigsRequest, context: DecisionContext) -> AlterTopicConfigs | AdminAnswer:
     """Return the command that changes a topic's settings, or `Done` if nothing changes or with `validate_only`."""
     topic = find_topic_by_name(context.image, request.name)
@@ -58,6 +69,8 @@ def alter_topic_configs(request: AlterConfigsRequest, context: DecisionContext) 
         raise RefusedError(
             ErrorCode.INVALID_CONFIG, f"config {MIRROR_SOURCE!r} is for a new topic: it can only be deleted"
         )
+    if is_schedule_log(topic.topic_id):
+        _check_schedule_log(topic, after)
     check_new_configs(topic, after, context)
     if request.validate_only or after == topic.configs:
         return Done(index=context.image.applied_index)
