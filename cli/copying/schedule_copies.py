@@ -49,6 +49,16 @@ def schedules_to_restore(checkpoint: Checkpoint, *, is_wanted: bool | None, is_r
     return pages if is_wanted or (is_wanted is None and not is_renamed) else []
 
 
+def note_revived_schedules(own: Checkpoint) -> None:
+    """Warn that a take-over brings back schedules. `own` has only the topics that the cluster has already."""
+    if pages := schedule_pages_of(own):
+        current().notice(
+            f"The checkpoint has {count(sum(page.count for page in pages), 'schedule')} of topics that this cluster "
+            "has already. Those that it has delivered or cancelled since will write their records again, unless you "
+            "add --without-schedules."
+        )
+
+
 async def restore_schedules(client: HttpClient, checkpoint: Checkpoint, prefix: str = "") -> list[str]:
     """Add the checkpoint's schedules to their topics, and return a message for each topic that refuses some.
 

@@ -26,7 +26,7 @@ from cli.copying.cluster_state import keep_topics, read_cluster_state
 from cli.copying.damaged_topics import DamagedTopics, find_damaged_topics, find_lost_objects
 from cli.copying.left_groups import running_groups
 from cli.copying.restore_outcome import RestoreOutcome
-from cli.copying.schedule_copies import restore_schedules
+from cli.copying.schedule_copies import note_revived_schedules, restore_schedules
 from cli.copying.schema_restore import schemas_to_restore
 from cli.copying.store_checkpoint import write_checkpoint
 from cli.copying.topic_restore import TopicChoices, TopicRestore, end_of
@@ -85,6 +85,7 @@ async def take_over(
         heading = "The store has lost files. Unless a disk has their records, readers will wait there"
         current().notice(lines_text(heading, sorted(line for lines in lost.values() for line in lines)))
     running = await running_groups(client, groups)
+    note_revived_schedules(keep_topics(checkpoint, lambda topic: topic.name in own))
     _confirm(store, checkpoint, damaged, running, is_newest=newest_number == checkpoint.number)
     # Up to here this run has only checked, and has changed nothing.
     problems = await state_restore.restore_access(client, checkpoint.access, present.access)
