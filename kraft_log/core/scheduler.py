@@ -55,22 +55,25 @@ async def schedule_many(
         waiting.clear()
         ids.clear()
 
-    for message in messages:
-        if not isinstance(message, ScheduledMessage):
-            raise TypeError(f"schedule_many takes ScheduledMessage objects, not a {type(message).__name__}")
-        entry = _encode(message, schema=schema)
-        # An id that comes a second time goes into the next request, where it replaces the first schedule.
-        if waiting and (
-            len(waiting) == REQUEST_ENTRIES or size_bytes + len(entry) > REQUEST_BYTES or message.id in ids
-        ):
+    try:
+        for message in messages:
+            entry = _encode(message, schema=schema)
+            # An id that comes a second time goes into the next request, where it replaces the first schedule.
+            if waiting and (
+                len(waiting) == REQUEST_ENTRIES or size_bytes + len(entry) > REQUEST_BYTES or message.id in ids
+            ):
+                await send()
+                size_bytes = 0
+            waiting.append((message, entry))
+            size_bytes += len(entry)
+            if message.id is not None:
+                ids.add(message.id)
+        if waiting:
             await send()
-            size_bytes = 0
-        waiting.append((message, entry))
-        size_bytes += len(entry)
-        if message.id is not None:
-            ids.add(message.id)
-    if waiting:
-        await send()
+    except Exception as error:
+        # The error may also come from an invalid message or from the caller's iterable, and then has no `progress`.
+        error.add_note(f"schedule_many has scheduled the first {len(stored)} messages")
+        raise
     return stored
 
 
@@ -126,6 +129,8 @@ async def _ask_once(session: Session, call: Call[T]) -> T:
 
 def _encode(message: ScheduledMessage, *, schema: bool) -> bytes:
     """Return a schedule as the JSON of a request. Raises TypeError or ValueError for an invalid message."""
+    if not isinstance(message, ScheduledMessage):
+        raise TypeError(f"schedule_many takes ScheduledMessage objects, not a {type(message).__name__}")
     record = Message(message.value, message.key, message.headers, message.partition)
     entry: dict[str, Any] = dict(to_entry("", record, schema=schema))
     del entry["topic_name"]

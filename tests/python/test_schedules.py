@@ -42,6 +42,9 @@ def test_many_records_are_scheduled_in_order_until_one_is_refused(kraft, topic, 
     with pytest.raises(Refused, match="never comes") as refused:
         kraft.schedule_many(topic, [*messages[2:], ScheduledMessage("v", id="z", cron="0 0 31 2 *", timezone="UTC")])
     assert 4 == refused.value.progress.written_count
+    with pytest.raises(ValueError, match="delay_s") as invalid:
+        kraft.schedule_many(topic, [*messages[2:], ScheduledMessage("v", delay_s=float("inf"))])
+    assert ["schedule_many has scheduled the first 4 messages"] == invalid.value.__notes__
 
 
 def test_a_repeating_schedule_can_be_declared_at_every_start(kraft, topic):
