@@ -52,6 +52,8 @@ class ForgottenRecords:
 
         It is None while this node still has to look into the store to find that out.
         """
+        self._look_failure: str | None = None
+        """Why the store could not be asked. It counts only while `_has_forgotten_store` is None."""
         self._has_looked = False
         self._is_due = asyncio.Event()
 
@@ -61,7 +63,7 @@ class ForgottenRecords:
         if image.quorum_id != self._quorum_id:
             self._quorum_id, self._cleared, self._has_looked = image.quorum_id, set(), False
         if not self._has_looked and image.remote.checkpoint is None:
-            self._has_forgotten_store, self._has_looked = None, True
+            self._has_forgotten_store, self._look_failure, self._has_looked = None, None, True
             self._is_due.set()
         if log.key in self._cleared or self._is_start_explained(log):
             self._doubts.pop(log.key, None)
@@ -110,6 +112,7 @@ class ForgottenRecords:
                 return
             await ownership.find_newest_checkpoint()
         except StoreError as error:
+            self._look_failure = str(error)
             for doubt in self._doubts.values():
                 doubt.failure = str(error)
             return
@@ -169,7 +172,7 @@ class ForgottenRecords:
     @property
     def is_unchecked(self) -> bool:
         """Whether a look into the store is still due, after which `trouble` may have something to say."""
-        if self._has_forgotten_store is None:
+        if self._has_forgotten_store is None and self._look_failure is None:
             return True
         return any(doubt.confirmed_start is None and doubt.failure is None for doubt in self._doubts.values())
 
@@ -180,4 +183,6 @@ class ForgottenRecords:
             log, reason = waiting[0]
             others = f" and of {len(waiting) - 1} more partitions" if len(waiting) > 1 else ""
             return f"readers wait for the first records of {log.name}{others}: {reason}"
+        if self._has_forgotten_store is None and self._look_failure is not None:
+            return f"after a recovery the store may have topics that the metadata lacks, but {self._look_failure}"
         return self._ownership.obstacle if self._has_forgotten_store else None

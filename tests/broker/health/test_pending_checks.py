@@ -5,10 +5,11 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
+from archive.store import StoreError
 from broker.health.pending_checks import Check, pending_reasons
 from broker.remote.ownership import Ownership
 from metadata.broker_reports import NO_REPORT, troubles_of, with_unreported
-from tests.broker.remote.recipes import copy_directories, put_back, write_each
+from tests.broker.remote.recipes import copy_directories, put_back, recover_from, write_each
 from tests.broker.remote.sites import stored_site
 from tests.cli.copying.conftest import kraft
 from tests.cli.copying.sites import records, running_site
@@ -67,6 +68,23 @@ async def test_h4_a_restored_cluster_is_not_well_before_it_has_looked_into_its_s
         store_answers.set()
         while "--take-over" not in " ".join((health := await site.http("GET", "/health"))["reasons"]):
             assert not health["healthy"]
+
+
+async def test_h4_a_store_that_fails_after_a_recovery_is_named_and_not_awaited_for_ever(tmp_path, monkeypatch):
+    async def refuse(_):
+        raise StoreError("the bucket does not answer")
+
+    monkeypatch.setattr("broker.remote.forgotten.CHECK_S", 0.05)
+    (tmp_path / "store").mkdir()
+    async with stored_site(tmp_path / "site", tmp_path / "store") as site:
+        await site.create(remote_storage_enable="false")
+        backup = await copy_directories(site, site.cluster.directories[1] / "backup", "metadata")
+        await site.create("later", remote_storage_enable="false")
+        with monkeypatch.context() as broken:
+            broken.setattr(Ownership, "_read_newest", refuse)
+            await recover_from(site, backup)
+            await until(lambda: "the bucket does not answer" in site.reasons())
+        await until(lambda: not site.reasons() and not site.node.condition.pending_reasons())
 
 
 async def test_h4_an_orphaned_transaction_is_not_forgotten_by_a_restart(tmp_path, monkeypatch):
