@@ -11,6 +11,7 @@ from operator import attrgetter
 from time import perf_counter
 from typing import Final
 
+from broker.refused_webhooks import WebhookRefusals
 from logstore.log_answers import AppendResult
 
 RECENT_REQUESTS: Final = 1_000
@@ -128,6 +129,7 @@ class BrokerCounts:
         self.in_sync_expands = 0
         self.http_requests = 0
         """The number of HTTP requests from clients. Requests between nodes do not count."""
+        self.refused_webhooks: Final = WebhookRefusals()
         self.unclean_elections = 0
         """The number of unclean elections that this node has decided as the active controller."""
         self.log_syncs = Histogram()

@@ -388,6 +388,11 @@ class CompatibilityCheck(TypedDict):
     """Each place at which the schema is not compatible, with the reason. The list is empty without `verbose`."""
 
 
+class WebhookCheck(TypedDict):
+    topic_name: str
+    """The topic in which a POST to this URL is stored."""
+
+
 class OffsetToCommit(TypedDict):
     topic_name: str
     partition_id: int

@@ -95,6 +95,14 @@ class Record(Struct, gc=False, kw_only=True):
         return {header.name: header.value for header in self.all_headers}
 
     @property
+    def text_headers(self) -> dict[str, str]:
+        """The headers as text, for libraries that expect HTTP's headers, such as those that check a signature.
+
+        A header whose value is null is left out, and bytes that are not UTF-8 become U+FFFD.
+        """
+        return {name: value.decode(errors="replace") for name, value in self.headers.items() if value is not None}
+
+    @property
     def text(self) -> str:
         """The value decoded as UTF-8. Raises ValueError if the value is null or is not valid UTF-8."""
         if self.value is None:

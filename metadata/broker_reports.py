@@ -165,6 +165,21 @@ MOVED_NAMED_MAX: Final = 100
 MovedGroups = Annotated[tuple[MovedGroup, ...], Meta(max_length=MOVED_NAMED_MAX)]
 
 
+class RefusedWebhooks(Struct, frozen=True):
+    """The requests to one topic's webhook that a broker has lately answered with one HTTP status."""
+
+    topic_name: bounds.RequestedNameField
+    status: bounds.CountField
+    count: bounds.BytesField
+    reason: bounds.MessageField
+    """The message of the latest refusal."""
+
+
+WEBHOOKS_NAMED_MAX: Final = 5
+"""How many kinds of refused webhooks a broker reports, and health names."""
+RefusedWebhooksList = Annotated[tuple[RefusedWebhooks, ...], Meta(max_length=NAMED_MAX)]
+
+
 class WrongClock(Struct, frozen=True):
     """A broker whose wall clock is minutes away from those of the majority (S20)."""
 
@@ -220,6 +235,8 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     """The broker's full log directories. The field is left out if there are none, and before metadata version 4."""
     queues: QueueTroubles | UnsetType = UNSET
     moved_groups: MovedGroups | UnsetType = UNSET
+    refused_webhooks: RefusedWebhooksList | UnsetType = UNSET
+    """Left out if there are none, and before metadata version 6."""
     overdue_schedules: OverdueTopics | UnsetType = UNSET
     set_aside: SetAside = ()
     store: StoreReport | UnsetType = UNSET
@@ -264,6 +281,8 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     hanging_transactions: HangingByCause = ()
     queues: QueueTroubles | UnsetType = UNSET
     moved_groups: MovedGroups | UnsetType = UNSET
+    refused_webhooks: RefusedWebhooksList | UnsetType = UNSET
+    """Left out if there are none, and before metadata version 6."""
     overdue_schedules: OverdueTopics | UnsetType = UNSET
     full_disks: FullDisks | UnsetType = UNSET
     set_aside: SetAside = ()
@@ -343,6 +362,7 @@ def troubles_of(
     pending_checks = tuple((by, check) for by in sorted(reports) for check in reports[by].pending_checks or ())
     moved_groups = tuple(group for by in sorted(reports) for group in reports[by].moved_groups or ())
     overdue_schedules = tuple(one for by in sorted(reports) for one in reports[by].overdue_schedules or ())
+    webhooks = tuple(one for by in sorted(reports) for one in reports[by].refused_webhooks or ())
     handicaps = handicaps_of(reports)
     ports = (port for port in handicaps.unreached_ports or () if port.broker_id in current and port.owner_id in running)
     return structs.replace(
@@ -355,6 +375,7 @@ def troubles_of(
         pending_checks=pending_checks[:NAMED_MAX] or UNSET,
         overdue_schedules=overdue_schedules[:NAMED_MAX] or UNSET,
         moved_groups=moved_groups[:MOVED_NAMED_MAX] or UNSET,
+        refused_webhooks=webhooks[:NAMED_MAX] or UNSET,
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
         set_aside=tuple(one for by in sorted(reports) for one in reports[by].set_aside)[:NAMED_MAX],
         stores=tuple(store for by in sorted(reports) if (store := reports[by].store))[:NAMED_MAX] or UNSET,

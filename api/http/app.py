@@ -168,6 +168,10 @@ async def _handle(request: web.Request, handler: Handler) -> web.StreamResponse:
         has_password = request.headers.get("Authorization", "").lower().startswith("basic ")
         error = doubt_absence(node, route, _as_api_error(request, failure))
         error = doubt_login(node, route, error, has_password=has_password)
+    if request.rel_url.raw_path.endswith("/webhook"):
+        from api.http.writes.webhook import note_refusal  # noqa: PLC0415 - an idle node does not need it
+
+        note_refusal(request, error)
     if request.writer.output_size > 0:
         raise ConnectionResetError("an answer has begun: another one cannot follow it")
     # The forwarding node learns from this field that nothing was done, so that it may retry at another node.

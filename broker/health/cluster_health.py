@@ -32,6 +32,7 @@ from broker.health.trouble_reasons import (
     trouble_reasons,
     unserved_reasons,
 )
+from broker.health.webhook_notices import refused_webhook_notices
 from metadata import topic_configs
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
 from metadata.image import OPERATIONS_METADATA_VERSION, Image, Partition, Topic
@@ -132,6 +133,7 @@ def health_of(
             *expiry_notices(troubles),
             *dropped_job_notices(troubles),
             *moved_group_notices(troubles),
+            *refused_webhook_notices(troubles),
             *(notice for one in stores for notice in one.notices),
         ],
         sum(one.waiting_bytes for one in stores) if stores else None,

@@ -26,6 +26,7 @@ from metadata.broker_reports import (
     MovedGroup,
     OverdueSchedules,
     QueueTrouble,
+    RefusedWebhooks,
     SetAsideRecords,
     StoreReport,
     UnreachedPort,
@@ -98,6 +99,7 @@ class Condition:
         full_disks = self._full_disks()
         reports_disks = self._node.image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
         compares_disks = self._node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION
+        reports_webhooks = self._node.image.cluster_metadata_version >= PROGRESS_METADATA_VERSION
         return BrokerReport(
             linked=linked[:NAMED_MAX],
             unreached=unreached[:NAMED_MAX],
@@ -106,6 +108,7 @@ class Condition:
             hanging_transactions=self._hanging_transactions(),
             queues=self._queues() or UNSET,
             moved_groups=self._moved_groups() or UNSET,
+            refused_webhooks=(self._refused_webhooks() or UNSET) if reports_webhooks else UNSET,
             overdue_schedules=self._overdue_schedules() or UNSET,
             full_disks=full_disks if full_disks and reports_disks else UNSET,
             disk_percent=self._disk_percent() if reports_disks else UNSET,
@@ -151,7 +154,10 @@ class Condition:
         return {disk.broker_id for disk in full_disks_of(self._troubles)}.union(self._troubles.nearly_full or ())
 
     def view(self) -> NodeView:
-        status = self._quorum.status()
+        status, troubles = self._quorum.status(), self._troubles
+        # The summary has no webhooks before metadata version 6, so the node shows at least those that it has refused.
+        if not troubles.refused_webhooks and (own_webhooks := self._refused_webhooks()):
+            troubles = structs.replace(troubles, refused_webhooks=own_webhooks)
         return NodeView(
             node_id=self._broker_id,
             voters=status.voter_ids,
@@ -160,7 +166,7 @@ class Condition:
             generation=status.generation,
             unreached=self._peers()[1],
             has_controller_session=self._session.is_live(self._clock.monotonic_ms()),
-            troubles=self._troubles,
+            troubles=troubles,
             full_disks=self._full_disks(),
             disk_speeds=self._disk_speeds(),
             set_aside=self._set_aside(),
@@ -175,6 +181,9 @@ class Condition:
         if self._troubles.ahead and self._session.is_live(self._clock.monotonic_ms()):
             return hold_reason(self._troubles.ahead)
         return self._refusal()
+
+    def _refused_webhooks(self) -> tuple[RefusedWebhooks, ...]:
+        return self._node.counts.refused_webhooks.report(self._clock.monotonic_ms())
 
     def _unserved(self) -> Unserved | None:
         reasons = self._node.unserved.reasons(self._clock.monotonic_ms())

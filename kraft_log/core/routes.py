@@ -146,6 +146,16 @@ class Routes:
         )
 
     @route
+    def check_webhook(
+        self, topic: str, *, headers: str | None = None, key_header: str | None = None, params: str | None = None
+    ) -> Call[api_types.WebhookCheck]:
+        """Check a webhook's URL, as senders do before they accept it. Nothing is stored."""
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/webhook",
+            {"headers": headers, "key_header": key_header, "params": params},
+        )
+
+    @route
     def commit_consumer_group_offsets(
         self, group: str, body: api_types.GroupOffsetCommit
     ) -> Call[api_types.ConsumerGroupOffsetDataList]:
@@ -1452,7 +1462,13 @@ class Routes:
 
     @route
     def produce_webhook(
-        self, topic: str, body: bytes, *, headers: str | None = None, key_header: str | None = None
+        self,
+        topic: str,
+        body: bytes,
+        *,
+        headers: str | None = None,
+        key_header: str | None = None,
+        params: str | None = None,
     ) -> Call[api_types.ProduceResponse]:
         """Store a body of any type as one record, byte for byte.
 
@@ -1460,7 +1476,7 @@ class Routes:
         """
         return build(
             f"POST /v3/clusters/-/topics/{segment(topic)}/webhook",
-            {"headers": headers, "key_header": key_header},
+            {"headers": headers, "key_header": key_header, "params": params},
             body=body,
             content_type="application/octet-stream",
             is_repeatable=False,

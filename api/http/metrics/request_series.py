@@ -1,4 +1,4 @@
-"""Metrics of Kafka connections and of Kafka requests by API, with Kafka's names, and the count of HTTP requests."""
+"""Metrics of Kafka connections and of Kafka requests by API, with Kafka's names, and counts of HTTP requests."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ async def request_families(node: Node, turns: LoopTurns) -> list[Family]:
     for listener, count in node.counts.connections.items():
         connections.add(count(), labels_of(listener=listener))
     over_http = counter("kraft_http_requests_total", "HTTP requests of clients.").add(node.counts.http_requests)
-    return [calls, times, errors, connections, over_http]
+    webhooks = counter("kraft_webhooks_refused_total", "Requests to a webhook's URL that got an error.")
+    for (topic, status), total in node.counts.refused_webhooks.totals().items():
+        webhooks.add(total, labels_of(topic=topic, status=str(status)))
+    return [calls, times, errors, connections, over_http, webhooks]
 
 
 def _by_name(requests: Mapping[int, RequestTimes]) -> dict[str, RequestTimes]:

@@ -14,7 +14,16 @@ from api.http.routing.route import Route
 from api.http.schemas import schemas_by_id
 from api.http.streams import events, stream
 from api.http.topics import partitions, record_deletion
-from api.http.writes import encoded_documents, records, records_batch, records_v2, records_v3, request_writes, webhook
+from api.http.writes import (
+    encoded_documents,
+    records,
+    records_batch,
+    records_v2,
+    records_v3,
+    request_writes,
+    webhook,
+    webhook_query,
+)
 from api.http.writes.idempotence import ABOUT_HEADERS
 
 _RECORD: Final = {"key": {"type": "STRING", "data": "k"}, "value": {"type": "JSON", "data": {"n": 1}}}
@@ -48,7 +57,7 @@ _STREAM: Final = record_rendering.FetchedRecord | events.StreamEvent
 
 
 def routes() -> list[Route]:
-    return [*_writes(), _webhook(), *_reads(), _atomic_batch(), *_streams(), _schema(), _encoding(), *_log_bounds()]
+    return [*_writes(), *_webhook(), *_reads(), _atomic_batch(), *_streams(), _schema(), _encoding(), *_log_bounds()]
 
 
 def _writes() -> list[Route]:
@@ -106,8 +115,8 @@ def _writes() -> list[Route]:
     ]
 
 
-def _webhook() -> Route:
-    return Route(
+def _webhook() -> list[Route]:
+    store = Route(
         "POST",
         TOPIC + "/webhook",
         webhook.post_webhook,
@@ -115,7 +124,7 @@ def _webhook() -> Route:
         name="produceKraftWebhook",
         summary="Store a body of any type as one record, byte for byte.",
         about="The record has the request's `content-type` and `content-encoding`, and the `headers` that you name.",
-        query=webhook.WebhookQuery,
+        query=webhook_query.WebhookQuery,
         body={OCTET_STREAM: bytes},
         example={"headers": "X-Signature"},
         answers={200: records_v3.ProduceResponse},
@@ -123,6 +132,19 @@ def _webhook() -> Route:
         errors={413: _PRODUCE_ERRORS[413]},
         quota=WRITES,
     )
+    check = Route(
+        "GET",
+        TOPIC + "/webhook",
+        webhook.check_webhook,
+        needs=WRITE_TOPIC,
+        name="checkKraftWebhook",
+        summary="Check a webhook's URL, as senders do before they accept it. Nothing is stored.",
+        query=webhook_query.WebhookQuery,
+        example={"headers": "X-Signature"},
+        answers={200: webhook.WebhookCheck},
+        errors={405: "the request has a body or parameters of the sender, so it may be an event, which needs a POST"},
+    )
+    return [store, check]
 
 
 def _atomic_batch() -> Route:

@@ -4,8 +4,7 @@ The value is the body exactly as it came, because a sender's signature covers th
 nor decompressed. A compressed body is stored together with its `content-encoding` header.
 
 A URL that asks to store a header with credentials is refused with 400, because every reader of the topic would get
-them. The query has no parameter for a secret, because URLs end up in logs. It has no parameter for `acks`, because a
-sender never repeats a delivery that was answered with 200.
+them. A GET or HEAD stores nothing, because any web page can make a browser send one.
 """
 
 import re
@@ -13,46 +12,83 @@ from typing import Final
 
 from aiohttp import web
 
+from api.http.protocol.answers import Answer
 from api.http.protocol.bodies import read_body
-from api.http.protocol.errors import bad_request
-from api.http.protocol.query import SHOWN_MAX, Query
+from api.http.protocol.errors import METHOD_NOT_ALLOWED, ApiError, Outcome, bad_request
+from api.http.protocol.query import SHOWN_MAX
+from api.http.protocol.replies import json_reply
 from api.http.routing.context import context_of
-from api.http.routing.declared_input import query_of
 from api.http.routing.paths import find_topic
 from api.http.writes.one_record import write_fields
 from api.http.writes.request_writes import ProduceQuery, open_produce, produce_route
+from api.http.writes.webhook_query import WebhookQuery, has_senders_parameters, parse_webhook_query
 
 ALWAYS_STORED: Final = frozenset({b"content-type", b"content-encoding"})
 """The request headers that are always stored with the record, because a consumer can't read the value without them."""
 NEVER_STORED: Final = frozenset({"authorization", "proxy-authorization", "cookie", "cookie2", "set-cookie"})
 HEADER_OVERHEAD_BYTES: Final = 10
 """The most bytes that a record needs for the two length fields of one header."""
+QUERY_HEADER: Final = ":query"
+"""The record's header for the query of the URL. No header of a request can have this name."""
+_PATH: Final = re.compile(r"/v3/clusters/[^/]+/topics/(?P<topic>[\w.-]{1,249})/webhook", re.ASCII)
 _HEADER_NAME: Final = re.compile(r"[a-z0-9_.-]+")
 
 
-class WebhookQuery(Query):
-    headers: str = ""
-    """The names of the request headers to store with the record, separated by commas, such as a signature's header."""
-    key_header: str | None = None
-    """The request header whose value becomes the record's key. A request without that header gets no key."""
+class WebhookCheck(Answer):
+    topic_name: str
+    """The topic in which a POST to this URL is stored."""
+
+
+async def check_webhook(request: web.Request) -> web.Response:
+    """Answer the GET or HEAD with which a sender checks the URL. It succeeds if a POST would be taken."""
+    context = context_of(request)
+    topic = await find_topic(context, request)
+    if request.body_exists or has_senders_parameters(request):
+        raise ApiError(
+            405,
+            METHOD_NOT_ALLOWED,
+            f"this {request.method} has a body or parameters of the sender, so it may be an event, but only a POST is "
+            "stored: make the sender use POST",
+            outcome=Outcome.NOT_WRITTEN,
+            headers={"Allow": "POST"},
+        )
+    _wanted_headers(parse_webhook_query(request))
+    open_produce(context, request, topic, ProduceQuery(acks="all"))
+    return json_reply(WebhookCheck(topic_name=topic.name))
 
 
 @produce_route
 async def post_webhook(request: web.Request) -> web.Response:
     context = context_of(request)
     topic = await find_topic(context, request)
-    query = query_of(request, WebhookQuery)
-    wanted = ALWAYS_STORED | {_header_name("headers", name) for name in query.headers.split(",") if name}
-    key_name = None if query.key_header is None else _header_name("key_header", query.key_header)
+    wanted, key_name = _wanted_headers(parse_webhook_query(request))
     produce = open_produce(context, request, topic, ProduceQuery(acks="all"))
     body = await read_body(request, context.settings, inflates=False)
     # Proxies and HTTP/2 change the case of names, so a consumer can rely only on lower case.
     received = [(name.lower(), value) for name, value in request.raw_headers]
     headers = tuple((name.decode(), value) for name, value in received if name in wanted)
+    if has_senders_parameters(request):
+        headers += ((QUERY_HEADER, request.rel_url.raw_query_string.encode(errors="surrogateescape")),)
     key = next((value for name, value in received if name == key_name), None)
     size_bytes = len(body) + len(key or b"")
     size_bytes += sum(len(name) + len(value) + HEADER_OVERHEAD_BYTES for name, value in headers)
     return await write_fields(produce, None, (key, body, headers, context.node.clock.wall_ms()), body_bytes=size_bytes)
+
+
+def note_refusal(request: web.Request, error: ApiError) -> None:
+    """Report the error answer to a request for a webhook's URL, whatever its method and whichever check has failed."""
+    if (path := _PATH.fullmatch(request.rel_url.raw_path)) is not None:
+        node = context_of(request).node
+        exists = path["topic"] in node.image.topic_ids
+        node.counts.refused_webhooks.add(
+            path["topic"], error.status, error.message, exists=exists, now_ms=node.clock.monotonic_ms()
+        )
+
+
+def _wanted_headers(query: WebhookQuery) -> tuple[frozenset[bytes], bytes | None]:
+    """Return the names of the headers to store, and the name of the header that has the key."""
+    wanted = ALWAYS_STORED | {_header_name("headers", name) for name in query.headers.split(",") if name}
+    return wanted, None if query.key_header is None else _header_name("key_header", query.key_header)
 
 
 def _header_name(parameter: str, text: str) -> bytes:

@@ -71,6 +71,15 @@ async def test_the_url_can_name_no_credentials_no_secret_and_no_weaker_acks(api)
         "key_header=a,b": "not the name of a header",
         "token=hunter2": "unknown query parameter",
         "acks=1": "unknown query parameter",
+        "hunter2": "without a value",
+        "event=push": "name them in params=",
+        "params=event&account=7": "'account'",
+        "params=*&access_token=hunter2": "may be a secret",
+        "params=*&acks=1": "no such option",
+        "params=*&header=X-Sig": "write headers",
+        "params=*&Key-Header=X-Id": "write key_header",
+        "param=*": "write params",
+        "params=*&headers=a&headers=b": "given twice",
     }.items():
         answer = await api("POST", f"{HOOK}?{query}", data=b"x")
         assert (400, "not_written") == (answer.status, answer.body["outcome"]), query
@@ -125,3 +134,29 @@ async def test_the_limit_of_a_record_counts_its_headers_and_quotas_apply(api):
     assert 200 == (await api("PUT", "/v3/clusters/-/metadata-version", json={"version": 2})).status
     await limit(api, {"client_id": None}, producer_byte_rate=100)
     assert [200, 429] == [(await api("POST", HOOK, data=b"x" * 19_000)).status for _ in range(2)]
+
+
+async def test_the_parameters_of_a_sender_are_stored_as_they_were_signed(api):
+    await api.topic()
+    queries = ["headers=X-Sig&bodySHA256=5ccd", "params=a,token&a=1&a=%C3%A9+x&token=t", "params=*&z=1&b=%FF&flag"]
+    for query in (*queries, "params=*"):
+        assert 200 == (await api("POST", f"{HOOK}?{query}", data=b"x")).status
+    assert [*(query.encode() for query in queries), None] == [dict(one[2]).get(":query") for one in await stored(api)]
+
+
+@pytest.mark.parametrize("method", ["GET", "HEAD"])
+async def test_a_check_of_the_url_succeeds_for_a_writer_and_stores_nothing(api, cluster, method):
+    async def status(target=HOOK, **arguments):
+        async with cluster.client.request(method, cluster.url(target), **arguments) as response:
+            return response.status
+
+    assert 404 == await status()
+    await api.topic()
+    assert 200 == (await api("POST", HOOK, data=b"x")).status
+    assert [200, 200, 400] == [await status(HOOK + query) for query in ("", "?headers=A&params=*", "?headers=cookie")]
+    assert [405] * 3 == [await status(data=b"x"), await status(f"{HOOK}?params=*&a=1"), await status(f"{HOOK}?a=1")]
+    cluster.apply_acls("alice")
+    assert (401, 403) == (await status(), await status(headers=basic("alice")))
+    cluster.ask(AlterAclsRequest(added=(allow("alice", Operation.WRITE, ResourceType.TOPIC, "t"),)))
+    assert 200 == await status(headers=basic("alice"))
+    assert 1 == cluster.log("t").log_end_offset, "only the POST"
