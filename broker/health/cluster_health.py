@@ -38,7 +38,7 @@ from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
 from metadata.image import OPERATIONS_METADATA_VERSION, Image, Partition, Topic
 from metadata.keeping import GROWN_MIN_IN_SYNC_REPLICAS, GROWN_REPLICAS
 from metadata.locations import Locations, location_of, spread_of
-from metadata.topic_names import INTERNAL_TOPICS, OFFSETS_TOPIC, is_internal, is_schema_log
+from metadata.topic_names import INTERNAL_TOPICS, OFFSETS_TOPIC, has_internal_id, is_internal
 
 NAMED_MAX: Final = 5
 """How many partitions the text of a reason names at most. The lists in `Health` have all partitions."""
@@ -145,9 +145,9 @@ def health_of(
 
 
 def _can_take_over(image: Image, unwritable: Iterable[NamedPartition]) -> bool:
-    """Whether a take-over could work now. It needs writable logs for the groups' offsets and the schema registry."""
+    """Whether a take-over could work now. It needs writable logs for offsets, schemas and schedules."""
     topics = (image.topics[image.topic_ids[name]] for name in {name for name, _ in unwritable})
-    return not any(topic.name == OFFSETS_TOPIC or is_schema_log(topic.topic_id) for topic in topics)
+    return not any(topic.name == OFFSETS_TOPIC or has_internal_id(topic.topic_id) for topic in topics)
 
 
 @dataclass(slots=True)
