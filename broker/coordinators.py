@@ -62,8 +62,3 @@ class Coordinators:
                     shard.send_waiting_on()
         if self.shares.running_leader is not None:
             self.shares.running_leader.send_waiting_on()
-
-    def restart_ended(self) -> None:
-        """Start the coordinators again that have ended while this broker was cut off, if it still leads them (L6)."""
-        for host in (self.groups, self.transactions, self.schema_host, self.schedules):
-            host.restart_ended()

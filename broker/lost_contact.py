@@ -32,22 +32,11 @@ TURN_MS: Final = 2_000
 class LostContact:
     """Sends this node's clients on. Use it on the node's loop."""
 
-    def __init__(
-        self,
-        node: NodeContext,
-        session: ControllerSession,
-        *,
-        send_waiting_on: Callable[[], None],
-        on_contact: Callable[[], None],
-    ) -> None:
-        """`send_waiting_on` refuses the requests that wait at the coordinators and queues of cut-off leaders.
-
-        `on_contact` is called when a leader is no longer cut off.
-        """
+    def __init__(self, node: NodeContext, session: ControllerSession, send_waiting_on: Callable[[], None]) -> None:
+        """`send_waiting_on` refuses the requests that wait at the coordinators and queues of cut-off leaders."""
         self._node = node
         self._session = session
         self._send_waiting_on = send_waiting_on
-        self._on_contact = on_contact
         self._is_silent = asyncio.Event()
 
     def on_silence(self) -> None:
@@ -59,14 +48,12 @@ class LostContact:
         while True:
             await self._is_silent.wait()
             known: set[object] = set()
-            while known or self._overdue_ms() >= 0:
+            while self._overdue_ms() >= 0:
                 cut_off = [replica for replica in self._node.replicas() if replica.is_cut_off]
                 if news := [replica for replica in cut_off if replica not in known]:
                     for replica in news:
                         replica.end_waits()
                     self._send_waiting_on()
-                if known.difference(cut_off):
-                    self._on_contact()
                 known = set(cut_off)
                 await asyncio.sleep(LOOK_S)
             self._is_silent.clear()

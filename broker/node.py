@@ -249,9 +249,7 @@ class Node:
             parts.calls,
         )
         self.replica_comparison = ReplicaComparison(self, parts.calls)
-        self.lost_contact = LostContact(
-            self, self._session, send_waiting_on=parts.send_waiting_on, on_contact=parts.restart_ended
-        )
+        self.lost_contact = LostContact(self, self._session, parts.send_waiting_on)
 
     @property
     def image(self) -> Image:

@@ -210,14 +210,6 @@ class CoordinatorHost(ABC, Generic[ShardType]):
                 self._resign(partition)
         self._check_soon(changed)
 
-    def restart_ended(self) -> None:
-        """Start a new shard for each one that has ended although this broker still leads its partition.
-
-        A shard ends when the outcome of a write is unknown. The next request would start it again, but schedules, the
-        markers of transactions and timeouts must not wait for a request.
-        """
-        self._check_soon({partition for partition, shard in self._shards.items() if shard.is_over})
-
     def resign(self) -> None:
         """Stop all shards because this broker is about to stop. Waiting clients then look for the next coordinator."""
         self._is_closing = True
