@@ -35,6 +35,8 @@ CONFIRMED_MS: Final = 2_000
 A single answer may mislead. After all machines were suspended, for example, the first node that sends a heartbeat seems
 to be far ahead of the others.
 """
+FIRST_COMPARISON_MS: Final = 2_000
+"""How long after its first heartbeat a node waits for the majority's time. If no majority agrees, that never comes."""
 
 
 class ClockCheck:
@@ -53,6 +55,8 @@ class ClockCheck:
         """
         self.is_surely_wrong = False
         """Whether the answers to heartbeats have shown this machine's clock as wrong for `CONFIRMED_MS`."""
+        self.is_new = True
+        """Whether `is_awaited` may still be true. A write checks this first, because it costs no call."""
         self.monotonic_ms = clock.monotonic_ms
         self._broker_id = broker_id
         self._clock = clock
@@ -61,6 +65,7 @@ class ClockCheck:
         self._majority_at_zero_ms: float | None = None
         """The time of the majority minus this machine's monotonic time."""
         self._wrong_since_ms: float | None = None
+        self._first_answer_ms = math.inf
 
     def wall_ms(self) -> int:
         """Return the time with which to stamp and validate: the machine's, or the majority's if the machine's is wrong.
@@ -84,6 +89,16 @@ class ClockCheck:
         trusted_ms = self.deletion_ms()
         return self.majority_ms() if trusted_ms == NOTHING_IS_OLD_MS else trusted_ms
 
+    def is_awaited(self) -> bool:
+        """Whether this process has just started and is about to learn the majority's time, so that it must not stamp.
+
+        A machine often starts with a wrong clock, and its first heartbeat comes only when its logs are open.
+        """
+        has_waited = self.monotonic_ms() - self._first_answer_ms >= FIRST_COMPARISON_MS
+        if self._majority_at_zero_ms is not None or has_waited:
+            self.is_new = False
+        return self.is_new and self._is_compared()
+
     def reading(self) -> int | UnsetType:
         """Return the wall time to send in the next heartbeat, or UNSET if clocks are not compared."""
         return max(0, self._clock.wall_ms()) if self._is_compared() else UNSET
@@ -91,6 +106,7 @@ class ClockCheck:
     def on_answer(self, answer: HeartbeatAnswer) -> None:
         """Learn the majority's time from a heartbeat's answer. If the answer has none, keep the last known time."""
         now_ms, is_first = self.monotonic_ms(), self._majority_at_zero_ms is None
+        self._first_answer_ms = min(self._first_answer_ms, now_ms)
         if answer.majority_ms is not UNSET:
             self._majority_at_zero_ms = answer.majority_ms - now_ms
         wrong = self.wrong_clock()

@@ -16,6 +16,7 @@ from msgspec import Meta, Struct
 from api.http.protocol.errors import (
     BATCH,
     RECORD_ERRORS,
+    RETRIABLE,
     ApiError,
     Outcome,
     bad_request,
@@ -54,6 +55,8 @@ RECORDS_AT_ONCE: Final = 2_000
 """How many records are converted between two chances for other requests to run."""
 LOOP_KEY_BYTES_MAX: Final = 256 * 1024
 """The most bytes of keys that are hashed on the event loop to choose partitions. More are hashed in a thread."""
+TIME_WAIT_S: Final = 5.0
+TIME_POLL_S: Final = 0.02
 
 
 class ProduceQuery(Query):
@@ -327,13 +330,34 @@ def _store_result(written: WriteResult, group: list[int], appended: AppendedReco
     written.leaders[appended.leader.broker_id] = appended.leader
 
 
+async def _await_time(context: Context) -> None:
+    """Wait until a starting node may stamp records, because retention would delete backdated ones (S20).
+
+    Raises ApiError (503) if that takes too long. Only the image shows whether clocks are compared, so the wait includes
+    the arrival of the image.
+    """
+    node, now_s = context.node, asyncio.get_running_loop().time
+    deadline_s = now_s() + TIME_WAIT_S
+    while not node.image.brokers or node.clock_check.is_awaited():
+        if context.is_draining or now_s() >= deadline_s:
+            reason = f"node {node.broker_id} is starting, and has not reached the controller yet: ask another node"
+            raise ApiError(503, RETRIABLE, reason)
+        await asyncio.sleep(TIME_POLL_S)
+
+
 def produce_route(
     handler: Callable[[web.Request], Awaitable[web.StreamResponse]],
 ) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
-    """Wrap a produce handler so that its errors get the outcome `not_written`, unless they have an outcome already."""
+    """Wrap a produce handler so that its errors get the outcome `not_written`, unless they have an outcome already.
+
+    On a node that is starting, the handler runs only when the node knows the time.
+    """
 
     async def route(request: web.Request) -> web.StreamResponse:
         try:
+            context: Context = request.context  # type: ignore[attr-defined]  # as `context_of`, without the call
+            if context.node.clock_check.is_new:
+                await _await_time(context)
             return await handler(request)
         except ApiError as error:
             if error.status != 307:

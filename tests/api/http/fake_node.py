@@ -326,6 +326,7 @@ class FakeNode:
     def directory_states(self):
         return []
 
+    clock_check = SimpleNamespace(is_new=False)
     lost_contact = SimpleNamespace(is_out_of_touch=False, is_beyond_reach=lambda _broker_id: False)
 
     def presumed_leader(self, image: Image, topic, partition: int):
