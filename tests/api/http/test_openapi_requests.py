@@ -42,6 +42,7 @@ REFUSED = {"deleteKafkaBroker": 400, "recoverKraftQuorum": 409} | dict.fromkeys(
 REFUSED |= dict.fromkeys(("createKraftCheckpoint", "adoptKraftStoredTopics", "takeOverKraftStore"), 409)
 """Only a broker that has stopped for good can be deleted; a healthy cluster has nothing to recover; a small partition
 has moved before one can look; and the nodes know no store."""
+REFUSED["restoreKraftSchedules"] = 400  # its body comes from a checkpoint, so the document has no example of it
 EXAMPLES = 12
 """Requests of each kind that are made up for an operation."""
 QUICK = {"timeout": 0}
