@@ -6,7 +6,7 @@ partitions: the same for writes over HTTP, with `--partitions` of them.
 kafka, nats: the same kills for these servers, with their defaults, if they are on this machine.
 refill: a stopped broker misses `--missed` GB of writes, then starts. How long until it is in sync, and what does that
 add to the p99 of a steady producer?
-overload: nothing is killed. Counts the fences of healthy nodes within `--minutes`, beside `--busy` processes that only
+overload: nothing is killed. Counts fences and moved leaders within `--minutes`, beside `--busy` processes that only
 compute. It runs only if `--only` names it.
 """
 

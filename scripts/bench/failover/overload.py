@@ -1,4 +1,4 @@
-"""Whether a busy machine has healthy nodes fenced, which decides how short the session can be."""
+"""Whether a busy machine has healthy nodes fenced or leaders moved, which decides how short the session can be."""
 
 import contextlib
 import os
@@ -9,6 +9,7 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
+from kraft_log.client import Client
 from scripts.bench.failover import clients
 from scripts.bench.failover.kills import client_settings, create_topics
 from scripts.bench.failover.lanes import Lanes
@@ -35,12 +36,13 @@ def count_fences(*, minutes: float, busy: int, directory: str | None, settings: 
             stack.enter_context(spinner)
             stack.callback(spinner.kill)
         elections_before, began_s, loads = _count(made, "became active controller"), time.perf_counter(), []
+        epochs_before = _sum_leader_epochs(made)
         while (left_s := began_s + 60 * minutes - time.perf_counter()) > 0:
             time.sleep(min(left_s, REPORT_S))
             loads.append(os.getloadavg()[0])
             print(f"  load {loads[-1]:.1f}, fences {_count_fences(made)}", file=sys.stderr, flush=True)
         lanes.wait_until_steady(for_s=0)
-        fences = _count_fences(made)
+        fences, moved = _count_fences(made), _sum_leader_epochs(made) - epochs_before
         return {
             "minutes": minutes,
             "median load": statistics.median(loads),
@@ -48,8 +50,15 @@ def count_fences(*, minutes: float, busy: int, directory: str | None, settings: 
             "longest pause s": max(lanes.pauses_s(since_s=began_s).values()),
             "new controllers": _count(made, "became active controller") - elections_before,
             "fences": fences,
-            "bound": bound(fences, at_most=0),
+            "moved leaders": moved,
+            "bound": bound(fences + moved, at_most=0),
         }
+
+
+def _sum_leader_epochs(made: Cluster) -> int:
+    """Return a number that rises by one whenever any partition gets a new leader."""
+    with Client([f"127.0.0.1:{node.port}" for node in made.nodes]) as client:
+        return sum(partition["leader_epoch"] for partition in client.api.list_all_partitions()["data"])
 
 
 def _count_fences(made: Cluster) -> int:
