@@ -17,7 +17,7 @@ from cli.records.interruptions import Interruptions
 from cli.records.line_runs import Run
 from cli.records.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
 from cli.records.producer import Acks, ProduceOptions, Producer, Receipts
-from cli.records.resumption import ResumePoint, numbers_text
+from cli.records.resumption import ResumePoint, Resumption, numbers_text
 from cli.records.scheduling import parse_header, time_options, timing_of, with_distance
 from cli.records.text_encoding import check_encoding
 from cli.records.write_right import naming_write_right
@@ -251,12 +251,12 @@ def produce(
         producer = _new_producer(client, options, resume_at or ResumePoint(), timing)
     encoders = _encoders(client, options, {"key": key_subject, "value": value_subject})
     source = source or _file_source(reading, encoders)
-    if resume_at is not None:
-        source = source._replace(runs=resume_at.unwritten(source.runs))
+    resumption = Resumption(resume_at or ResumePoint(), options.noun)
+    source = source._replace(runs=resumption.unwritten(source.runs))
     for encoder in encoders.values():
         source = source._replace(runs=encoder.encode_all(source.runs))
     with StatusLine(invocation, reads=source.descriptor) as status_line:
-        _write_all(producer, source, status_line, options)
+        _write_all(producer, source, status_line, options, resumption)
     is_plain = reading.input_format not in FILE_INPUTS and resume_at is None
     if due := getattr(producer, "first_due", None):
         _report_schedules(invocation, topic, producer.receipts, due)
@@ -410,7 +410,9 @@ def _parser(reading: InputOptions) -> Parser:
     )
 
 
-def _write_all(producer: Producer, source: Source, status_line: StatusLine, options: ProduceOptions) -> None:
+def _write_all(
+    producer: Producer, source: Source, status_line: StatusLine, options: ProduceOptions, resumption: Resumption
+) -> None:
     """Write all records. Whatever ends that early, the error says what is written and how to go on."""
     began_s = time.monotonic()
     receipts = producer.receipts
@@ -423,7 +425,7 @@ def _write_all(producer: Producer, source: Source, status_line: StatusLine, opti
                     status_line.show(_progress(options.topic, receipts, time.monotonic() - began_s, source.descriptor))
     except BaseException as ended:
         status_line.clear()
-        state = "\nkraft: ".join(_state_lines(producer, options.noun))
+        state = "\nkraft: ".join(_state_lines(producer, resumption, options.noun))
         if isinstance(ended, KeyboardInterrupt):
             raise Failure(f"interrupted; {state}", ExitCode.INTERRUPTED) from None
         if isinstance(ended, Failure):
@@ -434,14 +436,15 @@ def _write_all(producer: Producer, source: Source, status_line: StatusLine, opti
         raise
 
 
-def _state_lines(producer: Producer, noun: str) -> Iterator[str]:
+def _state_lines(producer: Producer, resumption: Resumption, noun: str) -> Iterator[str]:
     """Yield the lines that say how many records are written, how to go on, and which records are in doubt."""
     point, acknowledged = producer.resume_point(), f"{count(producer.receipts.records, 'record')} acknowledged"
     if not producer.receipts.records and not producer.is_resumed:
         yield acknowledged
     elif point.later:
         later = f"{count(len(point.later), 'later record')} already written"
-        yield f"{acknowledged}; resume at {noun} {point.first}, without the {later} (--resume-at {point})"
+        option = f"--resume-at {resumption.text_of(point)}"
+        yield f"{acknowledged}; resume at {noun} {point.first}, without the {later} ({option})"
     else:
         yield f"{acknowledged}; resume at {noun} {point.first} (--resume-at {point})"
     if (doubt := producer.doubt) is not None and doubt.partition < 0:
@@ -454,7 +457,7 @@ def _state_lines(producer: Producer, noun: str) -> Iterator[str]:
         yield (
             f"{named} may or may not have been written to partition {doubt.partition}, as one batch, which the next "
             f"attempt sends again. If you find {noun} {doubt.lines.numbers[0]} in that partition, go on with "
-            f"--resume-at {producer.resume_point(with_doubtful=True)} instead"
+            f"--resume-at {resumption.text_of(producer.resume_point(with_doubtful=True))} instead"
         )
 
 

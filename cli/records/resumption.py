@@ -2,17 +2,20 @@
 
 Records with keys go to several partitions, so a failure can leave records written that come after the first missing
 one. The text names each of them by its line. It therefore stays right if the operator corrects a key, or if the topic
-gets more partitions meanwhile.
+gets more partitions meanwhile. It would be wrong if the operator deleted the refused row, because the later rows then
+move to other lines. So the text also has a checksum of the last record that it names.
 """
 
 import base64
+import re
 import zlib
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import groupby
+from itertools import chain, groupby
 from typing import Final, NamedTuple
 
 from cli.records.line_runs import Run
+from cli.terminal.failure import Failure
 
 _BITMAP_BYTES_MAX: Final = 16 << 20
 """More than the lines of one run need, even if each of its rows has many lines."""
@@ -24,16 +27,19 @@ class ResumePoint(NamedTuple):
 
     first: int = 1
     later: frozenset[int] = frozenset()
+    checksum: int | None = None
+    """The checksum of the record in the last of the lines `later`."""
 
     def __str__(self) -> str:
-        """Return `N`, or `N:BITMAP` with a bit for each line from N on. The bitmap is compressed and has a checksum."""
+        """Return `N`, or `N:BITMAP.CHECKSUM` with a bit for each line from N on. The bitmap is compressed."""
         if not self.later:
             return str(self.first)
         bitmap = bytearray((max(self.later) - self.first) // 8 + 1)
         for number in self.later:
             index, bit = divmod(number - self.first, 8)
             bitmap[index] |= 1 << bit
-        return f"{self.first}:{base64.urlsafe_b64encode(zlib.compress(bitmap, 9)).decode().rstrip('=')}"
+        encoded = base64.urlsafe_b64encode(zlib.compress(bitmap, 9)).decode().rstrip("=")
+        return f"{self.first}:{encoded}.{self.checksum:08x}"
 
     @classmethod
     def parse(cls, text: str) -> "ResumePoint":
@@ -43,15 +49,16 @@ class ResumePoint(NamedTuple):
             raise ValueError("expected the number of a line, from 1, or the text that the failed command has printed")
         if not colon:
             return cls(first)
+        encoded, _, checksum = encoded.partition(".")
         unpacker = zlib.decompressobj()
         try:
             bitmap = unpacker.decompress(base64.urlsafe_b64decode(encoded + "=="), _BITMAP_BYTES_MAX)
         except (ValueError, zlib.error):
             bitmap = b""
-        if not bitmap or not unpacker.eof:
+        if not any(bitmap) or not unpacker.eof or not re.fullmatch("[0-9a-f]{8}", checksum):
             raise ValueError("the text after the colon is not complete: copy all of it from the failed command")
         bits = (8 * index + bit for index, byte in enumerate(bitmap) if byte for bit in range(8) if byte >> bit & 1)
-        return cls(first, frozenset(first + bit for bit in bits))
+        return cls(first, frozenset(first + bit for bit in bits), int(checksum, 16))
 
     def after(self, numbers: Sequence[int], written: Iterable[int]) -> "ResumePoint":
         """Return the point after the next records, with the line `numbers`, of which those in `written` are written."""
@@ -66,15 +73,62 @@ class ResumePoint(NamedTuple):
             first += 1
         return cls(first, frozenset(number for number in written if number > first))
 
+
+class Resumption:
+    """Leaves the written records out of an input, and gives the point for the next attempt its checksum."""
+
+    def __init__(self, start: ResumePoint, noun: str) -> None:
+        self._start = start
+        self._noun = noun
+        self._last_written = max(start.later, default=0)
+        self._present = Run(())
+        """The run that is being written, as the input has it."""
+
     def unwritten(self, runs: Iterator[Run]) -> Iterator[Run]:
-        """Yield the runs without the records that are written."""
-        last_written = max(self.later, default=0)
+        """Yield the runs without the records that are written. Raise Failure instead if those records have moved."""
+        first, later = self._start.first, self._start.later
+        rests = filter(None, (run if run and run.numbers[0] >= first else _from_line(run, first) for run in runs))
+        for run in chain(self._checked_runs(rests), rests):
+            self._present = run
+            if run.numbers[0] <= self._last_written:
+                self._present = run.select([index for index, number in enumerate(run.numbers) if number not in later])
+            if self._present:
+                yield self._present
+
+    def text_of(self, point: ResumePoint) -> str:
+        """Return the value of `--resume-at` for a point in the run that is being written."""
+        last = max(point.later, default=0)
+        checksum = self._start.checksum if last == self._last_written else _checksum(self._present, last)
+        return str(point._replace(checksum=checksum))
+
+    def _checked_runs(self, runs: Iterator[Run]) -> list[Run]:
+        """Take the runs up to the last written record, and return them if that record is still in its line."""
+        if not self._last_written:
+            return []
+        taken = []
         for run in runs:
-            rest = run[bisect_left(run.numbers, self.first) :]
-            if rest and rest.numbers[0] <= last_written:
-                rest = rest.select([index for index, number in enumerate(rest.numbers) if number not in self.later])
-            if rest:
-                yield rest
+            taken.append(run)
+            if run.numbers[-1] >= self._last_written:
+                break
+        if not taken or _checksum(taken[-1], self._last_written) != self._start.checksum:
+            raise Failure(
+                f"--resume-at: {self._noun} {self._last_written} is not the record that was written from there, so "
+                "records would be skipped or written twice. Correct the input without adding or removing "
+                f"{self._noun}s, and leave the written records as they were"
+            )
+        return taken
+
+
+def _from_line(run: Run, number: int) -> Run:
+    return run[bisect_left(run.numbers, number) :]
+
+
+def _checksum(run: Run, number: int) -> int | None:
+    """Return the checksum of the key and the value in this line, or None if no record of the run begins there."""
+    line = next(iter(_from_line(run, number)), None)
+    if line is None or line.number != number:
+        return None
+    return zlib.crc32(line.value or b"", zlib.crc32(line.key or b""))
 
 
 def numbers_text(numbers: Sequence[int], noun: str) -> str:
