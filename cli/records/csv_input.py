@@ -24,6 +24,7 @@ from cli.records.text_input import RECORD_CHARACTERS_MAX, Records, TextInput
 from cli.terminal.failure import Failure
 
 SAMPLE_LINES: Final = 100
+FAINT_HEADERS_MAX: Final = 5
 INDEX_NAME: Final = "column_1"
 """The field name for the first column if the header leaves it empty, as pandas does for its index."""
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*\s*')
@@ -121,6 +122,7 @@ class CsvReader:
         self._header_width = self._width_max = 0
         self._header_has_quotes = False
         self._noticed: set[str] = set()
+        self._faint_headers_count = 0
 
     def records(self) -> Records:
         csv.field_size_limit(2**31 - 1)  # `_Lines` has the limit
@@ -211,15 +213,26 @@ class CsvReader:
                 self._notice_once("quotes", f"line {row.number}: the quotes around a cell are removed. {choice}")
             return
         place = f"line {row.number}: a quote joins the lines up to {row.number + len(texts) - 1} into one row"
+        widths = {text.count(separator) + 1 for text in texts if text.strip(BLANKS)}
         if separator not in ",;" and any(separator in cell for cell in row.cells):
-            raise Failure(f"{place}, but they look like rows of their own. {choice}")
-        if all(text.count(separator) == len(self._names) - 1 for text in texts if text.strip(BLANKS)):
-            self._notice_once("quotes", f"{place}, although each has the header's number of cells. {choice}")
+            if min(widths) >= len(self._names):
+                raise Failure(f"{place}, but they look like rows of their own. {choice}")
+            self._notice_once("joined", f"{place}, and a cell has the separator in it. {choice}")
+        elif widths == {len(self._names)}:
+            self._notice_once("joined", f"{place}, although each has the header's number of cells. {choice}")
 
     def _notice_once(self, subject: str, text: str) -> None:
         if subject not in self._noticed:
             self._noticed.add(subject)
             self._notice(text)
+
+    def _notice_faint_header(self, text: str) -> None:
+        """Print the first few of these notices, so that an ordinary row does not hide a header below it."""
+        self._faint_headers_count += 1
+        if self._faint_headers_count < FAINT_HEADERS_MAX:
+            self._notice(text)
+        elif self._faint_headers_count == FAINT_HEADERS_MAX:
+            self._notice(f"{text}. Further such lines are not named")
 
     def _is_header(self, row: Row) -> bool:
         """Return whether the row is a header, and if so use it for the next rows. Raise Failure if that is unclear."""
@@ -237,7 +250,7 @@ class CsvReader:
             raise Failure(f"line {number} looks like the header of another file, with other columns. {choice}")
         if likeness is Likeness.FAINT:
             if len(row.cells) >= len(self._names) >= extent(row.cells):  # otherwise its width is refused
-                self._notice_once("header", f"line {number} becomes a record, but may be another header. {choice}")
+                self._notice_faint_header(f"line {number} becomes a record, but may be another header. {choice}")
             return False
         how = "and is skipped" if likeness is Likeness.SAME else "in another order, which the rows below it follow"
         title = "; --skip-lines does not skip a title above it" if options.skip_lines else ""

@@ -80,6 +80,9 @@ def _has_commas_in_cells(rows: Sequence[Row]) -> bool:
     divided = [row for row in rows if len(row.cells) > 1]
     if not divided or len(divided) * 2 < len(rows):
         return False
+    has_words = any(map(str.isalpha, "".join(divided[0].cells)))
+    if divided[0] is not rows[0] and not has_words and _SEPARATING_COMMA.search(rows[0].cells[0]):
+        return False  # the first row is a header with commas, and `1,10|20|30` can't be the header of other columns
     plausible = sum(not any(map(_SEPARATING_COMMA.search, row.cells)) for row in divided)
     return divided[0] is rows[0] or plausible * 2 > len(divided)
 

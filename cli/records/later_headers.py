@@ -64,7 +64,10 @@ class HeaderWatch:
         if len(set(words)) < len(names) - (not names[0]):
             return Likeness.NONE
         breaks_numbers = bool(self._numeric) and len(names) > 1
-        if shared and breaks_numbers:
+        # In a table of names and values, `name,Bob` below `age,30` is a row. So one word among numbers is a weak sign,
+        # unless it is a name of the header.
+        intruders = [names[index].casefold() for index in self._numeric or () if _is_word(names, index)]
+        if shared and breaks_numbers and (len(intruders) > 1 or not self._folded.isdisjoint(intruders)):
             return Likeness.STRONG
         return Likeness.FAINT if shared or breaks_numbers else Likeness.NONE
 

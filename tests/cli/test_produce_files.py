@@ -278,3 +278,24 @@ def test_a_file_that_is_given_in_the_wrong_way_gets_the_right_command(kraft, clu
         ended = kraft("produce", "a", *arguments, stdin=b"a\n1\n")
         assert (2, True) == (ended.code, said in ended.err), ended
     assert written == cluster.values("a")
+
+
+@pytest.mark.parametrize(
+    ("content", "last"),
+    [
+        ("user,items\n1,10|20|30\n2,11|12\n", {"user": "2", "items": "11|12"}),
+        ("id,place\n1,52.5;13.4\n2,48.1;11.6\n", {"id": "2", "place": "48.1;11.6"}),
+        ("name,value\nage,30\nname,Bob\n", {"name": "name", "value": "Bob"}),
+        ('id|tags|note\n1|"a|b"|"two\nlines"\n', {"id": "1", "tags": "a|b", "note": "two\nlines"}),
+        ('id\tfile\tcode\n1\ta.c\t"f() {\n\tg();\n}"\n', {"id": "1", "file": "a.c", "code": "f() {\n\tg();\n}"}),
+    ],
+)
+def test_ordinary_files_that_resemble_a_doubtful_one_are_read(read, content, last):
+    lines, said = read("csv", content)
+    assert [last] == values(lines[-1:]), said
+
+
+def test_a_harmless_notice_does_not_hide_a_later_one(read):
+    assert "line 5 becomes a record" in read("csv", "id,size\n1,2\n2,3\nNA,x\nid,weight\n")[1]
+    assert "line 3: a quote joins" in read("csv", 'a\n"x"\n"y\nz"\n', separator="\t")[1]
+    assert 5 == read("csv", "word,kind\n" + "word,noun\n" * 50)[1].count("may be another header")
