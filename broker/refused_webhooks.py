@@ -30,6 +30,8 @@ class _Refusals:
     recent: int = 0
     """The number since there was last a whole NOTICE_MS without a refusal."""
     reason: str = ""
+    has_topic: bool = False
+    """Whether the topic existed at any of the refusals."""
     last_ms: float = float("-inf")
     logged_ms: float = float("-inf")
 
@@ -57,6 +59,7 @@ class WebhookRefusals:
                 topic = OTHER_TOPICS
             refusals = self._kinds.setdefault((topic, status), _Refusals())
         refusals.total += 1
+        refusals.has_topic |= exists
         if status == _NOT_LOGGED_IN:
             return
         refusals.recent = refusals.recent + 1 if now_ms < refusals.last_ms + NOTICE_MS else 1
@@ -73,9 +76,12 @@ class WebhookRefusals:
         return {kind: refusals.total for kind, refusals in self._kinds.items()}
 
     def report(self, now_ms: float) -> tuple[RefusedWebhooks, ...]:
-        """Return the kinds of refusals that have occurred within the last day, the latest first."""
+        """Return the kinds of refusals that have occurred within the last day, the latest first.
+
+        Those of missing topics come last, so that requests with made-up names can't push out a lost event.
+        """
         recent = [pair for pair in self._kinds.items() if now_ms < pair[1].last_ms + NOTICE_MS]
-        recent.sort(key=lambda pair: -pair[1].last_ms)
+        recent.sort(key=lambda pair: (not pair[1].has_topic, -pair[1].last_ms))
         return tuple(
             RefusedWebhooks(topic, status, refusals.recent, refusals.reason)
             for (topic, status), refusals in recent[:WEBHOOKS_NAMED_MAX]

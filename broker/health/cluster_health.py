@@ -133,7 +133,7 @@ def health_of(
             *expiry_notices(troubles),
             *dropped_job_notices(troubles),
             *moved_group_notices(troubles),
-            *refused_webhook_notices(troubles),
+            *refused_webhook_notices(troubles, image.topic_ids),
             *(notice for one in stores for notice in one.notices),
         ],
         sum(one.waiting_bytes for one in stores) if stores else None,

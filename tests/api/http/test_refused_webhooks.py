@@ -11,9 +11,10 @@ from standardwebhooks import Webhook
 from structlog.testing import capture_logs
 
 from api.http.settings import HttpSettings
+from broker.health.webhook_notices import refused_webhook_notices
 from broker.refused_webhooks import KINDS_MAX, LOG_GAP_MS, MISSING_TOPICS_MAX, NOTICE_MS, OTHER_TOPICS, WebhookRefusals
 from kraft_log.records import Header, Record
-from metadata.broker_reports import WEBHOOKS_NAMED_MAX, BrokerReport
+from metadata.broker_reports import WEBHOOKS_NAMED_MAX, BrokerReport, ClusterTroubles
 from tests.clusters import RealCluster
 from tests.manual.blocks import PROJECT, blocks_of
 from tests.waiting import until
@@ -62,6 +63,16 @@ def test_a_flood_is_counted_whole_but_takes_bounded_memory_and_few_lines():
     for number in range(5_000):
         refusals.add(f"topic-{number}", 401, "log in", exists=True, now_ms=0)
     assert KINDS_MAX + 1 == len(refusals.totals())
+
+
+def test_made_up_topics_do_not_push_a_lost_event_out_of_health():
+    first, second = WebhookRefusals(), WebhookRefusals()
+    first.add("pushes", 413, "too large", exists=True, now_ms=0)
+    for number in range(1, 100):
+        for refusals in (first, second):
+            refusals.add(f"made-up-{number % 10}", 404, "missing", exists=False, now_ms=number)
+    troubles = ClusterTroubles(refused_webhooks=first.report(100) + second.report(100))
+    assert "topic pushes has refused 1 webhook" in refused_webhook_notices(troubles, {"pushes"})[0]
 
 
 def test_a_reason_that_quotes_any_bytes_fits_into_a_heartbeat():
