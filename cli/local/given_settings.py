@@ -80,13 +80,19 @@ def first_users(settings: Sequence[str], environ: Mapping[str, str], *, is_secur
     return users
 
 
+def keys_with_users(settings: Sequence[str]) -> list[str]:
+    """Return the keys of the settings that name first users."""
+    pairs = as_mapping(settings).items()
+    return [key for key, value in pairs if key == FIRST_USERS_KEY or (is_jaas(key) and "user_" in value)]
+
+
 def notices_for_existing_cluster(settings: Sequence[str], nodes: Sequence[LocalNode]) -> Iterator[str]:
     """Yield a notice for each setting that this start can't give to these nodes of an existing cluster.
 
     Raise Failure instead if all the nodes run already and lack a setting, because the command would then do nothing.
     """
     given = as_mapping(settings)
-    for key in [key for key, value in given.items() if key == FIRST_USERS_KEY or (is_jaas(key) and "user_" in value)]:
+    for key in keys_with_users(settings):
         del given[key]
         yield f"--set {key} creates users only in a new cluster; kraft user create adds a user to this one"
     running = {node: found for node in nodes if (found := _running_settings(node)) is not None}

@@ -40,6 +40,7 @@ from cli.local.formation import (
     voter_count,
     with_contacts,
 )
+from cli.local.given_settings import keys_with_users
 from cli.local.ports import usual_ports
 from cli.local.secure_formation import certify_node, create_authority, plan_administrator, read_authority
 from cli.local.secure_settings import secure_settings
@@ -48,7 +49,7 @@ from cli.machines.service_files import DATA, UNIT, installer_text, unit_text
 from cli.security.authority import hosts_in
 from cli.security.client_settings import Connection, java
 from cli.security.machine_addresses import LOOPBACK_HOSTS
-from cli.terminal.failure import Failure
+from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 
 PLACES: Final = {
@@ -84,6 +85,13 @@ def create(
 ) -> LocalCluster:
     """Write the folder of a new cluster; `settings` (key=value) are for all nodes."""
     voters_count = voter_count(min(len(hosts), wanted_voters or len(hosts)))
+    if voters_count == 1 and (keys := keys_with_users(settings)):
+        # A node reads first users only when it formats its directory, and this one gets a formatted directory.
+        raise Failure(
+            f"--set {keys[0]} would create no user, because this cluster begins with one voter: leave it out, and "
+            "add the users with kraft user create once the cluster runs",
+            ExitCode.USAGE,
+        )
     if wanted_voters not in (None, voters_count):
         settings = [f"controller.quorum.wanted.voters={wanted_voters}", *settings]
     with _appearing(directory) as building:

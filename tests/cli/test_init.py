@@ -137,3 +137,13 @@ def test_a_lost_password_of_the_administrator_is_replaced(kraft, away):
     assert (0, True) == (ended.code, "admin gets a new password when" in ended.err)
     assert lost != read_client_properties(file).password
     assert json.loads((away / "kraft-hosts/kafka1/first-user.json").read_text())["exists"] is None
+
+
+def test_first_users_are_refused_by_name_where_no_node_would_read_them(kraft, away):
+    users = "--set", "first.users.directory=/etc/kraft/users"
+    for hosts in ("kafka1", "kafka1,kafka2"):
+        ended = kraft("init", "--nodes", hosts, *users)
+        assert (2, True) == (ended.code, "first.users.directory would create no user" in ended.err), ended.err
+    assert 0 == kraft("init", "--nodes", "kafka1,kafka2,kafka3", *users).code
+    assert "/etc/kraft/users" == settings(away / "kraft-hosts/kafka1").first_users_directory
+    assert " --format" in (away / "kraft-hosts/kafka1/kraft.service").read_text()
