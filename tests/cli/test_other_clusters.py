@@ -17,7 +17,8 @@ from cli.jobs.worker_sessions import WorkerSession, access_of
 from cli.monitor.cluster_view import ClusterView
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
-from kraft_log import Unavailable
+from kraft_log import AsyncClient, Unavailable
+from kraft_log.core import settings
 from kraft_log.core.blocking_runtime import run
 from kraft_log.core.session import CALLS
 from tests.cli.copying.sites import running_site
@@ -124,6 +125,23 @@ async def test_n1_a_worker_that_begins_after_the_tunnel_has_broken_skips_the_twi
             await asyncio.to_thread(run, session.ask(CALLS.list_topics(), patient=False))
     finally:
         await session.runtime.close()
+
+
+async def test_n1_the_async_client_skips_a_twin_and_follows_only_its_own_address(twins, monkeypatch, caplog):
+    far, near, tunnel = twins
+    advertised = {1: settings.Server("http", "127.0.0.1", port_of(near))}
+    monkeypatch.setattr("kraft_log.core.session.usable_nodes", lambda *_, **__: advertised)
+    for site in (far, near):
+        await site.create("t")
+    async with AsyncClient(f"127.0.0.1:{tunnel.port}") as client:
+        await client.send("t", b"far")
+        tunnel.lead_to(None)
+        with pytest.raises(Unavailable, match="formed separately"):
+            await client.api.using(patient=False).list_topics()
+        tunnel.lead_to(near)
+        await client.send("t", b"near")
+    assert [1, 1] == [site.replica().high_watermark for site in (far, near)]
+    assert 1 == caplog.text.count("now leads to another cluster with the same id")
 
 
 async def test_a_command_follows_its_own_address_and_says_so_unless_it_must_not(twins, client, capfd):

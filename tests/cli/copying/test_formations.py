@@ -3,17 +3,20 @@
 import contextlib
 import json
 import shutil
+import uuid
 
 import pytest
 from msgspec.structs import replace
 
 from archive.checkpoints import checkpoint_key, encode_checkpoint, read_checkpoint
 from archive.folder_store import FolderStore
-from broker.configuration.meta_properties import new_cluster_id
+from broker.configuration.meta_properties import MetaProperties, new_cluster_id, write_meta_properties
 from tests.broker.remote.recipes import copy_directories, recover_from
 from tests.cli.copying.failures import files_in
 from tests.cli.copying.kept_checkpoints import check_all, numbers_in
 from tests.cli.copying.sites import records, running_site
+from tests.ports import free_ports
+from tests.waiting import until
 
 
 @pytest.fixture
@@ -163,6 +166,47 @@ async def test_r8_a_recovered_cluster_is_the_same_cluster(kraft, source, folder)
     await recover_from(source, older_metadata)
     assert "0 B new" in (await kraft(source, "backup", folder, "--keep", 1)).out
     assert [1, 2] == numbers_in(folder)  # checkpoint 1 may have topics that the older metadata lacks
+
+
+async def test_r8_a_grown_cluster_is_the_same_cluster_at_its_new_node_too(kraft, source, folder):
+    await source.create("t")
+    await source.fill(2)
+    await kraft(source, "backup", folder)
+    cluster = source.cluster
+    cluster.directories[2].mkdir()
+    write_meta_properties(cluster.directories[2], MetaProperties(cluster.cluster_id, 2, uuid.uuid4()))
+    joined = await cluster.start_node(2, f"peer.listeners=127.0.0.1:{free_ports(1)[0]}")
+    await until(lambda: joined.is_ready)
+    await source.fill(2)
+    await kraft(None, "backup", folder, "--keep", 1, "-b", f"127.0.0.1:{joined.http.port}")
+    assert [2] == numbers_in(folder)
+    await kraft(source, "restore", folder, "--prefix", "x")
+    assert await source.read() == await source.read("xt")
+
+
+@pytest.mark.long
+async def test_r8_a_cluster_that_has_lost_its_majority_goes_on_with_its_backups(kraft, folder, tmp_path):
+    async with running_site(tmp_path / "three", 3) as site:
+        cluster = site.cluster
+        await site.create("t", replicas=3)
+        await site.fill(2)
+        await cluster.members[1].leave()
+        await site.create("late", replicas=2)  # node 1 never learns of it
+        await site.fill(2, "late")
+        await kraft(site, "backup", folder)
+        late = await site.read("late")
+        for node_id in (2, 3):
+            await cluster.members[node_id].stop()
+        survivor = (await cluster.start_node(1)).node
+        await survivor.recovery.recover(lost=[2, 3], dry_run=False, timeout_s=30)
+        await until(survivor.failed.is_set)
+        await cluster.members[1].stop()
+        await site.start_again()
+        for newest in (2, 3):
+            assert "Checkpoint 1 stays" in (await kraft(site, "backup", folder, "--keep", 1)).out
+            assert [1, newest] == numbers_in(folder)
+        await kraft(site, "restore", folder, "--checkpoint", 1, "--topics", "late", "-r", 1)
+        assert late == await site.read("late")
 
 
 async def test_the_backup_of_an_older_release_goes_on_after_recoveries(kraft, source, folder):
