@@ -4,9 +4,11 @@ The command runs this file as a script in a new interpreter, because the applica
 names as Kraft's. So the file imports only `kraft_log` and msgspec. The command imports the messages from here.
 
 The process holds no lock and has no connection to the cluster. Blocking functions run in threads, and coroutines on one
-event loop in the main thread.
+event loop in the main thread. That loop starts only with the first coroutine, because under gevent blocking functions
+run in the main thread too, and Django refuses every query in a thread with a running loop.
 """
 
+import _thread
 import asyncio
 import contextlib
 import importlib
@@ -19,6 +21,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -35,6 +38,8 @@ READ_BYTES: Final = 2**16
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 WAKE_S: Final = 1.0
 """How often the main thread wakes, because only then does it handle a signal that another thread has received."""
+LEFTOVERS_S: Final = 0.05
+"""How often a coroutine that has ended past its time limit checks whether what it may have started has ended too."""
 
 
 class Message(Struct, tag=True, array_like=True):
@@ -102,24 +107,48 @@ class _RunningJob:
     is_interrupted: bool = False
 
 
+class _Executor(ThreadPoolExecutor):
+    """The loop's default executor, which `asyncio.to_thread` uses. It knows which of its calls have not ended."""
+
+    def __init__(self) -> None:
+        super().__init__(thread_name_prefix="asyncio")
+        self.unfinished: set[Future[Any]] = set()
+
+    def submit(self, function: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Future[Any]:
+        future = super().submit(function, *arguments, **keywords)
+        self.unfinished.add(future)
+        future.add_done_callback(self.unfinished.discard)
+        return future
+
+
 class _Host:
     """Runs the jobs that arrive on the socket, and sends their verdicts."""
 
-    def __init__(self, function: Callable[[Job], object], link: socket.socket) -> None:
+    def __init__(self, function: Callable[[Job], object], link: socket.socket, runner: asyncio.Runner) -> None:
         self._function = function
         self._is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
         self._link = link
         self._sending = threading.Lock()
-        self._loop = asyncio.get_running_loop()
+        self._runner = runner
+        self._loop = runner.get_loop()
+        self._needs_loop = threading.Event()
+        self._executor = _Executor()
+        self._loop.set_default_executor(self._executor)
         self._threads = BlockingRuntime()
         self._jobs: dict[int, _RunningJob] = {}
 
-    async def serve(self) -> None:
+    def serve(self) -> None:
         """Run jobs until the command closes the socket."""
         closed = self._loop.create_future()
-        _handle_signals(lambda: self._loop.call_soon_threadsafe(self._send, Signalled()))
+        # The handler may have interrupted `_send`, so another thread sends. `threading` would wait for that thread.
+        _handle_signals(lambda: _thread.start_new_thread(self._send, (Signalled(),)))
         threading.Thread(target=self._read_all, args=(closed,), daemon=True).start()
         self._send(Ready())
+        while not self._needs_loop.wait(WAKE_S):
+            pass
+        self._runner.run(self._serve_coroutines(closed))
+
+    async def _serve_coroutines(self, closed: asyncio.Future[None]) -> None:
         while not closed.done():
             await asyncio.wait([closed], timeout=WAKE_S)
         await self._threads.close()
@@ -131,18 +160,26 @@ class _Host:
                 for message in messages:
                     if isinstance(message, InterruptJob) and (running := self._jobs.get(message.number)) is not None:
                         running.job.has_lock, running.job.is_overdue = message.has_lock, message.is_overdue
-                        self._loop.call_soon_threadsafe(self._interrupt, running)
+                        if self._needs_loop.is_set():
+                            self._on_loop(self._interrupt, running)
+                        else:
+                            self._interrupt(running)
         except Exception:  # noqa: BLE001 - such as when no thread can be started; the command replaces the process
             traceback.print_exc()
             os._exit(1)
         if self._jobs:  # the command has died, and other workers will get these jobs
             os.killpg(0, signal.SIGKILL)
-        self._loop.call_soon_threadsafe(closed.set_result, None)
+        self._on_loop(closed.set_result, None)
+
+    def _on_loop(self, function: Callable[..., object], *arguments: object) -> None:
+        self._loop.call_soon_threadsafe(function, *arguments)
+        if not self._needs_loop.is_set():
+            self._needs_loop.set()
 
     def _start(self, jobs: list[_RunningJob]) -> None:
         self._jobs.update((running.number, running) for running in jobs)
         if self._is_async:
-            self._loop.call_soon_threadsafe(self._call_on_loop, jobs)
+            self._on_loop(self._call_on_loop, jobs)
         else:
             for running in jobs:
                 self._threads.spawn(self._call_in_thread(running))
@@ -156,7 +193,7 @@ class _Host:
         if isinstance(result, Verdict):
             self._end(running, result)
         else:  # a plain decorator has hidden that the function is async
-            self._loop.call_soon_threadsafe(self._await, running, result)
+            self._on_loop(self._await, running, result)
 
     def _await(self, running: _RunningJob, result: Verdict | Awaitable[object]) -> None:
         async def finish() -> None:
@@ -164,17 +201,29 @@ class _Host:
                 verdict = result
             else:
                 verdict = await await_function(result, running.job, lambda: running.is_interrupted)
+            if running.job.is_overdue:
+                await self._await_leftovers()
             self._end(running, verdict)
 
         running.task = asyncio.Task(finish())
         if running.is_interrupted:
             self._interrupt(running)
 
+    async def _await_leftovers(self) -> None:
+        """Wait for the executor's present calls and for all child processes, which a cancellation does not end (Q7).
+
+        Some may belong to other jobs. If the wait lasts, the command replaces this process, and so ends all of them.
+        """
+        calls = self._executor.unfinished.copy()
+        while not all(call.done() for call in calls) or _has_children():
+            with contextlib.suppress(asyncio.CancelledError):  # the job's own cancellation may come only now
+                await asyncio.sleep(LEFTOVERS_S)
+
     def _interrupt(self, running: _RunningJob) -> None:
         running.is_interrupted = True
         if running.task is not None:
             # The cancellation is deferred, because a task that is cancelled before its first step sends no verdict.
-            self._loop.call_soon(running.task.cancel)
+            self._loop.call_soon_threadsafe(running.task.cancel)
         elif not running.job.has_lock and running.number in self._jobs:
             log.warning("%s: its function runs in a thread, which can't be stopped, and goes on", job_name(running.job))
 
@@ -186,8 +235,17 @@ class _Host:
         self._send(JobEnded(running.number, verdict))
 
     def _send(self, message: Message) -> None:
-        with self._sending, contextlib.suppress(ConnectionError):  # `_read_all` notices that the command has died
+        # `_read_all` notices if the command has died, and a late signal may find the socket closed.
+        with self._sending, contextlib.suppress(OSError):
             self._link.sendall(frame_of(message))
+
+
+def _has_children() -> bool:
+    try:
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return False
+    return True
 
 
 def _handle_signals(on_signal: Callable[[], object]) -> None:
@@ -200,7 +258,7 @@ def _handle_signals(on_signal: Callable[[], object]) -> None:
     masks = threading.local()
 
     def handler(*_: object) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop is closed, so the process is ending anyway
+        with contextlib.suppress(RuntimeError):  # no thread can be started, as when the process is ending
             on_signal()
 
     def before_fork() -> None:
@@ -262,11 +320,8 @@ def main() -> None:
         if not log.hasHandlers():  # else the application has chosen where its log goes
             log.addHandler(handler := logging.NullHandler() if is_quiet else logging.StreamHandler())
             handler.setFormatter(logging.Formatter("kraft: %(message)s"))
-
-        async def serve() -> None:
-            await _Host(function, link).serve()
-
-        asyncio.run(serve())
+        with asyncio.Runner() as runner:
+            _Host(function, link, runner).serve()
 
 
 if __name__ == "__main__":

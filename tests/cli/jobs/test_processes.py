@@ -14,7 +14,7 @@ from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 APPLICATION = """
-import asyncio, atexit, functools, multiprocessing, os, re, subprocess, time
+import asyncio, atexit, functools, multiprocessing, os, re, signal, subprocess, time
 
 if os.path.exists("broken"):
     raise OSError("no database")
@@ -47,6 +47,20 @@ def forks(job):
     with fork.Pool(2) as pool:
         pool.apply_async(time.sleep, (600,))
     note("done", child.exitcode)
+    if os.fork() == 0:
+        note("done", signal.getsignal(signal.SIGINT) in (signal.default_int_handler, signal.SIG_IGN))
+        os._exit(0)
+    os.wait()
+
+async def leaves_work_behind(job):
+    if job.delivery_count > 1:
+        note("states", os.path.exists(f"/proc/{open('pids').read().strip()}/cwd"))
+    elif job.text == "thread":
+        note("pids", os.getpid())
+        await asyncio.to_thread(time.sleep, 600)
+    else:
+        note("pids", (child := await asyncio.create_subprocess_exec("sleep", "600")).pid)
+        await child.wait()
 
 def decorated(function):
     return functools.wraps(function)(lambda job: function(job))
@@ -159,7 +173,33 @@ async def test_the_time_limit_ends_a_job_that_holds_the_gil_and_its_lock_lasts_u
 async def test_the_children_of_a_job_end_at_sigterm(nodes, worker, noted):
     async with worker(await HttpQueue(nodes).create("a"), "forks", drain=True) as process:
         await ended(process)
-    assert [str(-signal.SIGTERM)] == noted("done")
+    assert [str(-signal.SIGTERM), "True"] == noted("done")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("work", ["thread", "child"])
+async def test_a_cancelled_coroutine_is_not_retried_beside_its_thread_or_child(nodes, worker, noted, work):
+    queue = await HttpQueue(nodes).create(work, share_retry_delays_ms=0)
+    async with worker(queue, "leaves_work_behind", drain=True, time_limit_s=2) as process:
+        await until(lambda: noted("states"))
+        assert ["False"] == noted("states")
+        await ended(process)
+
+
+@pytest.mark.long
+async def test_a_blocking_function_under_gevent_sees_no_event_loop(nodes, worker, noted, tmp_path):
+    """Its greenlets share the main thread, and Django refuses every query in a thread that runs an event loop."""
+    pytest.importorskip("gevent")
+    check = "def check(job):\n    asyncio.run(asyncio.sleep(0))\n    run(job)\n"
+    (tmp_path / "app.py").write_text(f"from gevent import monkey\nmonkey.patch_all()\n{APPLICATION}\n{check}")
+    queue = await HttpQueue(nodes).create("a", "b", share_delivery_count_limit=1)
+    async with worker(queue, "check") as process:
+        await queue.described(lag=0)
+        assert ["a", "b"] == noted("done")
+        os.kill(int(noted("pids")[0]), signal.SIGTERM)
+        await until(lambda: noted("exits"))
+        process.terminate()
+        await ended(process)
 
 
 async def test_an_async_function_behind_a_plain_decorator_runs_on_one_loop_and_is_cancelled(nodes, worker, noted):
