@@ -347,11 +347,14 @@ class _Holder:
         task = self._task
         return task.done() and (task.cancelled() or self._was_cancelled() or task.exception() is not None)
 
+    def is_being_cancelled(self) -> bool:
+        return self._was_cancelled() and self._task is not asyncio.current_task()
+
     def is_interrupted(self) -> bool:
         return self._was_cancelled() or not (self._task.done() or self._task is asyncio.current_task())
 
     def error(self) -> BaseException | None:
-        return None if self._task.cancelled() else self._task.exception()
+        return self._task.exception() if self._task.done() and not self._task.cancelled() else None
 
     def _was_cancelled(self) -> bool:
         """Whether the task was cancelled since it asked, even if it has caught the `CancelledError`."""

@@ -71,6 +71,9 @@ class Holder(Protocol):
     def has_failed(self) -> bool:
         """Whether the task has ended by an exception or a cancellation."""
 
+    def is_being_cancelled(self) -> bool:
+        """Whether the task was cancelled, and is not the task that calls this method. It may still be cleaning up."""
+
     def is_interrupted(self) -> bool:
         """Whether the task was cancelled, or is still running and is not the task that calls this method."""
 
@@ -261,9 +264,15 @@ class Member:
         self._put_back_abandoned()
         self._held.finish()
 
-    def _put_back_abandoned(self) -> None:
+    def _put_back_abandoned(self, *, only_if_ended: bool = False) -> None:
+        """Have the records in hand handed out again if their task has failed, or was cancelled and still cleans up.
+
+        The background work passes `only_if_ended`, because `asyncio.timeout` cancels a task that then goes on.
+        """
         holder, held = self._holder, self._held
-        if holder is not None and held.in_hand and holder.has_failed() and not held.is_in_batch:
+        if holder is None or not held.in_hand or held.is_in_batch:
+            return
+        if holder.has_failed() or (not only_if_ended and holder.is_being_cancelled()):
             if (error := holder.error()) is not None:
                 self._notices.warn_of_abandoned(held.in_hand, error)
             held.put_back()
@@ -434,7 +443,7 @@ class Member:
                 if self._left.is_set():
                     return
                 try:
-                    self._put_back_abandoned()
+                    self._put_back_abandoned(only_if_ended=True)
                     if instance.name is not None and time.monotonic() > instance.confirmed_s + HEARTBEAT_S / 2:
                         self._held.must_release = await instance.ask_for_rebalance(timeout_s)
                     await self._commit(self._held.ranges_due(), timeout_s)

@@ -262,6 +262,31 @@ async def test_the_next_task_gets_the_batch_of_a_task_that_has_failed(kraft_clie
     assert "ZeroDivisionError" in caplog.text
 
 
+async def test_the_next_task_gets_the_record_of_a_cancelled_task_that_still_cleans_up(
+    kraft_client, kraft_cluster, topic
+):
+    kraft_client.send_many(topic, list("ab"))
+    reached, is_rolled_back = asyncio.Event(), asyncio.Event()
+
+    async def work(records):
+        async for _ in records:
+            try:
+                reached.set()
+                await asyncio.Event().wait()
+            finally:
+                await is_rolled_back.wait()
+
+    async with AsyncClient(kraft_cluster.http_servers) as kraft, kraft.consume(topic, group=topic) as records:
+        task = asyncio.create_task(work(records))
+        await reached.wait()
+        task.cancel()
+        await asyncio.sleep(0)
+        record = await anext(aiter(records))
+        is_rolled_back.set()
+        await asyncio.wait([task])
+    assert "a" == record.text
+
+
 # ---- a cluster that is away
 
 
