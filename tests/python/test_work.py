@@ -3,10 +3,13 @@
 import asyncio
 import itertools
 import json
+import shlex
+import shutil
+import subprocess
 import sys
 import threading
 from functools import partial
-from urllib.parse import quote
+from urllib.parse import quote, quote_plus
 
 import pytest
 
@@ -184,9 +187,23 @@ def test_a_partition_that_does_not_answer_holds_up_no_job_of_another(kraft_clien
     assert [*"abcde", "stuck"] == [*sorted(done[:5]), *done[5:]]
 
 
-@pytest.mark.parametrize("show", [str, repr, ascii, json.dumps, partial(quote, safe=""), lambda text: text.encode()])
+def exported_by(shell, text):
+    """What a shell prints of a variable when it lists its environment."""
+    if shutil.which(shell) is None:
+        pytest.skip(f"there is no {shell}")
+    listed = subprocess.run([shell, "-c", "export -p"], env={"A": text}, capture_output=True, text=True, check=True)
+    return listed.stdout.partition(" A=")[2].splitlines()[0]
+
+
+@pytest.mark.parametrize(
+    "show",
+    [
+        *(str, repr, ascii, json.dumps, str.encode, shlex.quote, quote, quote_plus, partial(quote, safe="")),
+        *(partial(exported_by, shell) for shell in ("/bin/sh", "/bin/bash")),
+    ],
+)
 def test_a_reason_has_no_part_of_the_workers_password_or_tokens(show):
-    password, tokens = 'sesame\'s \\ "key"/', iter(["sesame-old", "sesame-new"])
+    password, tokens = 'sesame\'s \\ "key"/$', iter(["sesame-old", "sesame-new"])
     with_password = Client("a", user="u", password=password)._settings
     with_tokens = Client("a", token=lambda: next(tokens))._settings
     for settings, secrets in (
