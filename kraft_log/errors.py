@@ -78,7 +78,7 @@ class Retry(Exception):  # noqa: N818 - as above
         """`delay_s` is the wait before the job runs again, up to 12 hours. The default is the group's retry delay."""
         if isinstance(reason, int | float) or hasattr(reason, "total_seconds"):
             raise TypeError(f"the first argument of Retry is the reason, not {reason!r}: write Retry(delay_s=SECONDS)")
-        if not isinstance(delay_s, int | float | None):
+        if delay_s is not None and not hasattr(delay_s, "__float__"):  # a Decimal or a number of NumPy is fine too
             raise TypeError(f"delay_s must be a number of seconds, not a {type(delay_s).__name__}")
         if delay_s is not None and not 0 <= delay_s <= DELAY_S_MAX:
             raise ValueError(f"delay_s must be from 0 to {DELAY_S_MAX}, not {delay_s}")

@@ -6,6 +6,7 @@ import json
 import math
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 
 import msgspec
 import pydantic
@@ -99,6 +100,7 @@ def test_a_mistake_is_refused_and_writes_nothing(kraft, topic):
         with pytest.raises(error, match=text):
             mistake()
     assert [] == list(kraft.read(topic))
+    assert 1.5 == Retry(delay_s=Decimal("1.5")).delay_s
 
 
 def test_a_key_has_kafkas_partition_and_keeps_its_order(kraft, kraft_cluster):
