@@ -153,9 +153,12 @@ class _Produce:
                     is_verified = transaction is not None and transaction.admits(replica, records)
                     appended = replica.append_now(records, acks=acks, checked=checked, in_transaction=is_verified)
                 except (RefusedError, OutcomeUnknownError) as error:
-                    reply = error if replica is None else invite_retry(error, replica, data.records, self._version)
-                    answers.append(self._refusal(data, reply, topic.topic))
-                    self._confirm_refusal(reply, replica, topic.topic, data, answers)
+                    # Python unbinds `error` after this block. Any other name would keep the exception, and through
+                    # its traceback this frame with the request's records, until the next garbage collection.
+                    if replica is not None:
+                        error = invite_retry(error, replica, data.records, self._version)
+                    answers.append(self._refusal(data, error, topic.topic))
+                    self._confirm_refusal(error, replica, topic.topic, data, answers)
                 else:
                     answers.append(
                         PartitionProduceResponse(
