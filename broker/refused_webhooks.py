@@ -80,6 +80,8 @@ class WebhookRefusals:
 
         Those of missing topics come last, so that requests with made-up names can't push out a lost event.
         """
+        if not self._kinds:  # every heartbeat asks
+            return ()
         recent = [pair for pair in self._kinds.items() if now_ms < pair[1].last_ms + NOTICE_MS]
         recent.sort(key=lambda pair: (not pair[1].has_topic, -pair[1].last_ms))
         return tuple(

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 from broker.controller.controller_session import ControllerSession
 from broker.health.condition import LASTING_MS, Condition
+from broker.metrics import BrokerCounts
 from broker.replication.unserved_clients import UnservedClients
 from metadata.broker_reports import BrokerReport, FullDisk
 
@@ -27,7 +28,9 @@ def test_a_link_is_reported_once_its_state_has_lasted() -> None:
     clock, quorum = ManualClock(), quorum_with(2)
     image = SimpleNamespace(brokers={1: None, 2: None, 3: None}, cluster_metadata_version=3)
     condition = Condition(
-        SimpleNamespace(broker_id=1, unserved=UnservedClients(), image=image, quorum=quorum, clock=clock),
+        SimpleNamespace(
+            broker_id=1, unserved=UnservedClients(), counts=BrokerCounts(), image=image, quorum=quorum, clock=clock
+        ),
         ControllerSession(6000),
     )
 
@@ -49,7 +52,12 @@ def test_a_full_disk_is_reported_from_metadata_version_4_on_and_always_in_the_ow
     disks = (FullDisk(broker_id=1, path="/data", free_bytes=0),)
     image = SimpleNamespace(brokers={1: None}, cluster_metadata_version=3)
     node = SimpleNamespace(
-        broker_id=1, unserved=UnservedClients(), image=image, quorum=quorum_with(), clock=ManualClock()
+        broker_id=1,
+        unserved=UnservedClients(),
+        counts=BrokerCounts(),
+        image=image,
+        quorum=quorum_with(),
+        clock=ManualClock(),
     )
     condition = Condition(node, ControllerSession(6000), full_disks=lambda: disks)
     assert (BrokerReport(), disks) == (condition.report(), condition.view().full_disks)
