@@ -21,6 +21,7 @@ from broker.schedules.calls import AppendDueRecords
 from broker.schedules.client import ScheduleClient
 from broker.schedules.host import ScheduleHost
 from broker.schedules.records import digest_of
+from logstore.log_answers import DamagedRangeError
 from metadata.image import Topic
 from metadata.requests import CreateTopicRequest
 from metadata.topic_names import SCHEDULE_SHARDS, SCHEDULES_TOPIC
@@ -212,6 +213,7 @@ class ScheduleCourse(Course):
             )
             await cluster.run_for(max(LATE_S))
             await cluster.until(self._is_finished, "all schedules ended", HEALED_WITHIN_S, promise="D2")
+            await cluster.until(self._is_readable, "all records readable", HEALED_WITHIN_S, promise="L1")
         self._ledger.check(self._records(LATER))
         if foreign := [one for one in self._records(TOPIC) if one.value != cluster.topic.topic_id.bytes]:
             raise ViolationError("S17", f"a new topic has got the schedules of a deleted one: {foreign[0]}")
@@ -258,6 +260,14 @@ class ScheduleCourse(Course):
         ]
         are_read = all(self._leader(name, index) for name in (LATER, TOPIC) for index in range(2))
         return are_read and len(shards) == SCHEDULE_SHARDS and not any(shard.core.count for shard in shards)
+
+    def _is_readable(self) -> bool:
+        """Whether both topics can be read. The first read of a rotten batch makes an intact replica take over (S18)."""
+        with contextlib.suppress(DamagedRangeError):
+            if self._is_finished():
+                list(itertools.chain(self._records(LATER), self._records(TOPIC)))
+                return True
+        return False
 
     def _leader(self, name: str, partition: int) -> Replica | None:
         """Return the partition's leader once it has committed its whole log."""
