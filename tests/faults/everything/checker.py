@@ -80,7 +80,7 @@ class _Facts:
 
 def check(evidence: Evidence) -> list[Violation]:
     facts = _Facts(evidence)
-    rules = (_writes, _readers, _offsets, _losses, _isolation, _jobs, _copies, _schemas, _health, _replicas)
+    rules = (_writes, _readers, _offsets, _losses, _isolation, _jobs, _schedules, _copies, _schemas, _health, _replicas)
     return [violation for rule in rules for violation in rule(facts)]
 
 
@@ -223,6 +223,25 @@ def _jobs(facts: _Facts) -> Iterator[Violation]:
     written = {text for text in texts_of(evidence.surveys[-1].logs) & calm if key_of(text) == text}
     for name, what in check_jobs(jobs, written, evidence.dead_letters, 0):
         yield Violation(name, "the queue", what)
+
+
+def _schedules(facts: _Facts) -> Iterator[Violation]:
+    """D1 to D3: a scheduled record is not early, not lost, and not written after a cancel. `_writes` finds it twice."""
+    first_seen = {seen.text: seen for seen in sorted(facts.sightings, key=lambda seen: -seen.ended_s)}
+    served = [(survey, texts_of(survey.logs)) for survey in facts.evidence.surveys]
+    for one in facts.evidence.schedules:
+        if (seen := first_seen.get(one.text)) is not None and seen.ended_s < one.due_min_s:
+            yield Violation(
+                "early-record", seen.partition, f"{one.text} came {one.due_min_s - seen.ended_s:.3f} s early"
+            )
+        if seen is not None and one.is_withdrawn and facts.is_calm(one.began_s, seen.ended_s):
+            yield Violation(
+                "cancelled-record", seen.partition, f"{one.text} was withdrawn in time, and is in the topic"
+            )
+        for survey, texts in served if one.is_acknowledged and one.is_withdrawn is False else ():
+            is_due = one.due_max_s < survey.delivered_until_s and facts.is_calm(one.began_s, survey.ended_s)
+            if is_due and one.text not in texts:
+                yield Violation("lost-schedule", "-", f"{one.text} is neither pending nor served after {survey.after}")
 
 
 def _copies(facts: _Facts) -> Iterator[Violation]:

@@ -113,7 +113,9 @@ class Backups:
             number, began_s = self._claims.popitem()
             prefix, name = f"backup{self.url.name}-{number}-", f"checkpoint {number} of {self.url}"
             options = ("--checkpoint", str(number), "--topics", PATTERN, "--prefix", prefix, "-r", "1")
-            result = self._second.run("restore", str(self.url), *options, "-c", "min.insync.replicas=1")
+            result = self._second.run(
+                "restore", str(self.url), *options, "-c", "min.insync.replicas=1", "--without-schedules"
+            )
             logs, failure = (self._second.read(prefix), "") if result.code == 0 else ({}, str(result))
             self._evidence.copies.append(Copy("backup", name, began_s, logs, failure))
             self._evidence.counts["backups restored and compared"] += 1

@@ -89,6 +89,8 @@ class Survey:
     notices: tuple[str, ...] = ()
     in_store: frozenset[str] = frozenset()
     """The records that the store has in any object."""
+    delivered_until_s: float = 0.0
+    """The cluster had no pending schedule from before this time when the survey began."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,6 +143,23 @@ class Registration:
 
 
 @dataclass(slots=True)
+class Scheduled:
+    """A record for later. Its due time lies between `due_min_s` and `due_max_s`."""
+
+    text: str
+    began_s: float
+    due_min_s: float
+    due_max_s: float | None = None
+    """None unless the schedule was acknowledged."""
+    is_withdrawn: bool | None = False
+    """Whether a cancel or a replacement has found the schedule pending, or None if its answer is missing."""
+
+    @property
+    def is_acknowledged(self) -> bool:
+        return self.due_max_s is not None
+
+
+@dataclass(slots=True)
 class Evidence:
     """Several threads add to it; each list and dictionary only grows."""
 
@@ -152,6 +171,7 @@ class Evidence:
     jobs: dict[str, Job] = field(default_factory=dict)
     dead_letters: set[str] | None = None
     """None unless the queue has finished all jobs of the last survey."""
+    schedules: list[Scheduled] = field(default_factory=list)
     registrations: list[Registration] = field(default_factory=list)
     schemas: dict[int, str] | None = None
     """What the registry answers in the end for the ids of `registrations`."""

@@ -13,6 +13,7 @@ from tests.faults.everything.evidence import (
     HeldPosition,
     Registration,
     Removal,
+    Scheduled,
     Step,
     Survey,
     UselessAdvice,
@@ -120,6 +121,15 @@ PLANTED = {
         {"surveys": surveys(set_aside=frozenset(), notices=("set aside",)), "removals": [Removal(9, frozenset({CUT}))]},
     ),
     "an aborted record is read": ("aborted-read", {"deliveries": [Delivery("other", EVENTS, 2, ABORTED, 25)]}),
+    "a scheduled record comes early": ("early-record", {"schedules": [Scheduled(NEW, 12, 18, 19)]}),
+    "a cancelled record is written": (
+        "cancelled-record",
+        {"schedules": [Scheduled(NEW, 12, 12, 13, is_withdrawn=True)]},
+    ),
+    "a schedule ends without its record": (
+        "lost-schedule",
+        {"schedules": [Scheduled("later", 12, 14, 15)], "surveys": surveys(delivered_until_s=19)},
+    ),
     "a job is neither accepted nor dead": ("lost-job", {"dead_letters": set()}),
     "a job comes after its accept": ("job-after-its-end", {"jobs": {NEW: Job(18, 17, was_accepted=True)}}),
     "a backup lacks a record": ("incomplete-backup", {"copies": [Copy("backup", "1", 6, served({0: KEPT}, {}))]}),

@@ -1,6 +1,7 @@
 """One round's cluster with all its applications, and the moves of which the recipes are made."""
 
 import contextlib
+import datetime as dt
 import random
 import shutil
 import time
@@ -25,6 +26,7 @@ from tests.faults.everything.evidence import (
     texts_of,
 )
 from tests.faults.everything.records import PARTITION_NAMES, LogReader
+from tests.faults.everything.scheduling import Scheduler, has_delivered
 from tests.faults.harness import Cluster, Node
 from tests.faults.history import Outcome
 from tests.faults.operator import backups
@@ -46,6 +48,8 @@ SETTINGS = (
 )
 TOPIC_SETTINGS = ("segment.bytes=4096", "retention.ms=-1", "confluent.value.schema.validation=true")
 WRITERS = "writers"
+SCHEDULER = "scheduler"
+"""It starts and stops with the writers."""
 BEHIND, AHEAD = SLEEPERS = ("behind", "ahead")
 """Groups that are stopped in a recipe. `behind` has read nothing since the recipe before, so its records are only in
 the store. `ahead` reads until the last moment, so a cut leaves its commit beyond the end of the log."""
@@ -71,7 +75,7 @@ class World:
         """The copies of the nodes' directories, once there are some."""
         self.is_copy_before_store = False
         """Whether these copies are older than the first stored topic."""
-        self._running: dict[str, Writers | Queue | Group | PythonGroup] = {}
+        self._running: dict[str, Writers | Scheduler | Queue | Group | PythonGroup] = {}
         self._protocols = {name: chance.choice(PROTOCOLS) if name in SLEEPERS else name for name in GROUPS}
         try:
             self.second = SecondCluster(directory / "second")
@@ -118,9 +122,12 @@ class World:
                 self._running[name] = Group(self.shared, name, self._protocols[name], chance)
             else:
                 self._running[name] = (Queue if name == QUEUE else Writers)(self.shared, chance)
+                if name == WRITERS:
+                    self._running[SCHEDULER] = Scheduler(self.shared, random.Random(f"{chance.random()} schedules"))
 
     def pause(self, *names: str) -> None:
         """Stop these applications, and raise what went wrong in them."""
+        names += (SCHEDULER,) if WRITERS in names else ()
         stopping = [self._running.pop(name) for name in names if name in self._running]
         for application in stopping:
             application.abandon()
@@ -251,13 +258,17 @@ class World:
         self._wait_for_success("backup")
         self.go_on()
         self.resume(QUEUE, *GROUPS)
+        delivered_until_s, until, node = time.monotonic(), dt.datetime.now(dt.UTC), self.chance.choice(self.nodes)
+        self.advisor.wait_for_service(lambda: has_delivered(node, until), "the due schedules are delivered")
         began_s, reader = time.monotonic(), LogReader(self.chance.choice(self.nodes))
         self.advisor.wait_for_service(reader.read_on, "every partition can be read to its end")
         ended_s = time.monotonic()
         self._wait_for_success("backup")
         self._wait_for_success("status")  # with notices too (H1)
         in_store = frozenset(records.texts_in_store(self.store))
-        survey = Survey(after, began_s, ended_s, reader.logs, self._set_aside(), self.advisor.notices(), in_store)
+        survey = Survey(
+            after, began_s, ended_s, reader.logs, self._set_aside(), self.advisor.notices(), in_store, delivered_until_s
+        )
         self.evidence.surveys.append(survey)
         self._wait_for_readers()
         self.pause(BEHIND)
