@@ -155,8 +155,7 @@ class _Produce:
                 except (RefusedError, OutcomeUnknownError) as error:
                     # Python unbinds `error` after this block. Any other name would keep the exception, and through
                     # its traceback this frame with the request's records, until the next garbage collection.
-                    if replica is not None:
-                        error = invite_retry(error, replica, data.records, self._version)
+                    error = invite_retry(error, replica, data.records, self._version)
                     answers.append(self._refusal(data, error, topic.topic))
                     self._confirm_refusal(error, replica, topic.topic, data, answers)
                 else:

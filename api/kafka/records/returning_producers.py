@@ -28,13 +28,15 @@ REPEATED_AFTER: Final = frozenset(
 
 
 def invite_retry(
-    error: RefusedError | OutcomeUnknownError, replica: Replica, records: Buffer | None, version: int
+    error: RefusedError | OutcomeUnknownError, replica: Replica | None, records: Buffer | None, version: int
 ) -> RefusedError | OutcomeUnknownError:
     """Note a refused batch of a producer that the log does not know, and return the error that the client gets.
 
     A batch that will be repeated for another reason is noted too, because the batches behind it must not be invited.
     """
-    if not isinstance(error, RefusedError) or error.code not in REPEATED_AFTER or replica.log.is_closed:
+    if replica is None or replica.log.is_closed:
+        return error
+    if not isinstance(error, RefusedError) or error.code not in REPEATED_AFTER:
         return error
     with suppress(RefusedError):  # the batch has no readable header, or the disk can't read the producers
         batch = read_header(records or b"")
