@@ -346,6 +346,7 @@ class LogDirectories:
     async def close(self) -> None:
         """Sync all logs and write checkpoints and clean-shutdown markers."""
         self.space.close()
+        self.proofs.close()
         for directory in self._opened:
             # Only a registration reports a crash to the controller. So if this process found a crash and never
             # registered, the directory must still look crashed to the next start (S10).
@@ -364,8 +365,8 @@ class LogDirectories:
         return all(directory.was_clean_shutdown for directory in self._directories)
 
     def logs(self) -> list[PartitionLog]:
-        """The logs of all partitions."""
-        return [log for directory in self._directories for log in directory.logs.values()]
+        """The logs of all partitions, except those of a directory that another thread is still opening."""
+        return [log for directory in self._opened for log in directory.logs.values()]
 
     def shortened_partitions(self, config_of: Callable[[UUID, str], LogConfig]) -> list[tuple[UUID, int]]:
         """Return the partitions whose logs may have lost committed records while this node was down (G4).

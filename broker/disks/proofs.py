@@ -44,6 +44,7 @@ class Proofs:
         self._proofs: dict[LogDirectory, DirectoryProof] = {}
         self._doubted: dict[LogDirectory, set[Key]] = {}
         """For each directory whose verdict is not FITS, the logs for which `settle` has not been called yet."""
+        self._is_closed = False
 
     def open(self, directory: LogDirectory) -> None:
         """Read a directory's proof, add this process's incarnation id, and sync it. Raise OSError or RefusedError."""
@@ -55,6 +56,10 @@ class Proofs:
         proof = structs.replace(proof, incarnation_ids=ids[:1] + ids[1:][1 - INCARNATIONS_MAX :])
         directory.store_proof(_encoder.encode(proof), syncs=True)
         self._proofs[directory] = proof
+
+    def close(self) -> None:
+        """Write no more proofs. The directories close before the quorum, which may still bring new images."""
+        self._is_closed = True
 
     def give_up(self) -> None:
         """Note durably in all directories that their logs are of a quorum that this node has given up (V14)."""
@@ -134,5 +139,7 @@ class Proofs:
 
     def _store(self, directory: LogDirectory, proof: DirectoryProof, *, syncs: bool) -> None:
         self._proofs[directory] = proof
+        if self._is_closed:
+            return
         with contextlib.suppress(OSError, RefusedError):  # a directory that is offline or full takes no records either
             directory.store_proof(_encoder.encode(proof), syncs=syncs)

@@ -1,13 +1,17 @@
 """Nodes with real quorums and logs: records survive a restart, and each start needs its own registration."""
 
+import asyncio
 import shutil
+import threading
 import uuid
 from pathlib import Path
 
 import pytest
 
+from api.kafka.settings import KafkaSettings
 from broker.errors import OutcomeUnknownError
 from broker.node import Node
+from logstore.log_directory import LogDirectory
 from logstore.storage import PosixStorage
 from metadata import codec
 from metadata.answers import Done, Refused
@@ -21,7 +25,7 @@ from metadata.requests import (
     Heartbeat,
 )
 from tests.broker.nodes import leader_on, ready, send, values
-from tests.clusters import RealCluster, create
+from tests.clusters import RealCluster, RealNode, create
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
@@ -142,6 +146,39 @@ async def test_s3_a_partition_whose_directory_was_lost_has_no_leader(alone: Real
 
 async def test_a_node_that_never_started_can_be_stopped(alone: RealCluster) -> None:
     await alone.directories.node(1, []).stop()
+
+
+async def test_an_image_that_comes_after_the_logs_are_closed_takes_no_directory_offline(alone: RealCluster) -> None:
+    async with alone.running() as node:
+        await ready(node)
+    node._cluster_image.on_advance(node.image)
+    assert [False] == [state.is_offline for state in node.directory_states()]
+
+
+async def test_a_node_tells_its_health_while_it_opens_a_damaged_log(alone: RealCluster, monkeypatch) -> None:
+    async with alone.running() as node:
+        await send(await leader_on(node, await create(await ready(node), "pay")), b"a")
+    next(alone.directories[1].glob("data/pay-0.*/*.log")).write_bytes(b"")
+    has_loaded, may_end, really_open = threading.Event(), threading.Event(), LogDirectory.open
+
+    def open_slowly(*arguments) -> None:
+        really_open(*arguments)
+        has_loaded.set()
+        may_end.wait(60)
+
+    monkeypatch.setattr(LogDirectory, "open", open_slowly)
+    opening = RealNode(alone.directories.node(1, []), KafkaSettings(), None)
+    starting = asyncio.create_task(opening.start())
+    try:
+        await until(has_loaded.is_set)
+        assert "is damaged" not in str(opening.node.health().reasons)
+        may_end.set()
+        await starting
+        assert "is damaged" in str(opening.node.health().reasons)
+    finally:
+        may_end.set()
+        await starting
+        await opening.stop()
 
 
 async def test_s10_a_restart_after_a_disk_error_serves_the_stored_records(
