@@ -202,7 +202,7 @@ def stale_answer_applied() -> Iterator[Cores]:
     class Follower(PartitionFollower):
         def on_answer(self, asked: FetchPosition, answer: FetchAnswer, log: ReplicaLog) -> Step:
             if answer.diverging is not None:
-                return self._truncate(answer.diverging, log)
+                return self._truncate(answer.diverging, answer.log_start_offset, log)
             if asked.fetch_offset != log.log_end_offset:
                 return Stale()  # the log itself refuses records that do not continue it
             self._in_flight = asked

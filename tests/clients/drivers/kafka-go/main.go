@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"net"
 	"os"
 	"runtime/debug"
 	"strings"
@@ -151,6 +152,10 @@ func (d *driver) read(ctx context.Context, c call) (any, error) {
 	found := []record{}
 	for len(found) < c.Count {
 		message, err := reader.FetchMessage(ctx)
+		var unreached *net.OpError
+		if errors.As(err, &unreached) && unreached.Op == "dial" && ctx.Err() == nil {
+			continue // The Reader reports a leader that is down for more than a second, and keeps trying.
+		}
 		if err != nil {
 			return nil, fmt.Errorf("%d of %d records came: %w", len(found), c.Count, err)
 		}
