@@ -2,6 +2,7 @@
 
 import shutil
 import uuid
+from contextlib import closing
 from pathlib import Path
 
 import aiohttp
@@ -105,8 +106,8 @@ async def test_l2_elect_leaders_of_kafka_gets_the_best_log(tmp_path: Path, parti
         topic_id = await leave_two_incomplete_logs(three)
         await three.start(1, 2, 3)
         await until(lambda: all(broker.in_service for broker in three.nodes[1].image.brokers.values()))
-        client = await RawClient.connect(three.cluster.members[1].listener.port)
-        answer = await client.ask(ApiKey.ELECT_LEADERS, ElectLeadersRequest(UNCLEAN, partitions))
+        with closing(await RawClient.connect(three.cluster.members[1].listener.port)) as client:
+            answer = await client.ask(ApiKey.ELECT_LEADERS, ElectLeadersRequest(UNCLEAN, partitions))
         assert [0] == [result.error_code for result in answer.replica_election_results[0].partition_result]
         assert VALUES == await values(await three.leading(topic_id))
 
