@@ -155,7 +155,7 @@ async def test_an_image_that_comes_after_the_logs_are_closed_takes_no_directory_
     assert [False] == [state.is_offline for state in node.directory_states()]
 
 
-async def test_a_node_tells_its_health_while_it_opens_a_damaged_log(alone: RealCluster, monkeypatch) -> None:
+async def test_a_node_reports_its_health_while_it_opens_a_damaged_log(alone: RealCluster, monkeypatch) -> None:
     async with alone.running() as node:
         await send(await leader_on(node, await create(await ready(node), "pay")), b"a")
     next(alone.directories[1].glob("data/pay-0.*/*.log")).write_bytes(b"")
