@@ -89,7 +89,7 @@ FOUND_IN_SECONDS = (
     "compacted_logs_survive_a_cut",
 )  # fmt: skip
 FIRST_SEEDS = {
-    "revocations_forgotten_after_failover": 25,
+    "revocations_forgotten_after_failover": 88,
     "failed_copies_count": 4,
     "former_receipts_count": 6,
     "no_leader_epoch_check_on_a_fetch": 4,
