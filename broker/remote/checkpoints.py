@@ -112,13 +112,16 @@ async def publish(context: RemoteContext, ownership: Ownership, checkpoint: Chec
     )
 
 
-async def announce(context: RemoteContext, number: int) -> UUID:
+async def announce(context: RemoteContext, number: int, *, expected: CheckpointToken | None) -> UUID:
     """Have the quorum commit a token for checkpoint `number`, and return that token.
+
+    `expected` is the confirmed checkpoint from which the caller has derived the number. The announcement fails if a
+    later one was confirmed meanwhile. Otherwise a former controller that is still writing could replace the token that
+    its successor has announced, and the cluster would no longer know the store's newest checkpoint as its own (R3).
 
     If the number has a token already, that token stays and is returned. The image is up to date afterwards. Raises one
     of `FAILURES`.
     """
-    expected = context.image.remote.checkpoint
     wanted = CheckpointToken(number=number, token=context.node.machine.new_id())
     await context.commit(AnnounceCheckpoint(expected=expected, announced=wanted))
     remote = context.image.remote
@@ -221,7 +224,7 @@ class Checkpoints:
         await ownership.find_newest_checkpoint()
         remote = context.image.remote
         if ownership.newest is None and not remote.has_records and ownership.places.placement is Placement.SAME:
-            await self._claim(1 if remote.checkpoint is None else remote.checkpoint.number + 1)
+            await self._claim(remote.checkpoint)
         elif (obstacle := ownership.obstacle) is not None:
             raise StoreError(obstacle)
         elif ownership.newest is not None and remote.announced is not None and ownership.token == remote.announced:
@@ -232,7 +235,7 @@ class Checkpoints:
                 ConfirmCheckpoint(checkpoint=remote.announced, created_ms=created_ms, is_new_store=is_new)
             )
 
-    async def _claim(self, number: int) -> None:
+    async def _claim(self, previous: CheckpointToken | None) -> None:
         """Become the owner of an empty store, by writing its first checkpoint.
 
         That checkpoint has no records, because no leader uploads before the cluster owns the store.
@@ -241,7 +244,8 @@ class Checkpoints:
         async for key in store.list(TOPICS_PREFIX):
             if (found := parse_key(key)) is not None and found.writer_id != self._context.image.quorum_id:
                 raise StoreError(f"{store.url} has the files of a backup or another cluster: choose an empty place")
-        token = await announce(self._context, number)
+        number = 1 if previous is None else previous.number + 1
+        token = await announce(self._context, number, expected=previous)
         checkpoint = await self._checkpoint_of(self._context.image, {}, Tails(), number=number, token=token)
         await publish(self._context, self._ownership, checkpoint, is_new_store=True)
         logger().info("store claimed", url=store.url)
@@ -260,7 +264,7 @@ class Checkpoints:
             offsets = {group_id: list(committed) for group_id, committed in last.groups.items()}
         pages, schedules_reason = await self._current_schedules(previous.number)
         tails = await self._complete_tails()
-        token = await announce(context, previous.number + 1)
+        token = await announce(context, previous.number + 1, expected=previous)
         image = context.image
         offsets = await offsets_in(image, offsets, topic_ids)
         checkpoint = await self._checkpoint_of(image, offsets, tails, number=previous.number + 1, token=token)

@@ -259,7 +259,7 @@ class TakeOver:
         own = replace(
             checkpoint,
             number=number,
-            token=await announce(context, number),
+            token=await announce(context, number, expected=context.image.remote.checkpoint),
             cluster_id=image.cluster_id,
             quorum_id=image.quorum_id,
             history=history_of(image),

@@ -8,7 +8,7 @@ import pytest
 
 from archive.checkpoints import checkpoint_numbers, read_checkpoint
 from archive.folder_store import FolderStore
-from broker.remote import completeness
+from broker.remote import checkpoints, completeness
 from cli.local.formation import check_local_settings
 from tests.broker.remote.sites import TIERED, files_in, stored_site
 from tests.cli.copying.sites import open_transaction, records, running_site
@@ -58,6 +58,27 @@ async def test_r5_a_checkpoint_waits_for_a_transaction_or_names_it_and_holds_the
         await asyncio.to_thread(producer.commit_transaction, 60)
         assert [] == (await writing)["lacks"]
     assert (7, 2) == await end_and_offset(folder)
+
+
+async def test_r3_a_writer_that_was_overtaken_leaves_its_successors_token_alone(site, kraft, monkeypatch):
+    await site.create()
+    await site.checkpoint()
+    announced = []
+
+    async def be_overtaken(writer):
+        """Another controller writes one checkpoint meanwhile, and announces the next."""
+        monkeypatch.setattr(checkpoints.Checkpoints, "_complete_tails", complete_tails)
+        await writer._write()
+        confirmed = site.node.image.remote.checkpoint
+        await checkpoints.announce(writer._context, confirmed.number + 1, expected=confirmed)
+        announced.append(site.node.image.remote.announced)
+        return await complete_tails(writer)
+
+    complete_tails = checkpoints.Checkpoints._complete_tails
+    monkeypatch.setattr(checkpoints.Checkpoints, "_complete_tails", be_overtaken)
+    assert "another node writes a checkpoint" in (await kraft(site, "backup", code=5)).err
+    assert announced == [site.node.image.remote.announced]
+    assert announced[0].number == (await site.checkpoint())["number"]
 
 
 async def end_and_offset(folder):
