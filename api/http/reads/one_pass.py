@@ -8,7 +8,6 @@ leaves the same allowance. It reports no errors of its own. It gives up at the f
 fit the format, and the caller then starts again with `records_in`, which decides what the client gets.
 """
 
-import struct
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -24,15 +23,26 @@ from api.http.reads.leader_reads import Batches
 from api.http.reads.record_rendering import FetchedHeader, FormatMismatchError
 from api.http.reads.record_shapes import Shape
 from wire.errors import RefusedError
-from wire.record_batch import CODEC_MASK, HEADER_BYTES, LENGTH_END, LOG_APPEND_TIME_BIT, RecordBatch
+from wire.record_batch import (
+    BASE_TIMESTAMP_AT,
+    CODEC_MASK,
+    HEADER_BYTES,
+    LENGTH_END,
+    LOG_APPEND_TIME_BIT,
+    MAGIC_AT,
+    MAX_TIMESTAMP_AT,
+    RecordBatch,
+)
 from wire.records import RECORDS_PER_BATCH_MAX, WHOLE_BYTES_MAX, TooManyHeadersError, read_varint
 from wire.text import AS_JAVA
 
 TIMESTAMP_MAX: Final = 1 << 60
 """The pass leaves larger timestamps to `records_in`, because compiled code compares larger numbers slowly."""
-# base_offset batch_length magic attributes last_offset_delta base_timestamp max_timestamp record_count
-_unpack_header: Final = struct.Struct(">qi4xb4xhiqq14xi").unpack_from
-_HeaderFields = tuple[int, int, int, int, int, int, int, int]
+# The positions of further fields in a batch's header. The lower byte of the attributes has all that this pass needs.
+_LENGTH_AT: Final = 8
+_LOW_ATTRIBUTES_AT: Final = 22
+_LAST_DELTA_AT: Final = 23
+_COUNT_AT: Final = 57
 _new_header: Final[Callable[..., object]] = FetchedHeader
 _NO_HEADERS: Final[list[object]] = []
 
@@ -100,8 +110,11 @@ class OnePass:
         data, allowance = self._data, self._allowance
         while self._position + HEADER_BYTES <= len(data):
             position = self._position
-            header: _HeaderFields = _unpack_header(data, position)
-            base_offset, length, magic, attributes, last_delta, base_timestamp, max_timestamp, count = header
+            base_offset, length = _read_fixed(data, position, 8), _read_fixed(data, position + _LENGTH_AT, 4)
+            magic, attributes = data[position + MAGIC_AT], data[position + _LOW_ATTRIBUTES_AT]
+            last_delta = _read_fixed(data, position + _LAST_DELTA_AT, 4)
+            base_timestamp = _read_fixed(data, position + BASE_TIMESTAMP_AT, 8)
+            count = _read_fixed(data, position + _COUNT_AT, 4)
             records_at, end = position + HEADER_BYTES, position + LENGTH_END + length
             if magic != 2 or not records_at <= end <= len(data) or not 0 <= count <= RECORDS_PER_BATCH_MAX:
                 raise _UnusualError
@@ -116,8 +129,10 @@ class OnePass:
                 break
             is_compressed = attributes & CODEC_MASK != 0
             self._base_offset, self._last_offset = base_offset, base_offset + last_delta
-            self._base_timestamp, self._append_timestamp = base_timestamp, max_timestamp
+            self._base_timestamp = base_timestamp
             self._is_log_append_time = attributes & LOG_APPEND_TIME_BIT != 0
+            if self._is_log_append_time:
+                self._append_timestamp = _read_fixed(data, position + MAX_TIMESTAMP_AT, 8)
             self._fits_whole = not is_compressed and end - position <= allowance.bytes_left
             self._uncounted_bytes = end - position if self._fits_whole else 0
             self._read_offset = base_offset - 1
@@ -126,7 +141,10 @@ class OnePass:
                 return RecordBatch(data, position)
             if not self._take_run(data, records_at, end, count):
                 break
+            # In this pass a batch costs little beside its records, so it does not shorten the step. Each pause costs
+            # time, since the records so far leave the processor's cache while other requests run.
             allowance.left -= BATCH_WEIGHT
+            allowance.step_end -= BATCH_WEIGHT
             if allowance.left <= allowance.step_end:
                 break
         return None
@@ -200,6 +218,16 @@ class OnePass:
             headers.append(_new_header(name, None if value_bytes < 0 else data[value_at:position]))
             self._headers_bytes += len(name) + position - value_at
         return headers, position
+
+
+def _read_fixed(data: bytes, position: int, size_bytes: int) -> int:
+    """Read a signed number in big-endian order. Unlike `struct`, compiled code creates no object for that."""
+    number = data[position]
+    if number > 0x7F:
+        number -= 0x100
+    for at in range(position + 1, position + size_bytes):
+        number = number << 8 | data[at]
+    return number
 
 
 def _read_number(data: bytes, position: int) -> tuple[int, int]:

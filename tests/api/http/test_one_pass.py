@@ -15,6 +15,7 @@ from api.http.protocol.errors import ApiError
 from api.http.protocol.in_flight import InFlightBytes
 from api.http.reads import answer_records
 from api.http.reads.answer_records import AnswerRecords
+from api.http.reads.batch_records import BATCH_WEIGHT
 from api.http.reads.leader_reads import Batches
 from api.http.reads.record_forms import form_for
 from api.http.reads.record_shapes import JsonShape, PackedShape, PolledPackedShape, ShapeV2
@@ -189,7 +190,7 @@ async def test_both_ways_agree_on_odd_records(compare, odd):
 
 
 @pytest.mark.parametrize("is_compiled", [False, True])
-@pytest.mark.parametrize(("batches_count", "count", "value_bytes"), [(1, 5000, 100), (1000, 1, 100), (1, 30, 100_000)])
+@pytest.mark.parametrize(("batches_count", "count", "value_bytes"), [(1, 5000, 100), (2000, 1, 100), (1, 30, 100_000)])
 async def test_other_requests_run_while_a_large_answer_is_built(
     monkeypatch, is_compiled, batches_count, count, value_bytes
 ):
@@ -198,10 +199,12 @@ async def test_other_requests_run_while_a_large_answer_is_built(
     data = b"".join(build_batch(fields, base_offset=number * count) for number in range(batches_count))
     taken = AnswerRecords(InFlightBytes(NO_LIMIT), max_records=NO_LIMIT, max_bytes=NO_LIMIT)
     building, weights_left = asyncio.ensure_future(taken.take(fetched(data, 0, total), SHAPES["auto"]())), [10_000]
+    # The steps of the compiled pass count only the records, and not the batches that they came in.
+    step_weight_max = 1500 * (1 + BATCH_WEIGHT) if is_compiled and count == 1 else 1500
     while not building.done():
         await asyncio.sleep(0)
         weights_left.append(taken._allowance.left)
-        assert weights_left[-2] - weights_left[-1] < 1500
+        assert weights_left[-2] - weights_left[-1] < step_weight_max
     records, next_offset = building.result()
     assert (list(range(total)), total) == ([record.offset for record in records], next_offset)
 
