@@ -4,6 +4,7 @@ The ratio is that of the two medians that the table shows. The lowest and highes
 other load on the machine falls on both sides, show how far to trust it.
 """
 
+import os
 import statistics
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -70,6 +71,7 @@ Line = dict[str, str]
 
 def compare(row: Row, *, rounds: int, seconds: float, warm_up_s: float = WARM_UP_S_MAX) -> Iterator[Line]:
     """The table's lines: Kraft beside each other side."""
+    os.sync()  # What an earlier row has left unsynced would be written during this row, and delay its syncs.
     if row.warms_up:
         for side in row.sides:
             _warm_up(side, min(seconds, 1), warm_up_s * max(1, len(side.server.pids)))
