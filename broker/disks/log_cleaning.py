@@ -94,11 +94,13 @@ class LogCleaning:
             waiting = [log for log in self._directories.logs() if self._waits_for_checkpoint(log)]
             if not waiting:
                 return
+            synced = []
             for log in waiting:
                 if log.recovery_point.segment_base_offset < log.segments[-1].base_offset:
                     log.sync_again()
                 else:
-                    self._directories.checkpoint(*log.key)
+                    synced.append(log.key)
+            await self._directories.checkpoint(synced)
             await asyncio.sleep(pause_s)
 
     def _waits_for_checkpoint(self, log: PartitionLog) -> bool:
@@ -193,8 +195,8 @@ class LogCleaning:
                 cleaning.discard()
             raise
         complete(log, cleaning)
-        self._directories.checkpoint(*log.key)
         self._log_result(log, cleaning, freed_bytes=size_bytes - log.size_bytes, seconds=loop.time() - began_s)
+        await self._directories.checkpoint([log.key])
 
     async def _throttle(self, size_bytes: int) -> None:
         """Wait until the bytes read and written are within the limit."""

@@ -408,11 +408,10 @@ class LogDirectories:
         self._homes[key] = home
         return log
 
-    def checkpoint(self, topic_id: UUID, partition: int) -> None:
-        """Write the checkpoints of this partition's directory soon."""
-        home = self._homes.get((topic_id, partition))
-        if home is not None:
-            home.checkpoint()
+    async def checkpoint(self, keys: Iterable[tuple[UUID, int]]) -> None:
+        """Begin to write the checkpoints of these partitions' directories. With many logs, that takes several turns."""
+        for home in dict.fromkeys(self._homes[key] for key in keys if key in self._homes):
+            await _checkpoint_in_steps(home)
 
     def delete(self, topic_id: UUID, partition: int) -> None:
         """Delete the log of a deleted or moved partition."""

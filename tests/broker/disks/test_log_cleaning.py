@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from broker.disks import log_directories
 from broker.replication.replica import ACKS_ALL
+from logstore.log_directory import LogDirectory
 from tests.broker.nodes import leader_on, ready
 from tests.clusters import RealCluster, create
 from tests.waiting import until
@@ -29,6 +31,22 @@ async def records(replica):
         found += [(one.offset, one.key, one.value) for batch in iterate_batches(slice_.data) for one in batch.records()]
         offset = slice_.next_offset
     return found
+
+
+async def test_the_cleaners_checkpoints_are_prepared_in_steps(tmp_path: Path, monkeypatch):
+    """Otherwise the indexes of all logs would be written in one turn of the loop."""
+    prepared = []
+    monkeypatch.setattr(log_directories, "CHECKPOINTED_AT_ONCE", 2)
+    monkeypatch.setattr(LogDirectory, "prepare_checkpoint", lambda _, keys: prepared.append(len(keys)))
+    configs = {"cleanup_policy": "compact", "segment_bytes": "1000", "min_cleanable_dirty_ratio": "0.1"}
+    never = f"log.flush.offset.checkpoint.interval.ms={2**31 - 1}"
+    async with RealCluster(tmp_path).running(1, "log.cleaner.backoff.ms=20", never) as node:
+        replica = await leader_on(node, await create(await ready(node), "latest", 3, **configs))
+        await until(lambda: len(node.replicas()) == 3)
+        for number in range(60):
+            await put(replica, b"k", b"v%d" % number)
+        await until(lambda: replica.log.compaction.clean_end_offset)
+        assert [2, 1] == prepared[:2]
 
 
 async def test_a_node_compacts_a_log_and_reads_it_after_a_restart(tmp_path: Path):
