@@ -46,7 +46,7 @@ from wire.errors import ErrorCode, RefusedError
 
 SLICE_S = 0.005
 RETRY_S = 5.0
-DELETED_AT_ONCE = 100
+DELETED_AT_ONCE = 20
 
 MakeReplica = Callable[[PartitionLog], Replica]
 
