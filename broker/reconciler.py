@@ -47,6 +47,7 @@ from wire.errors import ErrorCode, RefusedError
 SLICE_S = 0.005
 RETRY_S = 5.0
 DELETED_AT_ONCE = 20
+"""How many replicas of a deleted topic are deleted in the first turn. Each one renames a folder on the event loop."""
 
 MakeReplica = Callable[[PartitionLog], Replica]
 

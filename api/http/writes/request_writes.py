@@ -51,8 +51,11 @@ TIMEOUT_MS_MAX: Final = 120_000
 """The longest `timeout` of a write, which is the default of Kafka's `delivery.timeout.ms`."""
 
 
-RECORDS_AT_ONCE: Final = 2_000
-"""How many records are converted between two chances for other requests to run."""
+RECORDS_AT_ONCE: Final = 200
+"""How many records are converted between two chances for other requests to run.
+
+The number is low because each record may have many headers, which take longer to convert than the rest of it.
+"""
 LOOP_KEY_BYTES_MAX: Final = 256 * 1024
 """The most bytes of keys that are hashed on the event loop to choose partitions. More are hashed in a thread."""
 TIME_WAIT_S: Final = 5.0
