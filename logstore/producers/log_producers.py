@@ -300,7 +300,9 @@ class LogProducers:
         """
         snapshots = [offset for offset in self._snapshots if offset <= base_offset]
         newest = max([0, *snapshots, *(offset for offset in self._due if offset <= base_offset)])
-        if newest < min(base_offset, self.end_offset):
+        # The snapshot is needed even if no producer has written since `newest`. Once the segments are gone, nothing
+        # else would prove that, and the log would have to accept any sequence from unknown producers.
+        if newest < base_offset and not self.is_unused:
             try:
                 state = self._replay_to(base_offset, list(segments), snapshots).state
             except OSError as error:

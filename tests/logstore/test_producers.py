@@ -399,6 +399,29 @@ def test_retention_forgets_no_producer(storage):
     assert 9 == send(log, idempotent(9)).base_offset
 
 
+def test_a_lost_snapshot_is_made_again_although_the_deleted_segment_has_no_producer(storage):
+    """Otherwise the log could not prove that it knows all its producers, and would accept any first sequence."""
+    owner = Owner(storage).open()
+    log = owner.log()
+    send(log, idempotent(0))
+    log.roll()
+    log.disk.write_checkpoints(must_succeed=True)
+    append(log, [b"plain"])
+    log.roll()
+    owner, log = reopened(storage)
+    assert ([0, 1, 2], [1]) == ([segment.base_offset for segment in log.segments], snapshots(storage))
+    owner.settle()
+    log.advance_high_watermark(2)
+    log.delete_records_before(2)
+    send(log, idempotent(1))
+    owner.close()
+    owner.settle()
+    _, log = reopened(storage)
+    assert [2] == [segment.base_offset for segment in log.segments]
+    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == code_of(log, idempotent(1, producer_id=8))
+    assert send(log, idempotent(0)).is_duplicate
+
+
 # ---- time and numbers
 
 
