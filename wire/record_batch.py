@@ -59,13 +59,16 @@ _CRC: Final = struct.Struct(">I")
 _ATTRIBUTES: Final = struct.Struct(">h")
 
 HEADER_BYTES: Final = 61
+LENGTH_AT: Final = 8
 LENGTH_END: Final = 12  # batch_length counts from here
 EPOCH_AT: Final = 12
 MAGIC_AT: Final = 16
 CRC_AT: Final = 17
 ATTRIBUTES_AT: Final = 21  # the CRC covers from here to the end
+LAST_OFFSET_DELTA_AT: Final = 23
 BASE_TIMESTAMP_AT: Final = 27
 MAX_TIMESTAMP_AT: Final = 35
+RECORD_COUNT_AT: Final = 57
 
 CODEC_MASK: Final = 0x07
 LOG_APPEND_TIME_BIT: Final = 0x08

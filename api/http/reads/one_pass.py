@@ -24,13 +24,17 @@ from api.http.reads.record_rendering import FetchedHeader, FormatMismatchError
 from api.http.reads.record_shapes import Shape
 from wire.errors import RefusedError
 from wire.record_batch import (
+    ATTRIBUTES_AT,
     BASE_TIMESTAMP_AT,
     CODEC_MASK,
     HEADER_BYTES,
+    LAST_OFFSET_DELTA_AT,
+    LENGTH_AT,
     LENGTH_END,
     LOG_APPEND_TIME_BIT,
     MAGIC_AT,
     MAX_TIMESTAMP_AT,
+    RECORD_COUNT_AT,
     RecordBatch,
 )
 from wire.records import RECORDS_PER_BATCH_MAX, WHOLE_BYTES_MAX, TooManyHeadersError, read_varint
@@ -38,11 +42,8 @@ from wire.text import AS_JAVA
 
 TIMESTAMP_MAX: Final = 1 << 60
 """The pass leaves larger timestamps to `records_in`, because compiled code compares larger numbers slowly."""
-# The positions of further fields in a batch's header. The lower byte of the attributes has all that this pass needs.
-_LENGTH_AT: Final = 8
-_LOW_ATTRIBUTES_AT: Final = 22
-_LAST_DELTA_AT: Final = 23
-_COUNT_AT: Final = 57
+_LOW_ATTRIBUTES_AT: Final = ATTRIBUTES_AT + 1
+"""The position of the lower byte of a batch's attributes, which has all the bits that this pass needs."""
 _new_header: Final[Callable[..., object]] = FetchedHeader
 _NO_HEADERS: Final[list[object]] = []
 
@@ -110,11 +111,11 @@ class OnePass:
         data, allowance = self._data, self._allowance
         while self._position + HEADER_BYTES <= len(data):
             position = self._position
-            base_offset, length = _read_fixed(data, position, 8), _read_fixed(data, position + _LENGTH_AT, 4)
+            base_offset, length = _read_fixed(data, position, 8), _read_fixed(data, position + LENGTH_AT, 4)
             magic, attributes = data[position + MAGIC_AT], data[position + _LOW_ATTRIBUTES_AT]
-            last_delta = _read_fixed(data, position + _LAST_DELTA_AT, 4)
+            last_delta = _read_fixed(data, position + LAST_OFFSET_DELTA_AT, 4)
             base_timestamp = _read_fixed(data, position + BASE_TIMESTAMP_AT, 8)
-            count = _read_fixed(data, position + _COUNT_AT, 4)
+            count = _read_fixed(data, position + RECORD_COUNT_AT, 4)
             records_at, end = position + HEADER_BYTES, position + LENGTH_END + length
             if magic != 2 or not records_at <= end <= len(data) or not 0 <= count <= RECORDS_PER_BATCH_MAX:
                 raise _UnusualError

@@ -43,11 +43,19 @@ from wire.messages.produce import (
     ProduceResponse,
     TopicProduceResponse,
 )
-from wire.record_batch import ATTRIBUTES_AT, CODEC_MASK, HEADER_BYTES, LENGTH_END, MAGIC_AT, Compression, read_header
+from wire.record_batch import (
+    ATTRIBUTES_AT,
+    CODEC_MASK,
+    HEADER_BYTES,
+    LENGTH_AT,
+    LENGTH_END,
+    MAGIC_AT,
+    Compression,
+    read_header,
+)
 from wire.schema import Buffer, Message
 
 API_KEY: Final = ApiKey.PRODUCE.value
-LENGTH_AT: Final = LENGTH_END - 4
 SERVED_SINCE: Final = 3
 ZSTD_SINCE: Final = 7
 IDS_SINCE: Final = 13
