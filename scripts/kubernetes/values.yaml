@@ -1,6 +1,6 @@
 # docs/operate/kubernetes.md explains these values, and values.schema.json checks them.
 
-# An image that you have built from scripts/container/Dockerfile, such as registry.example.com/kraft:0.4.0.
+# An image that you have built from scripts/container/Dockerfile, such as registry.example.com/kraft:0.5.0.
 image: ""
 
 # The number of nodes: 1, or 3 and more. Change it with `helm upgrade`, because `kubectl scale` does not drain.
