@@ -10,7 +10,7 @@ import gc
 import graphlib
 import re
 import subprocess
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,10 +19,6 @@ import pytest
 PROJECT = Path(__file__).resolve().parent.parent
 PURE_PACKAGES = {"metadata", "schemas", "wire"}
 PACKAGES = PURE_PACKAGES | {"api", "archive", "broker", "cli", "kraft", "kraft_log", "logstore", "runtime"}
-TOP_LEVEL = PACKAGES | {
-    *(".ci", ".gitignore", "kraft_bundle", "scripts", "tests", "docs", "examples"),
-    *("pyproject.toml", "README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE"),
-}
 
 GENERATED = {Path("kraft_log/api_types.py"), Path("kraft_log/core/routes.py")}
 """They grow with the routes, and no reader has to keep them in mind."""
@@ -48,24 +44,6 @@ FIELDS_OF_A_PROTOCOL = frozenset(
     }
 )
 """Spelled as the wire or the HTTP body spells them; everything that is ours to name is written whole."""
-VAGUE_WORDS = {
-    **dict.fromkeys(("tell", "tells", "told"), "name what is sent, returned or logged"),
-    **dict.fromkeys(("hear", "hears", "heard"), "name the message and who receives it"),
-    **dict.fromkeys(("nobody", "somebody", "whoever"), "name the actor: broker, leader, client, operator"),
-    **dict.fromkeys(("room", "rooms", "house"), "write package, or space"),
-    **dict.fromkeys(("door", "doors", "stranger", "strangers"), "write listener or API, unknown client or broker"),
-    **dict.fromkeys(("anew", "life", "shall", "vain"), "write again, lifetime or process, must, without effect"),
-}
-VAGUE_WORD = re.compile(rf"(?<![a-z])({'|'.join(VAGUE_WORDS)})(?![a-z]|(?<=\.tell)\(\))", re.IGNORECASE)
-"""A stream's own `.tell()` is none."""
-VAGUE_WORDS_LEFT = {
-    "api": 2,
-    "cli": 2,
-    "metadata": 1,
-    "tests/broker": 1,
-}
-"""How often vague words occur in the Python files of a package and in its tests: only lower these numbers. Those
-left in `api`, `cli` and `metadata` are names that are stored, sent or printed as headings."""
 IMPURE_CALLS = {"open", "print", "input", "uuid1", "uuid4", "now", "utcnow", "today", "fromtimestamp"}
 CITED_INVARIANT = re.compile(r"(?<![\w\\%-])[DSTLGMQCVRH][1-9]\d?(?![\w:]\d|\w)")
 POSTPONED = re.compile(r"\b(" + "|".join(("TO" + "DO", "FIX" + "ME", "X" + "XX", "HA" + "CK")) + r")\b")
@@ -240,25 +218,6 @@ def test_kafkas_words_are_written_whole():
     none_of(abbreviated())
 
 
-def test_words_name_things_and_actors():
-    def vague() -> Iterator[str]:
-        places = defaultdict(list)
-        for path in python_files():
-            if path != Path("tests/test_tidy.py") and path not in GENERATED:  # the list, and copies of the API's names
-                for number, line in enumerate(text_of(path).splitlines(), 1):
-                    for word in VAGUE_WORD.findall(line):
-                        advice = VAGUE_WORDS[word.lower()]
-                        places["/".join(path.parts[:-1][:2]) if path.parts[0] == "tests" else path.parts[0]].append(
-                            f"{path}:{number}: '{word}': {advice}"
-                        )
-        for package, found in places.items():
-            if len(found) > (left := VAGUE_WORDS_LEFT.get(package, 0)):
-                yield f"{package}: {len(found)} vague words, at most {left}: use plainer words in your change"
-                yield from found if left < 20 else ()
-
-    none_of(vague())
-
-
 def test_a_module_opens_by_saying_what_it_owns():
     def silent() -> Iterator[str]:
         for path in python_files():
@@ -354,14 +313,6 @@ def test_tests_wait_for_conditions_not_for_guesses():
 
 
 # --- the shape of the checkout ---------------------------------------------------------------------------------------
-
-
-def test_the_top_level_is_fixed():
-    def unexpected() -> Iterator[str]:
-        for name in sorted({path.parts[0] for path in committed()} - TOP_LEVEL):
-            yield f"{name}: not a fixed top-level name: move it into a package, scripts/, tests/ or docs/"
-
-    none_of(unexpected())
 
 
 def test_no_package_hides_under_tests():

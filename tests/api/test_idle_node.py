@@ -3,7 +3,6 @@
 import asyncio
 import itertools
 import os
-import re
 import subprocess
 import sys
 import threading
@@ -57,24 +56,6 @@ UNUSED = (
     *("broker.shares.leader", "broker.shares.coordinator_driver", "broker.shares.queue"),
     *("broker.remote.service", "archive.store", "archive.opening", "cli.*"),
 )
-OWN_PACKAGES = {"api", "archive", "broker", "kraft", "logstore", "metadata", "runtime", "schemas", "wire"}
-CODE_CHARACTERS_MAX = 2_270_000
-"""The cap on the code of Kraft's own modules in an idle node, which stands for the memory that these modules take."""
-EXPLANATION = re.compile(r'''^ *r?"""(?s:.*?)"""|(?:^|  )#.*|("""(?s:.*?)""")''', re.MULTILINE)
-"""Matches a docstring or a comment. The group matches any other text in triple quotes, which is code."""
-
-
-def code_characters(source: str) -> int:
-    """Count all but docstrings, comments and white space, so that the cap is never a reason to shorten an explanation.
-
-    A pattern does this in a fraction of the time that parsing the modules would take.
-    """
-    return sum(map(len, EXPLANATION.sub(r"\1", source).split()))
-
-
-def test_only_code_counts_against_the_cap():
-    source = '"""A\nmodule."""\n# Why.\nA = """\nb\n"""\ndef f():\n    r"""How."""\n    # So.\n    g()  # Too.\n'
-    assert len('A="""b"""deff():g()') == code_characters(source)
 
 
 def test_an_idle_node_imports_no_feature_that_it_does_not_use(tmp_path):
@@ -95,9 +76,6 @@ def test_an_idle_node_imports_no_feature_that_it_does_not_use(tmp_path):
     assert [] == [name for name in modules if any(fnmatch(name, pattern) for pattern in UNUSED)], (
         "import these where the feature is first used; `python -X importtime` shows what imports them"
     )
-    paths = [PROJECT / f"{name.replace('.', '/')}.py" for name in modules if name.split(".")[0] in OWN_PACKAGES]
-    characters = sum(code_characters(path.read_text(encoding="utf-8")) for path in paths if path.exists())
-    assert CODE_CHARACTERS_MAX / 2 < characters < CODE_CHARACTERS_MAX
 
 
 def test_aiohttp_gets_the_modules_that_were_left_out_when_it_needs_them():

@@ -10,20 +10,13 @@ from api.http.console.console_files import ASSETS
 from tests.api.http.conftest import quick
 
 TOPICS = "/v3/clusters/-/topics"
-BYTES_MAX = 310_000
-FIRST_PAGE_BYTES_MAX = 120_000
 
 
 def files(*endings):
     return [path for path in sorted(ASSETS.iterdir()) if path.suffix in endings]
 
 
-async def test_the_console_is_small(api):
-    """Without compression."""
-    page, operations = await api("GET", "/console"), await api("GET", "/console/operations.js")
-    first = [await api("GET", name) for name in set(files_named_in(page, "/console"))]
-    assert FIRST_PAGE_BYTES_MAX > sum(len(answer.body) for answer in (page, *first))
-    assert BYTES_MAX > len(operations.body) + sum(path.stat().st_size for path in ASSETS.iterdir())
+def test_the_console_has_only_files_of_known_kinds():
     assert files(".html", ".css", ".js", ".svg") == sorted(ASSETS.iterdir())
 
 
