@@ -1,7 +1,8 @@
 """Fills the tables of routes in docs/ from the declarations of the routes; `scripts/check --fix` runs it.
 
 The page decides which rows a table has and in which order, because the first cell of a row names the method and the
-path. This script writes the route's summary into the second cell. Longer explanations are on /docs of a node.
+path. This script writes the route's summary into the second cell, and what a second copy of a write does into the
+third. Longer explanations are on /docs of a node.
 """
 
 import re
@@ -39,7 +40,9 @@ def filled(page: Path) -> str:
     lines = page.read_text(encoding="utf-8").splitlines(keepends=True)
     for index, line in enumerate(lines):
         if row := ROW.match(line):
-            lines[index] = f"{row[0]} {_declared()[_name(row)].summary} |\n"
+            route = _declared()[_name(row)]
+            second_copy = "" if route.second_copy is None else f" {route.second_copy.value}"
+            lines[index] = f"{row[0]} {route.summary} |{second_copy} |\n"
     return "".join(lines)
 
 

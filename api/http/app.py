@@ -39,7 +39,7 @@ from api.http.protocol.errors import (
 from api.http.protocol.in_flight import RequestBytes, count_request_bytes
 from api.http.protocol.kept_reply import KEPT
 from api.http.protocol.media import EVENT_STREAM, label_v2
-from api.http.protocol.replies import GZIP_BYTES_MIN, compress, error_reply
+from api.http.protocol.replies import GZIP_BYTES_MIN, NO_STORE, compress, error_reply
 from api.http.protocol.sending import LARGE_BYTES, send
 from api.http.reads.leader_reads import FetchedBatches, FetchRecords, fetch_batches
 from api.http.routes import STAGES
@@ -49,7 +49,7 @@ from api.http.routing.dispatch import DISPATCHER, Dispatcher
 from api.http.routing.expected_cluster import CLUSTER_HEADER, check_expected_cluster, name_cluster
 from api.http.routing.paths import is_forwarded
 from api.http.routing.record_link import RelayedError
-from api.http.routing.route import route_of
+from api.http.routing.route import READING_METHODS, route_of
 from api.http.routing.without_metadata import doubt_absence, doubt_login
 from api.http.schemas.foreign_registry import RegistryOverHttp
 from api.http.streams.events import HEADERS, LAST_EVENT_ID, try_again_event
@@ -132,6 +132,8 @@ async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
         if not response.prepared:
             if context.is_draining:
                 response.force_close()
+            if request.method in READING_METHODS and "Cache-Control" not in response.headers:
+                response.headers.update(NO_STORE)
             label_v2(request, response)
             if CLUSTER_HEADER in request.headers:
                 name_cluster(request, response, context.node.image)

@@ -1592,7 +1592,9 @@ class Routes:
 
         Workers may keep running. If a letter's record is gone, the letter stays and the answer names it.
         """
-        return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/dead-letters:retry", body=body)
+        return build(
+            f"POST /v3/clusters/-/share-groups/{segment(group)}/dead-letters:retry", body=body, is_repeatable=False
+        )
 
     @route
     def seek_consumer_instance(self, group: str, instance: str, body: api_types.InstanceOffsets) -> Call[None]:

@@ -25,6 +25,7 @@ from api.http.routing.context import context_of
 from api.http.routing.forwarding import RelayedRequest
 from api.http.routing.other_brokers import check_receiver
 from api.http.routing.paths import check_cluster
+from api.http.routing.public_url import address_headers
 from api.http.routing.resources import Links
 from broker.configuration.broker_configs import BrokerConfigEntry, describe_broker, describe_cluster_wide
 from broker.configuration.restart_settings import without_settled
@@ -157,8 +158,7 @@ async def _relay(request: web.Request, broker: Broker, path: str) -> bytes:
     Raise 503 if the broker does not answer, or if the request was already forwarded here and was meant for that broker.
     """
     check_receiver(request, broker)
-    headers = {"Host": request.host}  # links must begin as in the client's request
-    relayed = RelayedRequest("GET", path, headers, b"", ASK_TIMEOUT_S, is_repeatable=True)
+    relayed = RelayedRequest("GET", path, address_headers(request), b"", ASK_TIMEOUT_S, is_repeatable=True)
     return (await context_of(request).forwarder.relay(broker, relayed)).body
 
 

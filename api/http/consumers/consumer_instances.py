@@ -27,6 +27,7 @@ from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator, client_host
 from api.http.routing.declared_input import parse_json_body
 from api.http.routing.paths import path_text
+from api.http.routing.public_url import public_prefix, public_url
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.steps import collect
 from metadata.access.acls import ResourceType
@@ -129,8 +130,8 @@ async def _create(received: GroupRequest) -> web.Response:
     request = received.request
     made = received.request.app[INSTANCES].make(received.group_id, settings, client_host())
     path = f"{request.rel_url.raw_path.rstrip('/')}/instances/{quote(made.instance_id, safe='')}"
-    created = CreatedInstance(instance_id=made.instance_id, base_uri=f"{request.scheme}://{request.host}{path}")
-    return json_reply(created, headers={"Location": path})
+    created = CreatedInstance(instance_id=made.instance_id, base_uri=public_url(request) + path)
+    return json_reply(created, headers={"Location": public_prefix(request) + path})
 
 
 async def delete_instance(request: web.Request) -> web.StreamResponse:

@@ -91,4 +91,4 @@ def _reply(state: Checkpoint) -> web.Response:
 
     data = encode_checkpoint(state)
     request_bytes().reserve_answer(len(data))
-    return body_reply(data, content_type=STORE_FILE, headers={"Cache-Control": "no-store"})
+    return body_reply(data, content_type=STORE_FILE)

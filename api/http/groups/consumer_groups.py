@@ -128,7 +128,7 @@ def _assignment(links: Links, group: Group, member: GroupMember, one: TopicParti
 
 
 async def delete_group(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _delete, is_repeatable=False)
+    return await at_coordinator(request, _delete)
 
 
 async def _delete(received: GroupRequest) -> web.Response:

@@ -20,7 +20,7 @@ from api.http.metrics.store_series import store_families
 from api.http.metrics.transaction_series import transaction_families
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import negotiate
-from api.http.protocol.replies import accepts_gzip, gzip_stream
+from api.http.protocol.replies import NO_STORE, accepts_gzip, gzip_stream
 from api.http.protocol.sending import check_connected
 from api.http.routing.context import context_of
 
@@ -49,7 +49,7 @@ async def get_metrics(request: web.Request) -> web.StreamResponse:
     ]
     blocks = await exposition(families, form, turns)
     families.clear()  # a client that reads slowly holds only the blocks
-    answer = web.StreamResponse(headers={"Content-Type": form.value, "Vary": "Accept-Encoding"})
+    answer = web.StreamResponse(headers={"Content-Type": form.value, "Vary": "Accept-Encoding", **NO_STORE})
     if accepts_gzip(request.headers.get("Accept-Encoding")):
         answer.headers["Content-Encoding"] = "gzip"
         blocks = await _compress(blocks, turns)

@@ -115,7 +115,8 @@ def _types_in(content: Content | None) -> list[Any]:
 
 def _operation(route: Route, schemas: Schemas) -> dict[str, Any]:
     operation: dict[str, Any] = {"operationId": route.name, "tags": [tag_of(route.path)], "summary": route.summary}
-    if about := "\n\n".join(filter(None, (route.about, needs_text(route.needs)))):
+    copy = "" if route.second_copy is None else f"A second copy of this request {route.second_copy.value}."
+    if about := "\n\n".join(filter(None, (route.about, copy, needs_text(route.needs)))):
         operation["description"] = about
     if parameters := parameters_of(route):
         operation["parameters"] = parameters

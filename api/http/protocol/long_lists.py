@@ -12,7 +12,7 @@ import msgspec
 from aiohttp import web
 
 from api.http.protocol.media import JSON, label_v2
-from api.http.protocol.replies import accepts_gzip, body_reply, gzip_stream
+from api.http.protocol.replies import NO_STORE, accepts_gzip, body_reply, gzip_stream
 from broker.steps import Pace
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ async def _reply(request: web.Request, before: bytes, items: Iterable[Any], afte
     body = bytearray(before)
     if await _fill(body, rest, WHOLE_BYTES_MAX, pace):
         return body_reply(b"".join((body.removesuffix(b","), b"]", after)))
-    answer = web.StreamResponse(headers={"Content-Type": JSON, "Vary": "Accept-Encoding"})
+    answer = web.StreamResponse(headers={"Content-Type": JSON, "Vary": "Accept-Encoding", **NO_STORE})
     label_v2(request, answer)
     packer = gzip_stream() if accepts_gzip(request.headers.get("Accept-Encoding")) else None
     if packer is not None:

@@ -6,7 +6,7 @@
 
 from typing import Any, Final, TypeVar
 
-from aiohttp import hdrs, web
+from aiohttp import ClientSession, hdrs, web
 from aiohttp.helpers import rfc822_formatted_time
 from aiohttp.http import SERVER_SOFTWARE, HttpVersion11, RawRequestMessage
 from aiohttp.http_writer import _serialize_headers
@@ -85,3 +85,11 @@ def new_request(
 
 def set_match(request: web.Request, match_info: web.UrlMappingMatchInfo) -> None:
     request._match_info = match_info
+
+
+def send_only_once(session: ClientSession) -> None:
+    """Keep aiohttp from sending a GET, PUT or DELETE again by itself when the connection breaks (P5).
+
+    aiohttp takes these methods for harmless, but a second copy of a consumer's poll skips the records of the first.
+    """
+    session._retry_connection = False

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from api.http.protocol.errors import ApiError
 
 JSON: Final = "application/json"
+NO_STORE: Final = {"Cache-Control": "no-store"}
+"""The header that keeps a proxy from giving this answer again when the cluster's state has changed (P5)."""
 GZIP_BYTES_MIN: Final = 1024
 """The smallest body that is compressed. A smaller body fits into one packet anyway, so nothing would be saved."""
 THREAD_BYTES_MIN: Final = 128 * 1024

@@ -5,7 +5,7 @@ from typing import Final
 from api.http.access.needs import ALTER_CLUSTER, ALTER_CONFIGS, DESCRIBE_CLUSTER, DESCRIBE_CONFIGS, unreported
 from api.http.cluster import access_control, acls, quotas
 from api.http.routing.path_templates import CLUSTER
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 
 AN_ACL: Final = {
     "resource_type": "TOPIC",
@@ -41,7 +41,7 @@ def _acls() -> list[Route]:
             acls.post_acl,
             needs=ALTER_CLUSTER,
             name="createKafkaAcls",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Create an ACL.",
             body=acls.NewAcl,
             example=AN_ACL,
@@ -54,7 +54,7 @@ def _acls() -> list[Route]:
             acls.delete_acls,
             needs=ALTER_CLUSTER,
             name="deleteKafkaAcls",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Delete the ACLs that a filter finds; the answer lists them.",
             query=acls.AclDeletionQuery,
             example={"resource_type": "TOPIC", "pattern_type": "LITERAL", "operation": "ANY", "permission": "ANY"},
@@ -66,7 +66,7 @@ def _acls() -> list[Route]:
             acls.post_acls,
             needs=ALTER_CLUSTER,
             name="batchCreateKafkaAcls",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Create several ACLs, up to 10,000.",
             about="They are stored 1,000 at a time: after an error, send them again.",
             body=acls.NewAcls,
@@ -104,6 +104,7 @@ def _access_control() -> list[Route]:
             access_control.put_access_control,
             needs=unreported(ALTER_CLUSTER),
             name="updateKraftAccessControl",
+            second_copy=SecondCopy.HARMLESS,
             summary="Switch access control on or off, or only report what would be refused.",
             about="`on` is refused if you could not switch it off again, unless `force` is true.",
             body=access_control.NewAccessControl,
@@ -131,7 +132,7 @@ def _quotas() -> list[Route]:
             quotas.alter_quotas,
             needs=ALTER_CONFIGS,
             name="updateKraftQuotas",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Change quotas, all or none.",
             about="Limits that the request does not name stay. `validate_only` only checks it.",
             body=quotas.AlteredQuotas,

@@ -6,7 +6,7 @@ from api.http.access.needs import ALTER_CLUSTER, ALTER_CONFIGS, DESCRIBE_CONFIGS
 from api.http.cluster import broker_configs, broker_replicas, brokers
 from api.http.protocol.config_changes import AlteredConfigs, ConfigValue
 from api.http.routing.path_templates import CLUSTER
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 from api.http.topics.partition_listing import PageQuery
 from api.http.topics.partition_resources import ReplicaDataList
 
@@ -49,7 +49,7 @@ def _brokers() -> list[Route]:
             brokers.delete_broker,
             needs=ALTER_CLUSTER,
             name="deleteKafkaBroker",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Remove a broker that is gone for good.",
             answers={204: None},
             errors={400: "the broker runs, or holds replicas: stop it, or move them to other brokers first"},
@@ -60,6 +60,7 @@ def _brokers() -> list[Route]:
             brokers.put_drained,
             needs=ALTER_CLUSTER,
             name="markKraftBrokerDrained",
+            second_copy=SecondCopy.HARMLESS,
             summary="Mark a broker as drained, so that it gets no replicas and no vote automatically.",
             about="Its replicas stay until they are reassigned. A reassignment to the broker removes the mark.",
             answers={204: None},
@@ -103,7 +104,7 @@ def _configs_of_one() -> list[Route]:
             broker_configs.of_broker.alter_configs,
             needs=ALTER_CONFIGS,
             name="updateKafkaBrokerConfigs",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Change several settings of a broker while it runs, all or none.",
             body=AlteredConfigs,
             example=A_CHANGE,
@@ -125,6 +126,7 @@ def _configs_of_one() -> list[Route]:
             broker_configs.of_broker.put_config,
             needs=ALTER_CONFIGS,
             name="updateKafkaBrokerConfig",
+            second_copy=SecondCopy.HARMLESS,
             summary="Change a setting of a broker while it runs.",
             body=ConfigValue,
             example={"value": "5000"},
@@ -137,7 +139,7 @@ def _configs_of_one() -> list[Route]:
             broker_configs.of_broker.delete_config,
             needs=ALTER_CONFIGS,
             name="deleteKafkaBrokerConfig",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Reset a setting of a broker to the value that applies to all brokers.",
             answers={204: None},
             path_values=A_SETTING,
@@ -162,7 +164,7 @@ def _configs_of_all() -> list[Route]:
             broker_configs.of_cluster.alter_configs,
             needs=ALTER_CONFIGS,
             name="updateKafkaClusterConfigs",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Change several settings of all brokers while they run, all or none.",
             body=AlteredConfigs,
             example=A_CHANGE,
@@ -185,6 +187,7 @@ def _configs_of_all() -> list[Route]:
             broker_configs.of_cluster.put_config,
             needs=ALTER_CONFIGS,
             name="updateKafkaClusterConfig",
+            second_copy=SecondCopy.HARMLESS,
             summary="Change a setting of all brokers while they run.",
             body=ConfigValue,
             example={"value": "5000"},
@@ -197,7 +200,7 @@ def _configs_of_all() -> list[Route]:
             broker_configs.of_cluster.delete_config,
             needs=ALTER_CONFIGS,
             name="deleteKafkaClusterConfig",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Reset a setting of all brokers to the value in their configuration files.",
             answers={204: None},
             path_values=A_SETTING,

@@ -4,7 +4,7 @@ from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER, LOGIN, NOTHIN
 from api.http.cluster import cluster_health, clusters, metadata_version, quorum, recovery, users
 from api.http.metrics import scrape
 from api.http.routing.path_templates import CLUSTER
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 from metadata.image import LATEST_METADATA_VERSION
 
 
@@ -76,6 +76,7 @@ def _quorum() -> list[Route]:
             quorum.put_voter,
             needs=ALTER_CLUSTER,
             name="addKraftVoter",
+            second_copy=SecondCopy.HARMLESS,
             summary="Make a running node a voter.",
             about="This switches off the automatic choice of voters. The request can be repeated.",
             answers={200: quorum.VoterChangeData},
@@ -87,7 +88,7 @@ def _quorum() -> list[Route]:
             quorum.delete_voter,
             needs=ALTER_CLUSTER,
             name="removeKraftVoter",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Take a node's vote away; it stays a broker.",
             about="This switches off the automatic choice of voters. The request can be repeated.",
             answers={200: quorum.VoterChangeData},
@@ -99,6 +100,7 @@ def _quorum() -> list[Route]:
             recovery.recover,
             needs=ALTER_CLUSTER,
             name="recoverKraftQuorum",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Recover a cluster that has lost most voters, or whose metadata is from a backup.",
             about="Allowed only while the health report asks for it. Folders unknown to the metadata are set aside.",
             body=recovery.RecoveryRequest,
@@ -126,6 +128,7 @@ def _keeping() -> list[Route]:
             quorum.put_keeping,
             needs=ALTER_CLUSTER,
             name="updateKraftKeeping",
+            second_copy=SecondCopy.HARMLESS,
             summary="Set how many voters the cluster maintains, and which replicas it moves by itself.",
             body=quorum.NewKeeping,
             example={"replica_moves": "repair"},
@@ -152,6 +155,7 @@ def _metadata_version() -> list[Route]:
             metadata_version.put_version,
             needs=ALTER_CLUSTER,
             name="updateKraftMetadataVersion",
+            second_copy=SecondCopy.HARMLESS,
             summary="Complete an upgrade: raise the version of the cluster's metadata.",
             about="Nodes of older releases can't join the cluster from then on.",
             body=metadata_version.NewMetadataVersion,
@@ -178,6 +182,7 @@ def _users() -> list[Route]:
             users.post_user,
             needs=ALTER_CLUSTER,
             name="createKraftUser",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Create a user.",
             body=users.NewUser,
             example={"user_name": "bob", "password": "correct horse battery"},
@@ -191,6 +196,7 @@ def _users() -> list[Route]:
             users.put_password,
             needs=ALTER_CLUSTER,
             name="updateKraftUserPassword",
+            second_copy=SecondCopy.HARMLESS,
             summary="Change a user's password.",
             body=users.NewPassword,
             example={"password": "correct horse battery"},
@@ -202,6 +208,7 @@ def _users() -> list[Route]:
             users.delete_user,
             needs=ALTER_CLUSTER,
             name="deleteKraftUser",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Delete a user. ACLs and quotas of that name stay.",
             query=users.DeletionQuery,
             answers={204: None},

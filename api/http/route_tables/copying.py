@@ -20,7 +20,7 @@ from api.http.copying import batches, mirrored_groups, named_groups, state
 from api.http.protocol.media import RECORD_BATCH, STORE_FILE
 from api.http.routing.path_templates import CLUSTER, PARTITION
 from api.http.routing.paths import ABOUT_LEADER
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 from metadata.access.acls import Operation
 
 _VERIFIER: Final = {"salt": "c2FsdA==", "iterations": 4096, "stored_key": "A" * 43 + "=", "server_key": "A" * 43 + "="}
@@ -54,6 +54,7 @@ def _batches() -> list[Route]:
             batches.post_batches,
             needs=(*WRITE_TOPIC, *ALTER_TOPIC),
             name="copyKraftBatches",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Write record batches at their own offsets, to a topic with `mirror.source`.",
             about="The batches must have no producer id, rising offsets and well-formed records. The answer comes "
             "when all in-sync replicas have them.",
@@ -100,6 +101,7 @@ def _state() -> list[Route]:
             users.post_restored_user,
             needs=ALTER_CLUSTER,
             name="restoreKraftUser",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Create a user from the password verifiers in a backup.",
             body=users.RestoredUser,
             example={"user_name": "carol", "verifiers": {"SCRAM-SHA-256": _VERIFIER}},
@@ -119,7 +121,7 @@ def _named_groups() -> list[Route]:
             named_groups.post_commit,
             needs=read_in_group,
             name="commitKraftNamedGroupOffsets",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Like `offsets:commit`, but the body names the group, so the name may be empty or very long.",
             body=named_groups.NamedOffsetCommit,
             example={"group_id": "restored-billing", "offsets": [partition | {"offset": 0}]},
@@ -132,7 +134,7 @@ def _named_groups() -> list[Route]:
             named_groups.post_restore,
             needs=read_in_group,
             name="restoreKraftNamedShareGroup",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Like `offsets:restore`, but the body names the share group, so the name may be very long.",
             body=named_groups.NamedShareGroupRestore,
             example={"group_id": "restored-senders", "partitions": [partition | {"next_offset": 0}]},
@@ -145,7 +147,7 @@ def _named_groups() -> list[Route]:
             mirrored_groups.post_copy,
             needs=read_in_group,
             name="copyKraftGroupOffsets",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Copy offsets from a mirror's source, except where the group is ahead or has set its own.",
             body=mirrored_groups.GroupOffsetsCopy,
             example={"group_id": "restored-billing", "offsets": [partition | {"offset": 0}]},
@@ -158,7 +160,7 @@ def _named_groups() -> list[Route]:
             named_groups.post_configs,
             needs=(group(Operation.ALTER_CONFIGS, Place.BODY), NAME_DEAD_LETTERS),
             name="updateKraftNamedGroupConfigs",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Like `configs:alter`, but the body names the group, so the name may be very long.",
             body=named_groups.NamedConfigChanges,
             example={"group_id": "billing", "data": [{"name": "consumer.session.timeout.ms", "value": "10000"}]},

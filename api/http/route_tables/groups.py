@@ -16,7 +16,7 @@ from api.http.access.needs import (
 from api.http.groups import consumer_groups, group_configs, group_lags, group_listing, group_offsets, group_resources
 from api.http.protocol.config_changes import AlteredConfigs, ConfigValue
 from api.http.routing.path_templates import CLUSTER, GROUP
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 from metadata.access.acls import Operation
 
 CONSUMER: Final = GROUP + "/consumers/{consumer}"
@@ -56,6 +56,7 @@ def _groups() -> list[Route]:
             consumer_groups.delete_group,
             needs=(group(Operation.DELETE),),
             name="deleteKafkaConsumerGroup",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Delete a consumer group with its committed offsets.",
             answers={204: None},
             errors=HAS_MEMBERS,
@@ -155,7 +156,7 @@ def _offsets() -> list[Route]:
             group_offsets.post_commit,
             needs=READ_IN_GROUP,
             name="commitKafkaConsumerGroupOffsets",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Commit offsets for a group without members.",
             about="All offsets are committed, or none. A group that does not exist is created.",
             body=group_offsets.GroupOffsetCommit,
@@ -169,6 +170,7 @@ def _offsets() -> list[Route]:
             group_offsets.post_reset,
             needs=READ_IN_GROUP,
             name="resetKafkaConsumerGroupOffsets",
+            second_copy=SecondCopy.RESOLVES_AGAIN,
             summary="Reset the offsets of a group that has no members.",
             about=(
                 "Name the target with `to`, `offset`, `timestamp` or `shift`. A target outside a partition becomes "
@@ -185,6 +187,7 @@ def _offsets() -> list[Route]:
             group_offsets.post_delete,
             needs=(group(Operation.DELETE), topic(Operation.READ, Place.BODY)),
             name="deleteKafkaConsumerGroupOffsets",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Delete committed offsets of a group.",
             body=group_offsets.GroupOffsetDeletion,
             example={"partitions": [{"topic_name": "orders", "partition_id": 0}]},
@@ -213,7 +216,7 @@ def _configs() -> list[Route]:
             group_configs.of_group.alter_configs,
             needs=(*alter, NAME_DEAD_LETTERS),
             name="updateKafkaGroupConfigBatch",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Change several settings of a group, all or none.",
             body=AlteredConfigs,
             example={"data": [{"name": "consumer.session.timeout.ms", "value": "10000"}]},
@@ -235,6 +238,7 @@ def _configs() -> list[Route]:
             group_configs.of_group.put_config,
             needs=(*alter, NAME_DEAD_LETTERS),
             name="updateKafkaGroupConfig",
+            second_copy=SecondCopy.HARMLESS,
             path_values=example,
             summary="Change a setting of a group.",
             body=ConfigValue,
@@ -247,7 +251,7 @@ def _configs() -> list[Route]:
             group_configs.of_group.delete_config,
             needs=alter,
             name="deleteKafkaGroupConfig",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             path_values=example,
             summary="Reset a setting of a group to its preset or the brokers' default.",
             answers={204: None},

@@ -6,7 +6,7 @@ from api.http.access.needs import JOIN_GROUP, READ_IN_GROUP
 from api.http.access.quotas import READS
 from api.http.consumers import consumer_instances, instance_records, instance_settings, polled_records
 from api.http.routing.path_templates import INSTANCE
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 
 ORDERS: Final[dict[str, Any]] = {"topic": "orders", "partition": 0}
 NOT_ASSIGNED: Final = {409: "a partition is not assigned to the instance"}
@@ -24,6 +24,7 @@ def _instances() -> list[Route]:
             instance_records.get_records,
             needs=READ_IN_GROUP,
             name="pollConsumerInstance",
+            second_copy=SecondCopy.RECOGNIZED_BY_ID,
             summary="Poll a consumer instance for its next records.",
             about=(
                 "Waits for records up to `timeout`, and answers with an empty list if there are none. `Accept` selects"
@@ -46,6 +47,7 @@ def _instances() -> list[Route]:
             consumer_instances.post_instance,
             needs=JOIN_GROUP,
             name="createConsumerInstance",
+            second_copy=SecondCopy.RECOGNIZED_BY_ID,
             summary="Create a consumer instance: a member of a group that reads over HTTP.",
             about="Without a body the instance has the defaults.",
             body=instance_settings.NewInstance,
@@ -65,6 +67,7 @@ def _instances() -> list[Route]:
             consumer_instances.delete_instance,
             needs=JOIN_GROUP,
             name="deleteConsumerInstance",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Delete a consumer instance; its partitions go to the other members.",
             answers={204: None},
         ),
@@ -88,7 +91,7 @@ def _subscriptions() -> list[Route]:
             consumer_instances.post_subscription,
             needs=READ_IN_GROUP,
             name="subscribeConsumerInstance",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Subscribe an instance to topics, replacing its earlier subscription.",
             about="The group shares the partitions of the topics among its members.",
             body=consumer_instances.NewSubscription,
@@ -102,7 +105,7 @@ def _subscriptions() -> list[Route]:
             consumer_instances.delete_subscription,
             needs=JOIN_GROUP,
             name="unsubscribeConsumerInstance",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="End the subscription or the assignment of an instance.",
             answers={204: None},
         ),
@@ -126,7 +129,7 @@ def _assignments() -> list[Route]:
             consumer_instances.post_assignments,
             needs=READ_IN_GROUP,
             name="assignConsumerInstance",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Choose the partitions that an instance reads, without the group.",
             body=consumer_instances.InstancePartitions,
             example={"partitions": [ORDERS]},
@@ -139,6 +142,7 @@ def _assignments() -> list[Route]:
             consumer_instances.post_release,
             needs=JOIN_GROUP,
             name="releaseConsumerInstance",
+            second_copy=SecondCopy.RECOGNIZED_BY_ID,
             summary="Give back an instance's uncommitted records, and let a waiting rebalance go on.",
             about=(
                 "Every partition continues at its committed offset, at this instance or at its next owner. An instance"
@@ -157,7 +161,7 @@ def _positions() -> list[Route]:
             consumer_instances.post_positions,
             needs=READ_IN_GROUP,
             name="seekConsumerInstance",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Set the next offsets that an instance reads.",
             body=consumer_instances.InstanceOffsets,
             example={"offsets": [{**ORDERS, "offset": 0}]},
@@ -170,7 +174,7 @@ def _positions() -> list[Route]:
             consumer_instances.post_beginning,
             needs=READ_IN_GROUP,
             name="seekConsumerInstanceToBeginning",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Move an instance to the beginning of partitions.",
             body=consumer_instances.InstancePartitions,
             example={"partitions": [ORDERS]},
@@ -183,6 +187,7 @@ def _positions() -> list[Route]:
             consumer_instances.post_end,
             needs=READ_IN_GROUP,
             name="seekConsumerInstanceToEnd",
+            second_copy=SecondCopy.RECOGNIZED_BY_ID,
             summary="Move an instance to the end of partitions.",
             body=consumer_instances.InstancePartitions,
             example={"partitions": [ORDERS]},
@@ -213,7 +218,7 @@ def _offsets() -> list[Route]:
             consumer_instances.post_offsets,
             needs=READ_IN_GROUP,
             name="commitConsumerInstanceOffsets",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Commit the records that an instance has processed.",
             about=(
                 "`offset` names the last processed record, so the group continues at the next record. Without a body,"

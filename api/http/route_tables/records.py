@@ -10,7 +10,7 @@ from api.http.reads import consume, partition_records, record_rendering
 from api.http.reads.leader_reads import ABOUT_FETCH
 from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
 from api.http.routing.paths import ABOUT_LEADER
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 from api.http.schemas import schemas_by_id
 from api.http.streams import events, stream
 from api.http.topics import partitions, record_deletion
@@ -68,6 +68,7 @@ def _writes() -> list[Route]:
             records_batch.post_records_batch,
             needs=WRITE_TOPIC,
             name="produceRecordsBatch",
+            second_copy=SecondCopy.RECOGNIZED_BY_ID,
             summary="Write many records, each with its own outcome.",
             query=request_writes.ProduceQuery,
             headers=ABOUT_HEADERS,
@@ -84,6 +85,7 @@ def _writes() -> list[Route]:
             records.post_to_partition,
             needs=WRITE_TOPIC,
             name="produceRecordToPartition",
+            second_copy=SecondCopy.RECOGNIZED_BY_ID,
             summary="Write one or more records to a partition.",
             about=_ABOUT_BODIES,
             query=records.PartitionProduceQuery,
@@ -101,6 +103,7 @@ def _writes() -> list[Route]:
             records.post_to_topic,
             needs=WRITE_TOPIC,
             name="produceRecord",
+            second_copy=SecondCopy.RECOGNIZED_BY_ID,
             summary="Write one or more records to a topic.",
             about=_ABOUT_BODIES,
             query=records.TopicProduceQuery,
@@ -122,6 +125,7 @@ def _webhook() -> list[Route]:
         webhook.post_webhook,
         needs=WRITE_TOPIC,
         name="produceKraftWebhook",
+        second_copy=SecondCopy.ACTS_AGAIN,
         summary="Store a body of any type as one record, byte for byte.",
         about="The record has the request's `content-type` and `content-encoding`, and the `headers` that you name.",
         query=webhook_query.WebhookQuery,
@@ -154,6 +158,7 @@ def _atomic_batch() -> Route:
         atomic_batches.post_atomic_batch,
         needs=WRITE_ATOMICALLY,
         name="produceRecordsAtomically",
+        second_copy=SecondCopy.RECOGNIZED_BY_ID,
         summary="Write records to any topics, all or none.",
         about="A repeated request writes nothing if it has `writer` and `sequence`, or `offsets`.",
         query=bodies.AtomicQuery,
@@ -199,7 +204,7 @@ def _reads() -> list[Route]:
             consume.post_consume,
             needs=READ_TOPIC,
             name="consumeRecords",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Read records of several partitions.",
             about="The partition `-` means all partitions. Without a start, you get only their end offsets.",
             query=consume.ConsumeQuery,
@@ -261,7 +266,7 @@ def _encoding() -> Route:
         encoded_documents.post_encode,
         needs=WRITE_TOPIC,
         name="encodeKraftRecords",
-        is_repeatable=True,
+        second_copy=SecondCopy.HARMLESS,
         summary="Encode JSON by a schema, without writing it.",
         body=encoded_documents.EncodeRequest,
         example={"documents": ["eyJpZCI6MX0="]},
@@ -278,6 +283,7 @@ def _log_bounds() -> list[Route]:
             record_deletion.post_trim,
             needs=DELETE_TOPIC,
             name="trimKafkaPartition",
+            second_copy=SecondCopy.RESOLVES_AGAIN,
             summary="Delete the oldest records of a partition.",
             about="Deletes the records below `before_offset`, or all records if `before_offset` is null.",
             body=record_deletion.Trim,

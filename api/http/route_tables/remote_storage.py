@@ -5,7 +5,7 @@ from typing import Final
 from api.http.access.needs import ALTER_CLUSTER
 from api.http.cluster import remote_storage
 from api.http.routing.path_templates import CLUSTER
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 
 _NEWEST: Final = {"checkpoint": 12, "token": "0b0c7a3e-5d0e-4f55-9d3f-3f1c1d2b7a10"}
 _CONFLICT: Final = "the node has another store or none, the store has a newer checkpoint, or it is this cluster's"
@@ -19,7 +19,7 @@ def routes() -> list[Route]:
             remote_storage.post_checkpoint,
             needs=ALTER_CLUSTER,
             name="createKraftCheckpoint",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Write a checkpoint to the cluster's store now.",
             about="The checkpoint covers every committed record of the stored topics, except in `stale_partitions`.",
             answers={200: remote_storage.CheckpointData},
@@ -31,7 +31,7 @@ def routes() -> list[Route]:
             remote_storage.post_confirmation,
             needs=ALTER_CLUSTER,
             name="confirmKraftPlaces",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Confirm that a cluster with moved directories is not a copy, so that it uses its store again.",
             about="Same as `kraft cluster confirm`. If you confirm a copy, it can delete the original's records.",
             answers={200: remote_storage.ConfirmationData},
@@ -42,6 +42,7 @@ def routes() -> list[Route]:
             remote_storage.post_adoption,
             needs=ALTER_CLUSTER,
             name="adoptKraftStoredTopics",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Create the uncompacted topics of a lost cluster from its store, without copying records.",
             about="The first step of `kraft restore --take-over`. It changes nothing in the store.",
             body=remote_storage.Adoption,
@@ -55,6 +56,7 @@ def routes() -> list[Route]:
             remote_storage.post_take_over,
             needs=ALTER_CLUSTER,
             name="takeOverKraftStore",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Make this cluster the owner of a lost cluster's store.",
             about="The last step of `kraft restore --take-over`. From then on this cluster writes and deletes there.",
             body=remote_storage.NewestCheckpoint,

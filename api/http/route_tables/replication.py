@@ -10,7 +10,7 @@ from api.http.access.needs import (
 )
 from api.http.cluster import elections, reassignments, replica_comparisons, replication_throttle
 from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 from api.http.topics import partition_listing
 from api.http.topics.partition_resources import PartitionDataList
 from api.http.writes import producer_ids
@@ -38,7 +38,7 @@ def _cluster_wide() -> list[Route]:
             producer_ids.post_producers,
             needs=WRITE_ANY_TOPIC,
             name="createProducer",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Get the id and epoch of an idempotent producer, or raise its epoch.",
             about="Sequences start at 0 with each epoch, and records of older epochs are refused.",
             body=producer_ids.KnownProducer,
@@ -52,7 +52,7 @@ def _cluster_wide() -> list[Route]:
             elections.post_elect_leaders,
             needs=ALTER_CLUSTER,
             name="electKafkaLeaders",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Elect the leaders of partitions: by default their preferred leaders.",
             body=elections.Election,
             body_is_optional=True,
@@ -65,7 +65,7 @@ def _cluster_wide() -> list[Route]:
             replica_comparisons.post_compare,
             needs=ALTER_CLUSTER,
             name="compareReplicas",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Find out whether the in-sync replicas of a partition have the same records.",
             about="Each replica reads its whole log. Repeat the request at the same node while the verdict is "
             "`running`. In a compacted log, the last value of each key counts.",
@@ -77,7 +77,7 @@ def _cluster_wide() -> list[Route]:
             reassignments.post_reassign,
             needs=ALTER_CLUSTER,
             name="updateKafkaReassignments",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Move many partitions to other brokers, or cancel their moves.",
             body=reassignments.Reassignments,
             example={"reassignments": [{"topic_name": "orders", "partition_id": 0, "replicas": [1]}]},
@@ -124,6 +124,7 @@ def _reassignments() -> list[Route]:
             reassignments.put_reassignment,
             needs=ALTER_CLUSTER,
             name="updateKafkaReassignment",
+            second_copy=SecondCopy.HARMLESS,
             summary="Move a partition to other brokers, while clients write and read it.",
             body=reassignments.NewReplicas,
             example={"replicas": [1]},
@@ -135,6 +136,7 @@ def _reassignments() -> list[Route]:
             reassignments.delete_reassignment,
             needs=ALTER_CLUSTER,
             name="deleteKafkaReassignment",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Cancel the move of a partition: it returns to its former replicas.",
             answers={204: None},
             errors={404: "the partition is not being moved"},
@@ -159,6 +161,7 @@ def _throttle() -> list[Route]:
             replication_throttle.put_throttle,
             needs=ALTER_CONFIGS,
             name="updateKraftReplicationThrottle",
+            second_copy=SecondCopy.HARMLESS,
             summary="Limit how fast a broker may copy the replicas that move to it.",
             about="It does not slow down replicas that are in place, so a forgotten throttle does no harm.",
             body=replication_throttle.NewReplicationThrottle,

@@ -6,7 +6,7 @@ from api.http.access.needs import ALTER_TOPIC, DESCRIBE_TOPIC, READ_TOPIC, SEE_T
 from api.http.access.quotas import READS, WRITES
 from api.http.protocol.media import OCTET_STREAM, STORE_FILE
 from api.http.routing.path_templates import CLUSTER, TOPIC
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 from api.http.schedules import changes, views
 from metadata.access.acls import Operation
 
@@ -30,6 +30,7 @@ def _changes() -> list[Route]:
             changes.post_schedule,
             needs=WRITE_TOPIC,
             name="createKraftSchedule",
+            second_copy=SecondCopy.RECOGNIZED_BY_ID,
             summary="Schedule a record for later, once or again and again, or replace a schedule.",
             about="The answer comes when the schedule is stored as safely as a record with `acks=all`. A repeating "
             "schedule that is declared again with the same times keeps its next time.",
@@ -46,6 +47,7 @@ def _changes() -> list[Route]:
             changes.post_schedules,
             needs=WRITE_TOPIC,
             name="createKraftSchedules",
+            second_copy=SecondCopy.RECOGNIZED_BY_ID,
             summary="Schedule up to 1,000 records.",
             about="If one entry is invalid, none is stored. After an error with the outcome `unknown`, some entries "
             "may be stored, and the same request with the same `Idempotency-Key` stores the others.",
@@ -62,6 +64,7 @@ def _changes() -> list[Route]:
             changes.delete_schedule,
             needs=WRITE_TOPIC,
             name="cancelKraftSchedule",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Cancel a schedule, and learn whether that came in time.",
             headers=changes.ABOUT_KEY,
             answers={200: changes.Cancellation},
@@ -123,12 +126,12 @@ def _copies() -> list[Route]:
             views.restore_schedules,
             needs=(*WRITE_TOPIC, *ALTER_TOPIC),
             name="restoreKraftSchedules",
+            second_copy=SecondCopy.HARMLESS,
             summary="Add a page of schedules from a backup, except those whose ids are in use.",
             about="The client becomes the owner of the schedules, unless it has Alter on the cluster.",
             body={OCTET_STREAM: bytes},
             example={},
             answers={200: views.RestoredSchedules},
             quota=WRITES,
-            is_repeatable=True,
         ),
     ]

@@ -16,7 +16,7 @@ from api.http.access.needs import (
 from api.http.protocol.media import JSON, REGISTRY_V1
 from api.http.protocol.query import LenientQuery
 from api.http.routing.path_templates import CLUSTER
-from api.http.routing.route import Handler, Route
+from api.http.routing.route import Handler, Route, SecondCopy
 from api.http.schemas import bodies, registry_copies, registry_settings, schemas_by_id, subjects
 from api.http.schemas.registry_requests import registry_route
 from schemas.copies import RegistryPart
@@ -47,7 +47,8 @@ def _route(request: str, handler: Handler, needs: Needs, name: str, summary: str
     content = answer if isinstance(answer, dict) else {JSON: answer, REGISTRY_V1: answer}
     more = {"query": LenientQuery, **more, "errors": {422: _INVALID, **more.get("errors", {})}}
     # Every POST of the registry is safe to repeat: it checks, looks up, or adds only what is not there yet.
-    more["is_repeatable"] = method == "POST"
+    if method != "GET":
+        more.setdefault("second_copy", SecondCopy.FINDS_IT_DONE if method == "DELETE" else SecondCopy.HARMLESS)
     return Route(method, path, registry_route(handler), needs, name, summary, {200: content}, **more)
 
 
@@ -105,7 +106,7 @@ def _changes() -> list[Route]:
         _route(f"POST /compatibility{VERSION}", subjects.check, DESCRIBE_SUBJECT, "checkCompatibilityWithVersion",
                "Check a schema against one version.", bodies.CompatibilityCheck, **check),
         _route(f"DELETE {VERSION}", subjects.delete, ALTER_SUBJECT, "deleteSubjectVersion",
-               "Delete a version.", int, query=subjects.DeletionQuery),
+               "Delete a version.", int, query=subjects.DeletionQuery, second_copy=SecondCopy.RESOLVES_AGAIN),
         _route(f"DELETE {SUBJECT}", subjects.delete, ALTER_SUBJECT, "deleteSubject",
                "Delete all versions of a subject.", list[int], query=subjects.DeletionQuery),
     ]

@@ -5,7 +5,7 @@ from typing import Final
 from api.http.access.needs import JOIN_GROUP, READ_IN_GROUP, SEE_GROUPS, SEE_OFFSETS, Need, Place, group, topic
 from api.http.groups import group_listing, group_offsets
 from api.http.routing.path_templates import CLUSTER, SHARE_GROUP
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 from api.http.shares import acknowledge, acquire, acquired_records, dead_letters, restore, share_groups
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.client_quotas import QuotaKey
@@ -27,6 +27,7 @@ def _workers() -> list[Route]:
             acquire.post_acquire,
             needs=(*READ_IN_GROUP, CREATE_DEAD_LETTERS),
             name="acquireKraftShareGroupRecords",
+            second_copy=SecondCopy.ACTS_AGAIN,
             summary="Lock the next records of a queue for this worker.",
             about=(
                 "The first acquire creates the group and the topic `dlq.GROUP` for its dead letters. A record that is"
@@ -46,7 +47,7 @@ def _workers() -> list[Route]:
             acknowledge.post_acknowledge,
             needs=(*JOIN_GROUP, topic(Operation.READ, Place.BODY)),
             name="acknowledgeKraftShareGroupRecords",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Accept, release, reject or give back acquired records, or renew their locks.",
             about="Each receipt has its own outcome. The request can be repeated, at any node.",
             body=acknowledge.AcknowledgeRequest,
@@ -86,6 +87,7 @@ def _operators() -> list[Route]:
             share_groups.post_reset,
             needs=READ_IN_GROUP,
             name="resetKraftShareGroupOffsets",
+            second_copy=SecondCopy.RESOLVES_AGAIN,
             summary="Reset the offsets of a share group that has no workers.",
             about=(
                 "The body is the same as for consumer groups. Every record from the new offset on becomes a job "
@@ -103,7 +105,7 @@ def _operators() -> list[Route]:
             restore.post_restore,
             needs=READ_IN_GROUP,
             name="restoreKraftShareGroupOffsets",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Mark jobs as finished in a share group that has no workers, as `kraft restore` does.",
             body=restore.ShareGroupRestore,
             example={"partitions": [{"topic_name": "orders", "partition_id": 0, "next_offset": 0}]},
@@ -117,6 +119,7 @@ def _operators() -> list[Route]:
             share_groups.delete,
             needs=(group(Operation.DELETE),),
             name="deleteKraftShareGroup",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Delete a share group; its topic of dead letters stays.",
             answers={204: None},
             errors=IN_USE,
@@ -146,7 +149,7 @@ def _dead_letters() -> list[Route]:
             dead_letters.post_retry,
             needs=READ_IN_GROUP,
             name="retryKraftShareGroupDeadLetters",
-            is_repeatable=True,
+            second_copy=SecondCopy.RESOLVES_AGAIN,
             summary="Retry all or chosen dead letters: their original records become jobs again.",
             about="Workers may keep running. If a letter's record is gone, the letter stays and the answer names it.",
             body=dead_letters.RetryRequest,

@@ -13,7 +13,7 @@ from api.http.access.needs import (
 from api.http.protocol.config_changes import AlteredConfigs, ConfigValue
 from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
 from api.http.routing.paths import ABOUT_LEADER
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 from api.http.topics import partition_resources, partitions, topic_configs, topics
 
 
@@ -39,6 +39,7 @@ def _topics() -> list[Route]:
             topics.create_topic,
             needs=CREATE_TOPIC,
             name="createKafkaTopic",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Create a topic.",
             about="With `validate_only`, the node only checks the request and says what it would create.",
             body=topics.NewTopic,
@@ -66,6 +67,7 @@ def _topics() -> list[Route]:
             topics.grow_topic,
             needs=ALTER_TOPIC,
             name="updatePartitionCountKafkaTopic",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Add partitions to a topic.",
             about="Records with a key may go to another partition from then on.",
             body=topics.GrownTopic,
@@ -78,6 +80,7 @@ def _topics() -> list[Route]:
             topics.delete_topic,
             needs=DELETE_TOPIC,
             name="deleteKafkaTopic",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Delete a topic with its records.",
             answers={204: None},
         ),
@@ -111,7 +114,7 @@ def _configs() -> list[Route]:
             topic_configs.of_topic.alter_configs,
             needs=ALTER_TOPIC_CONFIGS,
             name="updateKafkaTopicConfigBatch",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Change several settings of a topic, all or none.",
             body=AlteredConfigs,
             example={
@@ -134,6 +137,7 @@ def _configs() -> list[Route]:
             topic_configs.of_topic.put_config,
             needs=ALTER_TOPIC_CONFIGS,
             name="updateKafkaTopicConfig",
+            second_copy=SecondCopy.HARMLESS,
             summary="Change a setting of a topic.",
             body=ConfigValue,
             example={"value": "3600000"},
@@ -145,7 +149,7 @@ def _configs() -> list[Route]:
             topic_configs.of_topic.delete_config,
             needs=ALTER_TOPIC_CONFIGS,
             name="deleteKafkaTopicConfig",
-            is_repeatable=True,
+            second_copy=SecondCopy.HARMLESS,
             summary="Reset a setting of a topic to the brokers' default.",
             answers={204: None},
         ),

@@ -4,7 +4,7 @@ from typing import Final
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER, Need, Place
 from api.http.routing.path_templates import CLUSTER, PARTITION
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 from api.http.transactions import hanging_transactions, transactional_ids
 from metadata.access.acls import Operation, ResourceType
 
@@ -38,6 +38,7 @@ def routes() -> list[Route]:
             transactional_ids.abort_transaction,
             needs=(Need(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, or_on_cluster=Operation.ALTER),),
             name="abortKraftTransaction",
+            second_copy=SecondCopy.ACTS_AGAIN,
             summary="Abort the ongoing transaction, as its timeout would.",
             about="The state `PrepareAbort` means that the abort is decided, but some markers are not yet written.",
             answers={200: transactional_ids.TransactionData},
@@ -59,6 +60,7 @@ def routes() -> list[Route]:
             hanging_transactions.abort_orphan,
             needs=ALTER_CLUSTER,
             name="abortKraftHangingTransaction",
+            second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Abort a transaction in one partition, if no coordinator knows the transaction.",
             about="Answers 503 while any coordinator is unreachable, because it may have committed the transaction.",
             body=hanging_transactions.OrphanToAbort,

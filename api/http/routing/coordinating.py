@@ -23,6 +23,8 @@ from api.http.routing.context import context_of
 from api.http.routing.forwarding import RelayedRequest
 from api.http.routing.leading import OUT_OF_TOUCH_WAIT_S, check_within_reach
 from api.http.routing.paths import check_cluster, is_forwarded, path_text
+from api.http.routing.public_url import address_headers
+from api.http.routing.route import route_of
 from metadata.bounds import MAX_GROUP_ID_CHARACTERS
 from runtime.background.backoff import Backoff
 from wire.errors import RefusedError
@@ -63,7 +65,7 @@ async def at_coordinator(
     request: web.Request,
     work: Callable[[GroupRequest], Awaitable[web.StreamResponse]],
     *,
-    is_repeatable: bool = True,
+    is_repeatable: bool | None = None,
     makes_topic: bool = False,
     wait_s: float = 0.0,
     not_found: Callable[[str], ApiError] = group_not_found,
@@ -71,7 +73,8 @@ async def at_coordinator(
 ) -> web.StreamResponse:
     """Run `work` if this node coordinates the request's group, or else forward the request. Return the answer.
 
-    Pass `is_repeatable=False` if sending the request a second time could do harm. If the offsets topic is missing, it
+    After a lost answer, the request is forwarded again only if its route declares that harmless (P5). Pass
+    `is_repeatable` to decide that for this one request instead. If the offsets topic is missing, it
     is created if `makes_topic` is True, and otherwise the error from `not_found` is raised. `wait_s` is how long the
     client has asked to wait, and lengthens the timeout of a forwarded request. Pass `received` if the body has been
     read already, because the body names the group.
@@ -80,15 +83,23 @@ async def at_coordinator(
     check_cluster(context, request)
     if received is None:
         received = GroupRequest(request, context, group_of(request), await read_body(request, context.settings))
+    if is_repeatable is None:
+        is_repeatable = (route := route_of(request)) is not None and route.may_be_repeated
     loop = asyncio.get_running_loop()
-    start_s = loop.time()
+    start_s, is_in_doubt = loop.time(), False
     backoff = Backoff(WAIT_FIRST_S, WAIT_MAX_S, alarm=context.node.leader_changes)
     while True:
         try:
             if makes_topic and not context.node.groups.has_topic:
                 await _make_topic(context)
             return await _try(received, work, is_repeatable=is_repeatable, wait_s=wait_s, not_found=not_found)
-        except StaleRouteError:
+        except ApiError as error:
+            # A refusal speaks only for the last copy, and an earlier copy may have taken effect (S15).
+            is_in_doubt = is_in_doubt or error.outcome is Outcome.UNKNOWN
+            if is_in_doubt:
+                error.outcome = Outcome.UNKNOWN
+            if not isinstance(error, StaleRouteError):
+                raise
             is_out_of_touch = context.node.lost_contact.is_out_of_touch
             give_up_s = start_s + (OUT_OF_TOUCH_WAIT_S if is_out_of_touch else context.settings.leader_wait_s)
             # A forwarded request is not retried here, because the node that forwarded it does the retrying.
@@ -183,8 +194,7 @@ async def _forward(
 ) -> web.StreamResponse:
     request, context, _, body = received
     headers = {name: request.headers[name] for name in _FORWARDED_HEADERS if name in request.headers}
-    # The client's Host header is passed on, so that links in the answer have the address that the client used.
-    headers |= {"Host": request.host, CLIENT_HOST: client_host()}
+    headers |= {**address_headers(request), CLIENT_HOST: client_host()}
     path = request.rel_url.raw_path_qs
     relayed = RelayedRequest(request.method, path, headers, body, timeout_s, is_repeatable)
     answering = context.forwarder.relay(coordinator, relayed)

@@ -3,7 +3,7 @@
 Records are forwarded over HTTP only in the cases that `record_link.py` names. The node that gets a produce request
 builds the batch, and sends it in the form in which the leader stores it. A fetch returns such batches too.
 
-Invariant (S15): a produce request is sent at most once. A failure before the connection is established raises
+Invariant (S15, P5): each call sends its request at most once. A failure before the connection is established raises
 `StaleRouteError`, because nothing was sent and a retry is safe. After any later failure the outcome is unknown, unless
 the leader reports the outcome.
 """
@@ -32,6 +32,7 @@ from api.http.protocol.errors import (
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import RECORD_BATCH, STORE_FILE
 from api.http.protocol.node_headers import FORWARDED, SENT_MS, TOPIC_ID
+from api.http.protocol.pinned_aiohttp import send_only_once
 from runtime.sockets.dead_peers import watch_for_dead_peer
 from runtime.sockets.host_names import addresses_of
 from wire.identifiers import uuid_to_text
@@ -209,8 +210,8 @@ class Forwarder:
     async def relay(self, broker: Broker, relayed: RelayedRequest) -> ForwardedAnswer:
         """Forward a whole request to `broker` and return its answer. Its error answer is raised as an ApiError.
 
-        A failure after the connection was established raises StaleRouteError if the request is repeatable. Otherwise it
-        raises an ApiError with the outcome `unknown`.
+        A failure after the connection was established raises StaleRouteError if the request is repeatable, and otherwise
+        an ApiError. Either has the outcome `unknown`, unless the request is a repeatable GET.
         """
         timeout = aiohttp.ClientTimeout(total=relayed.timeout_s, sock_connect=CONNECT_TIMEOUT_S)
         body = bytearray(relayed.body) if relayed.body else None
@@ -220,7 +221,8 @@ class Forwarder:
         except (aiohttp.ClientError, OSError) as error:
             message = f"broker {broker.broker_id} did not answer: {_error_text(error)}"
             if relayed.is_repeatable:
-                raise StaleRouteError(503, RETRIABLE, message) from None
+                outcome = None if relayed.method in ("GET", "HEAD") else Outcome.UNKNOWN
+                raise StaleRouteError(503, RETRIABLE, message, outcome=outcome) from None
             raise ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN) from None
 
     async def close(self) -> None:
@@ -279,6 +281,7 @@ class Forwarder:
                 skip_auto_headers=("User-Agent",),
                 read_bufsize=1024 * 1024,
             )
+            send_only_once(self._session)
         return self._session
 
 
@@ -330,7 +333,9 @@ def _refusal_error(status: int, answer: bytes, broker: Broker, *, is_about_a_lea
         error_code, message = int(body.pop("error_code")), str(body.pop("message"))
         outcome = Outcome(body.pop("outcome")) if "outcome" in body else None
     except (msgspec.DecodeError, KeyError, ValueError, TypeError):
-        return ApiError(503, RETRIABLE, f"broker {broker.broker_id} answered {status} without an error code")
+        # This is the page of a proxy between the nodes, which may have passed the request on (P1).
+        message = f"broker {broker.broker_id} answered {status} without an error code"
+        return ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN if status >= 500 else None)
     # This node knows the topic and the partition, so a leader that lacks them has other metadata for the moment.
     is_news = is_about_a_leader and status == 404 and error_code in (TOPIC_NOT_FOUND, PARTITION_NOT_FOUND)
     stale_route_error = body.pop("stale_route", False) or is_news or error_code == NODE_ONLY

@@ -8,6 +8,7 @@ from urllib.parse import quote, urlencode
 from api.http.protocol.answers import Listing, ListMetadata, Relationship, ResourceMetadata
 from api.http.protocol.long_lists import list_reply
 from api.http.routing.context import context_of
+from api.http.routing.public_url import public_url
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -18,7 +19,7 @@ L = TypeVar("L", bound=Listing)
 
 
 class Links:
-    """Builds the URLs in one answer from the request's host and scheme.
+    """Builds the URLs in one answer from the address that the client has used.
 
     Each `path` is relative to the cluster's URL.
     """
@@ -29,7 +30,7 @@ class Links:
         context = context_of(request)
         self._request = request
         self.cluster_id = context.node.cluster_id
-        self.clusters_url = f"{request.scheme}://{request.host}/v3/clusters"
+        self.clusters_url = f"{public_url(request)}/v3/clusters"
         self._base = f"{self.clusters_url}/{self.cluster_id}"
 
     def url(self, path: str) -> str:

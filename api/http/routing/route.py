@@ -6,6 +6,7 @@ tables are all made from these declarations.
 
 from __future__ import annotations
 
+import enum
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
@@ -34,6 +35,23 @@ def by_media_type(content: Content | None) -> Mapping[str, Any]:
     if content is None:
         return {}
     return content if isinstance(content, Mapping) else {JSON: content}
+
+
+class SecondCopy(enum.Enum):
+    """What a request does if it arrives again, because a client or a proxy has repeated it (P5).
+
+    The values complete the sentence "A second copy ..." in the manual and in the OpenAPI document.
+    """
+
+    HARMLESS = "does no harm"
+    """It reads, or sets what the first copy has set. Only such a request is repeated without a look at its body."""
+    FINDS_IT_DONE = "finds the work done"
+    """It changes nothing, but answers differently, such as "exists already" or "does not exist"."""
+    RECOGNIZED_BY_ID = "acts again, unless it has a number or an id"
+    """The request can carry a sequence, an id or a key by which the cluster recognizes a copy."""
+    RESOLVES_AGAIN = "acts again, if it is relative"
+    """The request can say "all", "latest" or "5 further", which means something else to a second copy (P4)."""
+    ACTS_AGAIN = "acts again"
 
 
 class Route(NamedTuple):
@@ -78,13 +96,13 @@ class Route(NamedTuple):
     """Whether the route changes something although its method is GET, so that it is treated as a write."""
     is_stream: bool = False
     """Whether the answer is an endless stream. Its handler must itself end the stream when the client's rights end."""
-    is_repeatable: bool = False
-    """Whether this POST or DELETE does no harm if a client sends it again after a lost answer."""
+    second_copy: SecondCopy | None = None
+    """What the request does if it arrives twice. Every write must declare this, and a read has None."""
 
     @property
     def may_be_repeated(self) -> bool:
-        """Whether a client may retry the request automatically: it is a read, a PUT, or declared `is_repeatable`."""
-        return self.is_repeatable or not self.is_write or self.method == "PUT"
+        """Whether a client or a node may send the request again after a lost answer, whatever its body says."""
+        return not self.is_write or self.second_copy is SecondCopy.HARMLESS
 
     @property
     def is_write(self) -> bool:
@@ -109,7 +127,7 @@ ROUTES: Final = web.AppKey("routes", dict[web.AbstractRoute, Route])
 def new_router(app: web.Application, routes: Iterable[Route]) -> web.UrlDispatcher:
     """Return a router for these routes, and make them the application's `ROUTES` in place of the previous routes.
 
-    A GET route answers HEAD too.
+    A GET route answers HEAD too, unless it changes something: a HEAD of a poll would take records and drop them (P5).
     """
     router, known = web.UrlDispatcher(), app[ROUTES]
     known.clear()
@@ -117,7 +135,7 @@ def new_router(app: web.Application, routes: Iterable[Route]) -> web.UrlDispatch
         # aiohttp's default pattern for a path parameter would not match a name that contains a brace.
         pattern = re.sub(r"\{(\w+)\}", r"{\1:[^/]+}", route.path)
         resource = router.add_resource(pattern)
-        for method in READING_METHODS if route.method == "GET" else (route.method,):
+        for method in (route.method,) if route.is_write else READING_METHODS:
             known[resource.add_route(method, route.handler)] = route
     return router
 

@@ -185,7 +185,7 @@ async def export_schedules(request: web.Request) -> web.Response:
     ]
     data = encode_export(replace(part, pages=pages))
     request_bytes().reserve_answer(len(data))
-    return body_reply(data, content_type=STORE_FILE, headers={"Cache-Control": "no-store"})
+    return body_reply(data, content_type=STORE_FILE)
 
 
 async def restore_schedules(request: web.Request) -> web.Response:

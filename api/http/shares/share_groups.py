@@ -153,4 +153,4 @@ async def post_reset(request: web.Request) -> web.StreamResponse:
 
 
 async def delete(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, delete_share_group, is_repeatable=False, not_found=share_group_not_found)
+    return await at_coordinator(request, delete_share_group, not_found=share_group_not_found)
