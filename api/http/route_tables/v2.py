@@ -20,7 +20,7 @@ from api.http.reads.isolation import IsolationQuery
 from api.http.reads.leader_reads import ABOUT_FETCH
 from api.http.reads.record_rendering import BinaryFetchedRecordV2, JsonFetchedRecordV2, PackedFetchedRecord
 from api.http.routing.paths import ABOUT_LEADER
-from api.http.routing.route import Route
+from api.http.routing.route import Route, SecondCopy
 from api.http.writes import request_writes
 from api.http.writes.idempotence import ABOUT_HEADERS
 from api.http.writes.records_v2 import BinaryRecords, JsonRecords, OffsetsV2, PackedRecords, SchemaRecords
@@ -114,6 +114,7 @@ def _records() -> list[Route]:
                 about="If only some of them fail, the answer is 200, and each of these has an `error_code`.",
                 query=request_writes.ProduceQuery,
                 headers=ABOUT_HEADERS,
+                second_copy=SecondCopy.RECOGNIZED_BY_ID,
                 body={
                     **in_json,
                     BINARY_V2: BinaryRecords,

@@ -15,7 +15,13 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from api.http.access.rights import client_rights
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import ApiError, Outcome, StaleRouteError, bad_request
-from api.http.protocol.group_errors import coordinator_unavailable, group_not_found
+from api.http.protocol.group_errors import (
+    INSTANCE_NOT_FOUND,
+    MUST_RELEASE,
+    NOT_ASSIGNED,
+    coordinator_unavailable,
+    group_not_found,
+)
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.node_headers import CLIENT_HOST
 from api.http.protocol.replies import body_reply, no_content
@@ -50,6 +56,8 @@ LOOK_S: Final = 0.25
 """How often to check whether the client is still connected."""
 GROUP_ID_LENGTH_MAX: Final = MAX_GROUP_ID_CHARACTERS
 _FORWARDED_HEADERS: Final = ("Accept", "Content-Type")
+_ABOUT_INSTANCE: Final = (INSTANCE_NOT_FOUND, NOT_ASSIGNED, MUST_RELEASE)
+"""The errors after which a consumer continues at the committed offsets, whatever an earlier copy has done."""
 
 
 class GroupRequest(NamedTuple):
@@ -96,7 +104,7 @@ async def at_coordinator(
         except ApiError as error:
             # A refusal speaks only for the last copy, and an earlier copy may have taken effect (S15).
             is_in_doubt = is_in_doubt or error.outcome is Outcome.UNKNOWN
-            if is_in_doubt:
+            if is_in_doubt and error.error_code not in _ABOUT_INSTANCE:
                 error.outcome = Outcome.UNKNOWN
             if not isinstance(error, StaleRouteError):
                 raise

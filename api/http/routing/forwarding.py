@@ -210,8 +210,8 @@ class Forwarder:
     async def relay(self, broker: Broker, relayed: RelayedRequest) -> ForwardedAnswer:
         """Forward a whole request to `broker` and return its answer. Its error answer is raised as an ApiError.
 
-        A failure after the connection was established raises StaleRouteError if the request is repeatable, and otherwise
-        an ApiError. Either has the outcome `unknown`, unless the request is a repeatable GET.
+        A failure after the connection was established raises StaleRouteError if the request is repeatable, and
+        otherwise an ApiError. Either has the outcome `unknown`, unless the request is a repeatable GET.
         """
         timeout = aiohttp.ClientTimeout(total=relayed.timeout_s, sock_connect=CONNECT_TIMEOUT_S)
         body = bytearray(relayed.body) if relayed.body else None
