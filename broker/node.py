@@ -24,7 +24,6 @@ from broker.clock import Clock  # noqa: TC001 - a public attribute's type
 from broker.clock_check import ClockCheck
 from broker.cluster_image import ClusterImage, OnImage
 from broker.comparing.replica_comparison import ReplicaComparison
-from broker.condition_sources import condition_of
 from broker.configuration.dynamic_config import DynamicConfig
 from broker.configuration.meta_properties import Formation, MetaProperties, forget_formation
 from broker.configuration.node_config import NodeConfig
@@ -52,8 +51,7 @@ from broker.handovers.preferred_handover import PreferredHandover
 from broker.handovers.slow_disks import SlowDisks
 from broker.handovers.unfit_handover import UnfitHandover
 from broker.health.catching_up import CatchingUp
-from broker.health.cluster_health import Health, health_of
-from broker.health.condition import Condition
+from broker.health.cluster_health import Health
 from broker.health.readiness import readiness_reasons
 from broker.leader_confirmations import LeaderConfirmations
 from broker.lost_contact import LostContact
@@ -70,6 +68,7 @@ from broker.replication.replica import Replica
 from broker.replication.replica_context import ReplicaContext
 from broker.replication.throttle import ReplicationThrottle
 from broker.replication.unserved_clients import UnservedClients
+from broker.reporter import Reporter
 from broker.traffic_history import TrafficHistory
 from kraft.quorum import MetadataQuorum  # noqa: TC001 - a public attribute's type
 from logstore.log_config import LogConfig
@@ -79,7 +78,6 @@ from metadata.answers import AdminAnswer, HeartbeatAnswer
 from metadata.deciding.controller import Controller
 from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.image import SAFEGUARDS_METADATA_VERSION, Broker, CommandId, Endpoint, Image, Topic
-from metadata.keeping import keeping_settings
 from metadata.requests import AdminRequest, DeleteTopicRequest, RegistrationRequest
 from runtime.background.backoff import Alarm
 from runtime.background.tasks import Tasks
@@ -168,7 +166,7 @@ class Node:
         self._page_loader = PageLoader()
         self._replica_context = self._new_replica_context()
         self._add_handovers()
-        self.condition = self._new_condition()
+        self.reporter = self._new_reporter()
         self.recovery = self._new_recovery()
         self._sequence = itertools.count()
         self.failed = asyncio.Event()
@@ -318,7 +316,7 @@ class Node:
             self._link,
             self._registration,
             session=self._session,
-            report=self.condition.report,
+            report=self.reporter.report,
             missing_replicas=self._reconciler.missing_replicas,
             shortened_replicas=partial(self._directories.shortened_partitions, self._reconciler.config_of),
             has_no_disk=self._has_no_disk,
@@ -353,7 +351,7 @@ class Node:
 
     def _on_heartbeat_answer(self, answer: HeartbeatAnswer) -> None:
         self._session.timeout_ms = self.config.broker_session_timeout_ms or self.image.session_timeout_ms
-        self.condition.on_answer(answer)
+        self.reporter.on_answer(answer)
         self.clock_check.on_answer(answer)
         self._slow_disks.on_troubles(answer.troubles)
         self._unfit.on_troubles(answer.troubles)
@@ -469,8 +467,8 @@ class Node:
             allow_if_no_acl=self.config.allow_everyone_if_no_acl_found,
         )
 
-    def _new_condition(self) -> Condition:
-        return condition_of(
+    def _new_reporter(self) -> Reporter:
+        return Reporter(
             self,
             self._session,
             directories=self._directories,
@@ -585,8 +583,7 @@ class Node:
         if self.broker_epoch is None:
             raise RefusedError(
                 ErrorCode.BROKER_NOT_AVAILABLE,
-                self.condition.standstill()
-                or f"node {self.broker_id} is starting, nothing was changed: try again soon",
+                self.reporter.standstill() or f"node {self.broker_id} is starting, nothing was changed: try again soon",
             )
         command_id = CommandId(broker_id=self.broker_id, broker_epoch=self.broker_epoch, sequence=next(self._sequence))
         with audited(change_of(request)):
@@ -638,7 +635,7 @@ class Node:
 
     def readiness(self) -> list[str]:
         """Return the reasons why this node should get no traffic. The list is empty if the node is ready."""
-        if (standstill := self.condition.standstill()) is not None:
+        if (standstill := self.reporter.standstill()) is not None:
             return [standstill]
         return readiness_reasons(
             self.quorum,
@@ -655,14 +652,7 @@ class Node:
 
     def health(self) -> Health:
         """The health of the cluster as this node sees it."""
-        return health_of(
-            self.image,
-            leader_id=self.quorum.leader_id,
-            disk_reasons=self._directories.reasons(),
-            view=self.condition.view(),
-            broker_defaults=self.topic_defaults,
-            wanted_voters=keeping_settings(self.image, self.config.stated).wanted_voters,
-        )
+        return self.reporter.health(self.reporter.survey())
 
     def _make_replica(self, log: PartitionLog) -> Replica:
         return Replica(log, self._replica_context)

@@ -1402,6 +1402,19 @@ class GroupConfigData(TypedDict):
     group_id: str
 
 
+class ConditionData(TypedDict):
+    """One reason or notice, with the name of its condition."""
+
+    name: str
+    """The name of the condition, such as `disk_full`. It stays the same in later releases."""
+    severity: Literal["critical", "notice", "warning"]
+    """`critical` and `warning` make the cluster unwell, and `notice` does not."""
+    message: str
+    """The sentence that `reasons` or `notices` has too."""
+    recipe: str
+    """The page of the manual that says what to do, as a path in Kraft's source."""
+
+
 class StoreData(TypedDict):
     """The state of the cluster's store for tiered storage."""
 
@@ -1428,6 +1441,8 @@ class HealthData(TypedDict):
     """
     notices: list[str]
     """Sentences on what an operator should know although nothing is wrong now, such as records that are set aside."""
+    conditions: list[ConditionData]
+    """All reasons and notices, with names that a program can rely on."""
     keeping: list[str]
     """Sentences on the cluster's automatic upkeep of voters and replicas.
 

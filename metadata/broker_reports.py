@@ -1,7 +1,7 @@
 """Reports of brokers about links, waiting clients, disks and transactions, and the controller's summary of them (pure).
 
-Reports are only advice, for an operator (`broker/health/`) and for the choice among replicas that may all lead. No
-invariant depends on a report, and a new controller starts without any.
+Reports inform an operator (`broker/health/`), and they decide the choice among replicas that may all lead. The safety
+of records never depends on a report, and a new controller starts without any.
 
 Change these structs only by adding fields with defaults, because nodes of other releases skip unknown fields.
 """
@@ -219,6 +219,18 @@ OVERDUE_NAMED_MAX: Final = 20
 OverdueTopics = Annotated[tuple[OverdueSchedules, ...], Meta(max_length=NAMED_MAX)]
 
 
+class ReportedFinding(Struct, frozen=True):
+    """A reason or notice that a broker has worded itself, and that the other nodes only repeat."""
+
+    broker_id: bounds.BrokerIdField
+    condition: bounds.RequestedNameField
+    """The name of a condition in `broker/health/conditions.py`."""
+    text: bounds.MessageField
+
+
+ReportedFindings = Annotated[tuple[ReportedFinding, ...], Meta(max_length=NAMED_MAX)]
+
+
 class BrokerReport(Struct, frozen=True, kw_only=True):
     """One broker's report, sent with each heartbeat."""
 
@@ -253,6 +265,8 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     """Whether the broker has lately been unfit to lead, and wants no partitions back yet. Left out if not."""
     pending_checks: Annotated[tuple[bounds.RequestedNameField, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
     """The broker's checks that have not run yet (H4). Left out if there are none, and before metadata version 6."""
+    findings: ReportedFindings | UnsetType = UNSET
+    """Left out if there are none, and before metadata version 7."""
 
 
 NO_REPORT: Final = BrokerReport()
@@ -303,6 +317,7 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     nearly_full: Brokers | UnsetType = UNSET
     reporting: Brokers | UnsetType = UNSET
     """The brokers whose reports are in this summary. Others may be full too. Left out while no disk is full."""
+    findings: ReportedFindings | UnsetType = UNSET
 
 
 NO_TROUBLES: Final = ClusterTroubles()
@@ -376,6 +391,7 @@ def troubles_of(
         overdue_schedules=overdue_schedules[:NAMED_MAX] or UNSET,
         moved_groups=moved_groups[:MOVED_NAMED_MAX] or UNSET,
         refused_webhooks=webhooks[:NAMED_MAX] or UNSET,
+        findings=tuple(one for by in sorted(reports) for one in reports[by].findings or ())[:NAMED_MAX] or UNSET,
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
         set_aside=tuple(one for by in sorted(reports) for one in reports[by].set_aside)[:NAMED_MAX],
         stores=tuple(store for by in sorted(reports) if (store := reports[by].store))[:NAMED_MAX] or UNSET,

@@ -16,6 +16,7 @@ from broker.configuration.config import load_config
 from broker.configuration.config_keys import KEYS
 from metadata.group_configs import GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS
+from scripts import condition_table
 from scripts.settings_tables import PAGES as PAGES_WITH_SETTINGS
 from scripts.settings_tables import filled
 
@@ -303,6 +304,11 @@ def test_only_the_page_about_upgrades_says_which_metadata_version_a_feature_need
     pages = [page for page in (ROOT / "README.md", *PAGES) if page.parent.name != "internals"]
     naming = {page.name for page in pages if re.search(r"(?i)metadata\s+version\s+(?:below\s+)?\d", page.read_text())}
     assert {"upgrade.md"} == naming
+
+
+def test_the_table_of_conditions_says_what_is_declared():
+    """The test of links then checks that each recipe exists."""
+    assert condition_table.filled() == condition_table.PAGE.read_text(), "run scripts/check --fix"
 
 
 def test_every_alert_leads_to_a_recipe():

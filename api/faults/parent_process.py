@@ -101,7 +101,7 @@ class ParentProcess:
         return (
             all((one := node.image.brokers.get(broker_id)) and one.in_service for broker_id in brokers)
             and not node.readiness()
-            and node.condition.view().has_controller_session
+            and node.reporter.view().has_controller_session
         )
 
     async def _fail(self, pipe: int, *, api: str, error: str) -> None:

@@ -137,7 +137,7 @@ class KafkaContext:
         self.is_serving = False
         self.is_draining = False
         self._when_serving: list[Callable[[], None]] = []
-        node.condition.requests_wait_ms = self._requests_wait_ms  # HTTP requests never wait for memory
+        node.reporter.requests_wait_ms = self._requests_wait_ms  # HTTP requests never wait for memory
         node.counts.request_bytes = lambda: self.bytes_in_flight.held_bytes
         node.counts.waiting_fetches = lambda: self.fetches.waiting_count
 

@@ -20,5 +20,5 @@ def has_successor(host: AppendHost, topic_id: UUID, partition: int, *, refuser_i
     state = image.partition(topic_id, partition)
     if state is None:
         return False
-    others = set(state.in_sync_replicas) - {refuser_id} - host.condition.full_broker_ids
+    others = set(state.in_sync_replicas) - {refuser_id} - host.reporter.full_broker_ids
     return any((broker := image.brokers.get(other)) and broker.in_service for other in others)

@@ -4,10 +4,15 @@ from typing import Protocol
 
 from broker.access.authorizer import Authorizer
 from broker.calls.broker_calls import BrokerCalls
-from broker.health.condition import Condition
 from broker.node_context import NodeContext
 from broker.schemas.client import SchemaClient
 from broker.transactions.participant import Participant
+
+
+class DiskReports(Protocol):
+    @property
+    def full_broker_ids(self) -> set[int]:
+        """The brokers whose disk is full or nearly full."""
 
 
 class AppendHost(NodeContext, Protocol):
@@ -15,9 +20,11 @@ class AppendHost(NodeContext, Protocol):
 
     authorizer: Authorizer
     calls: BrokerCalls
-    condition: Condition
     participant: Participant
     schemas: SchemaClient
+
+    @property
+    def reporter(self) -> DiskReports: ...
 
 
 class HeldBytes(Protocol):

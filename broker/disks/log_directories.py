@@ -25,6 +25,7 @@ from broker.disks.proofs import Proofs
 from broker.disks.set_aside_counts import SetAsideCounts
 from broker.disks.sync_times import SyncTimes
 from broker.event_log import logger
+from broker.health.conditions import Condition, Finding
 from broker.machine import Machine
 from broker.metrics import Histogram
 from broker.steps import runs
@@ -508,10 +509,14 @@ class LogDirectories:
                     percents.append(100 - 100 * directory.free_bytes // total)
         return max(percents)
 
-    def reasons(self) -> list[str]:
-        """Return one line for each offline directory and each damaged log. Full disks are reported by `space`."""
-        offline = [_offline_reason(directory) for directory in self._directories if directory.is_offline]
-        return offline + [self._damage_reason(log) for log in self.logs() if log.damaged_from is not None]
+    def reasons(self) -> list[Finding]:
+        """Return a reason for each offline directory and each damaged log. Full disks are reported by `space`."""
+        offline = [directory for directory in self._directories if directory.is_offline]
+        damaged = [log for log in self.logs() if log.damaged_from is not None]
+        return [
+            *(Finding(Condition.DISK_OFFLINE, _offline_reason(directory)) for directory in offline),
+            *(Finding(Condition.LOG_DAMAGED, self._damage_reason(log)) for log in damaged),
+        ]
 
     def _damage_reason(self, log: PartitionLog) -> str:
         reason = (

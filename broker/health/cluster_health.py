@@ -12,6 +12,7 @@ from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from broker.health.conditions import Condition, Finding
 from broker.health.trouble_reasons import (
     NodeView,
     clock_reasons,
@@ -30,6 +31,7 @@ from broker.health.trouble_reasons import (
     store_reasons,
     trouble_reasons,
     unserved_reasons,
+    worded_findings,
 )
 from metadata import topic_configs
 from metadata.broker_reports import (
@@ -63,8 +65,8 @@ class Health:
     `on_one_machine` are only information, and do not make the cluster unhealthy.
     """
 
-    healthy: bool
-    reasons: list[str]
+    findings: list[Finding]
+    """The reasons and the notices. Causes come before their consequences."""
     leaderless: list[NamedPartition]
     under_replicated: list[NamedPartition]
     fenced_brokers: list[int]
@@ -75,8 +77,6 @@ class Health:
     """(topic name, partition, broker id) of replicas on fenced brokers."""
     on_one_machine: list[NamedPartition]
     """The partitions whose replicas are all on one machine, although brokers on other machines are in service."""
-    notices: list[str] = field(default_factory=list)
-    """What an operator should know, although nothing is wrong now."""
     bytes_waiting_for_store: int | None = None
     """How many bytes still have to be uploaded to the store, or None while no topic is stored."""
     keeping: list[str] = field(default_factory=list)
@@ -85,66 +85,72 @@ class Health:
     They say what the cluster moves by itself or waits for, and what it would need to survive the loss of a node.
     """
 
+    @property
+    def healthy(self) -> bool:
+        return not self.reasons
+
+    @property
+    def reasons(self) -> list[str]:
+        """What is wrong now, and what helps."""
+        return [finding.text for finding in self.findings if finding.is_reason]
+
+    @property
+    def notices(self) -> list[str]:
+        """What an operator should know, although nothing is wrong now."""
+        return [finding.text for finding in self.findings if not finding.is_reason]
+
 
 def health_of(
-    image: Image,
+    survey: "PartitionSurvey",
     *,
     leader_id: int | None,
-    disk_reasons: list[str],
+    disk_reasons: list[Finding],
     view: NodeView,
-    broker_defaults: Mapping[str, str] | None = None,
     wanted_voters: int = 0,
 ) -> Health:
-    """Compute the health of the cluster from `image` and from what this node knows besides. It visits every partition.
-
-    `broker_defaults` has the brokers' defaults for topic settings, by the name of the topic setting.
-    """
+    """Compute the health of the cluster from the survey of an image, and from what this node knows besides."""
+    survey.finish()
+    image = survey.image
     troubles = view.troubles if view.has_controller_session else NO_TROUBLES
     full_disks = known_full_disks(troubles, view)
     stores = known_store_reports(troubles, view)
     speeds = known_disk_speeds(troubles, view)
-    found = _Survey(image, troubles, {disk.broker_id for disk in full_disks}, speeds.passed_over())
-    for topic in sorted(image.topics.values(), key=lambda topic: (is_internal(topic), topic.name)):
-        minimum = topic_configs.min_in_sync_replicas(topic.configs, broker_defaults or {})
-        for index, partition in enumerate(topic.partitions):
-            found.look_at(topic, index, partition, minimum)
-    reasons = [
+    findings = [
         *quorum_reasons(leader_id, view),
         *trouble_reasons(troubles),
+        *worded_findings(troubles, view),
         *full_disk_reasons(full_disks),
         *slow_disk_reasons(speeds, image),
-        *found.reasons(),
-        *store_reasons(stores, can_take_over=_can_take_over(image, [*found.leaderless, *found.under_min_in_sync])),
+        *survey.reasons(troubles, full={disk.broker_id for disk in full_disks}, slow=speeds.passed_over()),
+        *store_reasons(stores, can_take_over=_can_take_over(image, [*survey.leaderless, *survey.under_min_in_sync])),
         *disk_reasons,
         *overdue_schedule_reasons(troubles),
         *unserved_reasons(troubles, view),
         *clock_reasons(troubles, view),
+        *loss_notices(image.losses),
+        *schedule_loss_notices(image),
+        *set_aside_notices(troubles, view),
+        *recovering_disk_notices(speeds),
+        *refused_link_notices(view),
+        *expiry_notices(troubles),
+        *dropped_job_notices(troubles),
+        *moved_group_notices(troubles),
+        *refused_webhook_notices(troubles, image.topic_ids),
+        *(Finding(Condition.STORE_LEFTOVERS, notice) for store in stores for notice in store.notices),
     ]
     if view.standstill is not None:
-        reasons = [view.standstill, *disk_reasons]  # all else follows from it, and its advice would mislead
+        # All other reasons follow from the standstill, and their advice would mislead.
+        findings = [view.standstill, *(one for one in findings if one in disk_reasons or not one.is_reason)]
     return Health(
-        not reasons,
-        reasons,
-        found.leaderless,
-        found.under_replicated,
-        sorted(found.fenced),
-        found.under_min_in_sync,
-        found.at_min_in_sync,
-        found.reassigning,
-        found.offline_replicas,
-        found.on_one_machine,
-        [
-            *loss_notices(image.losses),
-            *schedule_loss_notices(image),
-            *set_aside_notices(troubles, view),
-            *recovering_disk_notices(speeds),
-            *refused_link_notices(view),
-            *expiry_notices(troubles),
-            *dropped_job_notices(troubles),
-            *moved_group_notices(troubles),
-            *refused_webhook_notices(troubles, image.topic_ids),
-            *(notice for one in stores for notice in one.notices),
-        ],
+        findings,
+        survey.leaderless,
+        survey.under_replicated,
+        sorted(survey.fenced),
+        survey.under_min_in_sync,
+        survey.at_min_in_sync,
+        survey.reassigning,
+        survey.offline_replicas,
+        survey.on_one_machine,
         sum(one.waiting_bytes for one in stores) if stores else None,
         [
             *(troubles.keeping or ()),
@@ -160,13 +166,18 @@ def _can_take_over(image: Image, unwritable: Iterable[NamedPartition]) -> bool:
 
 
 @dataclass(slots=True)
-class _Survey:
-    """Collects the troubled partitions during a walk over all partitions, and the brokers that they depend on."""
+class PartitionSurvey:
+    """Walks over all partitions of an image, and collects those in trouble with the brokers that they depend on.
+
+    The walk is the only costly part of health. It goes in steps, so that a scrape can serve clients in between, and it
+    depends only on its two arguments, so that a node can keep it until the image changes.
+    """
 
     image: Image
-    troubles: ClusterTroubles
-    full: set[int]
-    slow: frozenset[int]
+    broker_defaults: Mapping[str, str] = field(default_factory=dict)
+    """The brokers' defaults for topic settings, by the name of the topic setting."""
+    steps: Iterator[None] = field(init=False)
+    """The steps that remain. Each looks at one partition."""
     fenced: set[int] = field(init=False)
     holding: set[int] = field(default_factory=set)
     leaderless: list[NamedPartition] = field(default_factory=list)
@@ -189,8 +200,20 @@ class _Survey:
         self.locations = {b.broker_id: location_of(b.rack, b.peer.host) for b in brokers}
         in_service = [b.broker_id for b in brokers if b.in_service]
         self.has_machines = spread_of(in_service, self.locations).machines > 1
+        self.steps = self._walk()
 
-    def look_at(self, topic: Topic, index: int, partition: Partition, min_in_sync_replicas: int) -> None:
+    def finish(self) -> None:
+        for _ in self.steps:
+            pass
+
+    def _walk(self) -> Iterator[None]:
+        for topic in sorted(self.image.topics.values(), key=lambda topic: (is_internal(topic), topic.name)):
+            minimum = topic_configs.min_in_sync_replicas(topic.configs, self.broker_defaults)
+            for index, partition in enumerate(topic.partitions):
+                self._look_at(topic, index, partition, minimum)
+                yield
+
+    def _look_at(self, topic: Topic, index: int, partition: Partition, min_in_sync_replicas: int) -> None:
         name = (topic.name, index)
         self.holding.update(partition.replicas)
         if self.image.leader_of(topic, index) is None:
@@ -216,40 +239,48 @@ class _Survey:
                 self.on_one_machine.append(name)
         self.offline_replicas += [(*name, broker_id) for broker_id in partition.replicas if broker_id in self.fenced]
 
-    def reasons(self) -> Iterable[str]:
+    def reasons(self, troubles: ClusterTroubles, *, full: set[int], slow: frozenset[int]) -> Iterator[Finding]:
+        """Yield the reasons about silent nodes and partitions. `full` and `slow` are the brokers with such disks."""
         # The cluster can't know whether a silent node has stopped, hangs or is cut off, so the advice covers all three.
-        silent = self.fenced - running_brokers(self.troubles)
+        silent = self.fenced - running_brokers(troubles)
         if needed := sorted(silent & self.holding):
-            yield _silence_reason(needed, has_replicas=True)
+            yield Finding(Condition.NODE_DOWN, _silence_reason(needed, has_replicas=True))
         if unneeded := sorted(silent - self.holding):
-            yield _silence_reason(unneeded, has_replicas=False)
+            yield Finding(Condition.NODE_DOWN, _silence_reason(unneeded, has_replicas=False))
         if self.leaderless:
-            yield f"{_counted(self.leaderless, 'has', 'have')} no leader{self._candidates_hint()}"
+            yield Finding(
+                Condition.NO_LEADER,
+                f"{_counted(self.leaderless, 'has', 'have')} no leader{self._candidates_hint(troubles)}",
+            )
         if self.lost:
-            yield _lost_reason(self.lost)
+            yield Finding(Condition.LAST_REPLICA_LOST, _lost_reason(self.lost))
         if self.under_min_in_sync:
-            yield (
+            yield Finding(
+                Condition.TOO_FEW_IN_SYNC,
                 f"{_counted(self.under_min_in_sync, 'has', 'have')} fewer in-sync replicas than min.insync.replicas: "
-                "writes with acks=all are refused there until more have caught up"
+                "writes with acks=all are refused there until more have caught up",
             )
         if self.under_replicated:
-            yield f"{_counted(self.under_replicated, 'is', 'are')} under-replicated{self._catching_up_hint()}"
+            hint = self._catching_up_hint(troubles, full=full, slow=slow)
+            yield Finding(
+                Condition.UNDER_REPLICATED, f"{_counted(self.under_replicated, 'is', 'are')} under-replicated{hint}"
+            )
 
-    def _candidates_hint(self) -> str:
+    def _candidates_hint(self, troubles: ClusterTroubles) -> str:
         """Return a hint that names the fenced brokers for which leaderless partitions wait, or "" if there is none."""
         waiting_for = self.candidates & self.fenced
         if not waiting_for:
             return ""
-        advice = "" if waiting_for <= running_brokers(self.troubles) else ", start or reconnect them"
+        advice = "" if waiting_for <= running_brokers(troubles) else ", start or reconnect them"
         return f": waiting for any of the brokers {sorted(waiting_for)}{advice}"
 
-    def _catching_up_hint(self) -> str:
-        running, cut_off = self.behind - self.fenced, {node_id for link in self.troubles.cut_links for node_id in link}
-        cut_off |= {port.broker_id for port in self.troubles.unreached_ports or ()}
+    def _catching_up_hint(self, troubles: ClusterTroubles, *, full: set[int], slow: frozenset[int]) -> str:
+        running, cut_off = self.behind - self.fenced, {node_id for link in troubles.cut_links for node_id in link}
+        cut_off |= {port.broker_id for port in troubles.unreached_ports or ()}
         causes = {
-            "are catching up": running - self.full - self.slow - cut_off,
-            "have a full disk": running & self.full,
-            "stay out of the in-sync replicas until their disks are fast again": (running & self.slow) - self.full,
+            "are catching up": running - full - slow - cut_off,
+            "have a full disk": running & full,
+            "stay out of the in-sync replicas until their disks are fast again": (running & slow) - full,
         }
         hints = ", ".join(f"brokers {sorted(brokers)} {cause}" for cause, brokers in causes.items() if brokers)
         return f": {hints}" if hints else ""
@@ -317,7 +348,7 @@ def growth_advice(image: Image, *, voters: Collection[int], wanted_voters: int, 
 # What health says about schedules: which are overdue and why, and what a loss of records means for them (pure).
 
 
-def overdue_schedule_reasons(troubles: ClusterTroubles) -> Iterator[str]:
+def overdue_schedule_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
     """Yield one reason for each topic with overdue schedules, whichever brokers have reported them."""
     by_topic: defaultdict[str, list[OverdueSchedules]] = defaultdict(list)
     for part in sorted(troubles.overdue_schedules or (), key=lambda part: -part.late_ms):
@@ -327,13 +358,14 @@ def overdue_schedule_reasons(troubles: ClusterTroubles) -> Iterator[str]:
         count, late_ms = sum(part.count for part in parts), parts[0].late_ms
         unit, unit_ms = next((unit for unit in _UNITS if late_ms >= 2 * unit[1]), _UNITS[-1])
         subject = f"a schedule of topic {topic} is" if count == 1 else f"{count:,} schedules of topic {topic} are"
-        yield (
+        yield Finding(
+            Condition.SCHEDULES_OVERDUE,
             f"{subject} overdue by {'up to ' * (count > 1)}{late_ms // unit_ms:,} {unit}: "
-            f"{next((part.reason for part in parts if part.reason), _BACKLOG)}; see `kraft schedule list {topic}`"
+            f"{next((part.reason for part in parts if part.reason), _BACKLOG)}; see `kraft schedule list {topic}`",
         )
 
 
-def schedule_loss_notices(image: Image) -> list[str]:
+def schedule_loss_notices(image: Image) -> list[Finding]:
     """Return a notice if the cluster has schedules, and has lately given up records that it had acknowledged (H1)."""
     if not image.losses or not any(map(is_schedule_log, image.topics)):
         return []
@@ -341,10 +373,10 @@ def schedule_loss_notices(image: Image) -> list[str]:
         "schedules are kept as records too: those that were made just before the loss may be gone, and those that were "
         "delivered or cancelled just before it may write their records again"
     )
-    return [notice]
+    return [Finding(Condition.RECORDS_LOST, notice)]
 
 
-def refused_webhook_notices(troubles: ClusterTroubles, topic_names: Container[str]) -> list[str]:
+def refused_webhook_notices(troubles: ClusterTroubles, topic_names: Container[str]) -> list[Finding]:
     """Return health's notices for the most frequent kinds of refusals. Those of existing topics come first."""
     counts = Counter[tuple[str, int]]()
     reasons = {}
@@ -353,8 +385,11 @@ def refused_webhook_notices(troubles: ClusterTroubles, topic_names: Container[st
         reasons[one.topic_name, one.status] = one.reason
     ranked = sorted(counts.most_common(), key=lambda pair: pair[0][0] not in topic_names)
     return [
-        f"topic {name} has refused {count:,} {'webhook' if count == 1 else 'webhooks'} with status {status}, and the "
-        f"sender may not try again: {reasons[name, status]}. This notice ends a day after the last refusal"
+        Finding(
+            Condition.WEBHOOKS_REFUSED,
+            f"topic {name} has refused {count:,} {'webhook' if count == 1 else 'webhooks'} with status {status}, and "
+            f"the sender may not try again: {reasons[name, status]}. This notice ends a day after the last refusal",
+        )
         for (name, status), count in ranked[:WEBHOOKS_NAMED_MAX]
     ]
 
@@ -368,31 +403,34 @@ def known_disk_speeds(troubles: ClusterTroubles, view: NodeView) -> DiskSpeeds:
     return DiskSpeeds((*view.disk_speeds, *others))
 
 
-def slow_disk_reasons(speeds: DiskSpeeds, image: Image) -> Iterator[str]:
+def slow_disk_reasons(speeds: DiskSpeeds, image: Image) -> Iterator[Finding]:
     """Yield one reason for each slow log directory, or a single reason if the disks of all running nodes are slow."""
     slow = [disk for disk in speeds.disks if disk.is_slow and not disk.well_in_ms]
     running = {broker.broker_id for broker in image.brokers.values() if not broker.fenced}
     if len(running) > 1 and running <= {disk.broker_id for disk in slow} and not speeds.passed_over():
         times = "; ".join(f"node {disk.broker_id} needs {_seconds(disk)} for a sync in {disk.path}" for disk in slow)
-        yield (
+        yield Finding(
+            Condition.DISK_SLOW,
             f"the disks of all nodes are slow, so moving leaders would not help ({times}): "
-            "write less, or use faster disks"
+            "write less, or use faster disks",
         )
         return
     for disk in slow:
-        yield (
+        yield Finding(
+            Condition.DISK_SLOW,
             f"the disk of node {disk.broker_id} is slow, a sync in log directory {disk.path} takes {_seconds(disk)}: "
             f"look for other load on it or a limit of its volume, or replace it. "
-            f"{_consequence(disk, speeds, running, image)}"
+            f"{_consequence(disk, speeds, running, image)}",
         )
 
 
-def recovering_disk_notices(speeds: DiskSpeeds) -> Iterator[str]:
+def recovering_disk_notices(speeds: DiskSpeeds) -> Iterator[Finding]:
     for disk in speeds.disks:
         if disk.is_slow and disk.well_in_ms:
-            yield (
+            yield Finding(
+                Condition.DISK_WAS_SLOW,
                 f"the disk of node {disk.broker_id} was slow, a sync in log directory {disk.path} took "
-                f"{_seconds(disk)}: it counts as healthy if its syncs stay fast for {-(-disk.well_in_ms // 1000)} s"
+                f"{_seconds(disk)}: it counts as healthy if its syncs stay fast for {-(-disk.well_in_ms // 1000)} s",
             )
 
 

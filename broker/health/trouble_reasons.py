@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec import UNSET
 
+from broker.health.conditions import CONDITIONS, Condition, Finding
 from metadata.broker_reports import (
     NO_TROUBLES,
     ClusterTroubles,
@@ -60,8 +61,10 @@ class NodeView:
     """The reason why this node's own clients have waited for over a minute, or None if they have not."""
     wrong_clock: WrongClock | None = None
     """How far this node's own clock is from the majority's, or None unless it is known to be wrong."""
-    standstill: str | None = None
+    standstill: Finding | None = None
     """The reason why this node serves nothing until an operator acts, or None."""
+    findings: Collection[Finding] = ()
+    """What this node's parts have found and worded themselves."""
     refused_links: Collection[str] = ()
     generation: int = 0
     """How often the quorum was recovered."""
@@ -75,33 +78,57 @@ def running_brokers(troubles: ClusterTroubles) -> set[int]:
     return {*cut_off, *troubles.hanging, *troubles.without_disk}
 
 
-def trouble_reasons(troubles: ClusterTroubles) -> Iterator[str]:
+def worded_findings(troubles: ClusterTroubles, view: NodeView) -> list[Finding]:
+    """Return the findings that nodes have worded themselves: this node's from `view`, and the others' from `troubles`.
+
+    A condition that only a newer release knows is left out. The node that has it still shows it.
+    """
+    others = (
+        Finding(CONDITIONS[reported.condition], reported.text)
+        for reported in troubles.findings or ()
+        if reported.broker_id != view.node_id and reported.condition in CONDITIONS
+    )
+    return list(dict.fromkeys((*view.findings, *others)))
+
+
+def trouble_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
     for one, other in troubles.cut_links:
         yield _cut_reason(one, other)
     yield from _port_reasons(troubles)
     for node_id in troubles.hanging:
-        yield (
+        yield Finding(
+            Condition.NODE_HANGS,
             f"node {node_id} runs and is not in service: its log shows whether it is still starting; "
-            "if not, it hangs, so restart it"
+            "if not, it hangs, so restart it",
         )
     for node_id in troubles.without_disk:
-        yield f"node {node_id} has no log directory left: mend or replace its disk, then restart it"
+        yield Finding(
+            Condition.DISK_OFFLINE,
+            f"node {node_id} has no log directory left: mend or replace its disk, then restart it",
+        )
     for node_id in troubles.overwhelmed:
-        yield (
+        yield Finding(
+            Condition.REQUESTS_WAIT,
             f"requests wait at node {node_id} for more than 10 s: its clients hold all of queued.max.request.bytes; "
-            "look for stalled clients under `connection closed` in its log, or raise that setting"
+            "look for stalled clients under `connection closed` in its log, or raise that setting",
         )
     for first in troubles.hanging_transactions:
         subject = "a transaction hangs" if first.count == 1 else f"{first.count} transactions hang; the first"
         advice = hanging_advice(first.cause, f"{first.topic}-{first.partition}", first.producer_id)
         needs_list = first.count > 1 or first.cause == HangingCause.UNFINISHED
-        yield f"{subject}: {advice}{'; see `kraft transaction list --hanging`' if needs_list else ''}"
+        yield Finding(
+            Condition.TRANSACTION_HANGS,
+            f"{subject}: {advice}{'; see `kraft transaction list --hanging`' if needs_list else ''}",
+        )
     for queue in troubles.queues or ():
         if queue.copy_failure:
-            yield f"dead letters of share group {queue.group_id!r} wait in {queue.partition}: {queue.copy_failure}"
+            yield Finding(
+                Condition.DEAD_LETTERS_BLOCKED,
+                f"dead letters of share group {queue.group_id!r} wait in {queue.partition}: {queue.copy_failure}",
+            )
 
 
-def _port_reasons(troubles: ClusterTroubles) -> Iterator[str]:
+def _port_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
     """Yield one reason for each replication port that some nodes do not reach (L7).
 
     A pair of nodes whose peer link is cut too is left out, because it has a reason already.
@@ -112,10 +139,11 @@ def _port_reasons(troubles: ClusterTroubles) -> Iterator[str]:
             by_owner.setdefault(port.owner_id, []).append(port)
     for owner_id, ports in sorted(by_owner.items()):
         errors = "; ".join(sorted({port.error for port in ports}))
-        yield (
+        yield Finding(
+            Condition.PORT_BLOCKED,
             f"node {owner_id} runs, but {name_nodes([port.broker_id for port in ports])} can't reach its replication "
             f"port {ports[0].address} ({errors}): open that port between these nodes, or correct "
-            f"advertised.listeners of node {owner_id}. Meanwhile other replicas lead where that helps"
+            f"advertised.listeners of node {owner_id}. Meanwhile other replicas lead where that helps",
         )
 
 
@@ -125,44 +153,57 @@ def name_nodes(node_ids: Sequence[int]) -> str:
     return f"nodes {', '.join(most)} and {last}" if most else f"node {last}"
 
 
-def expiry_notices(troubles: ClusterTroubles) -> list[str]:
+def expiry_notices(troubles: ClusterTroubles) -> list[Finding]:
     """Return a notice for each share group whose unfinished jobs were removed from the log in the last hour (Q2)."""
     return [
-        f"share group {one.group_id!r} has lost {'' if one.expired_count_min == one.expired_count else 'up to '}"
-        f"{one.expired_count} {'job' if one.expired_count == 1 else 'jobs'} of {one.partition}: retention, a trim or "
-        "compaction has removed them unfinished; add workers, or keep records longer"
+        Finding(
+            Condition.JOBS_EXPIRED,
+            f"share group {one.group_id!r} has lost {'' if one.expired_count_min == one.expired_count else 'up to '}"
+            f"{one.expired_count} {'job' if one.expired_count == 1 else 'jobs'} of {one.partition}: retention, a trim "
+            "or compaction has removed them unfinished; add workers, or keep records longer",
+        )
         for one in troubles.queues or ()
         if one.expired_count
     ]
 
 
-def dropped_job_notices(troubles: ClusterTroubles) -> list[str]:
+def dropped_job_notices(troubles: ClusterTroubles) -> list[Finding]:
     """Return a notice for each share group that has given up jobs without a dead letter in the last hour (Q2)."""
     return [
-        f"share group {queue.group_id!r} has dropped {queue.dropped_count} "
-        f"{'job' if queue.dropped_count == 1 else 'jobs'} of {queue.partition}: it gave them up without a dead letter; "
-        "name a topic for dead letters in the group's setting errors.deadletterqueue.topic.name, or if that is set, "
-        'look for "jobs dropped" in the log of the partition\'s leader'
+        Finding(
+            Condition.JOBS_DROPPED,
+            f"share group {queue.group_id!r} has dropped {queue.dropped_count} "
+            f"{'job' if queue.dropped_count == 1 else 'jobs'} of {queue.partition}: it gave them up without a dead "
+            "letter; name a topic for dead letters in the group's setting errors.deadletterqueue.topic.name, or "
+            'if that is set, look for "jobs dropped" in the log of the partition\'s leader',
+        )
         for queue in troubles.queues or ()
         if queue.dropped_count
     ]
 
 
-def moved_group_notices(troubles: ClusterTroubles) -> list[str]:
+def moved_group_notices(troubles: ClusterTroubles) -> list[Finding]:
     """Return a notice for each consumer group whose offset was moved back in the last hour after a loss (G4)."""
     return [
-        f"group {moved.group_id!r} was moved back from offset {moved.from_offset} to {moved.to_offset} of "
-        f"{moved.partition}{', and in other partitions too' if moved.has_more else ''}: the log has lost its records "
-        f"from offset {moved.to_offset} on. New records reuse those offsets, and the group would otherwise skip them"
+        Finding(
+            Condition.GROUP_MOVED_BACK,
+            f"group {moved.group_id!r} was moved back from offset {moved.from_offset} to {moved.to_offset} of "
+            f"{moved.partition}{', and in other partitions too' if moved.has_more else ''}: the log has lost its "
+            f"records from offset {moved.to_offset} on. New records reuse those offsets, and the group would "
+            "otherwise skip them",
+        )
         for moved in troubles.moved_groups or ()
     ]
 
 
-def set_aside_notices(troubles: ClusterTroubles, view: NodeView) -> list[str]:
+def set_aside_notices(troubles: ClusterTroubles, view: NodeView) -> list[Finding]:
     """One notice for each log directory with records that are set aside (S21)."""
     others = (one for one in troubles.set_aside if one.broker_id != view.node_id)
     return [
-        f"node {one.broker_id} has set aside {_amount_of(one)} in {one.path}: {_set_aside_advice(one.path, view)}"
+        Finding(
+            Condition.RECORDS_SET_ASIDE,
+            f"node {one.broker_id} has set aside {_amount_of(one)} in {one.path}: {_set_aside_advice(one.path, view)}",
+        )
         for one in sorted((*view.set_aside, *others), key=lambda one: one.broker_id)
     ]
 
@@ -184,17 +225,20 @@ def _amount_of(aside: SetAsideRecords) -> str:
     return f"{aside.records_count:,} {'record' if aside.records_count == 1 else 'records'} ({size})"
 
 
-def loss_notices(losses: Iterable[Loss]) -> Iterator[str]:
+def loss_notices(losses: Iterable[Loss]) -> Iterator[Finding]:
     """One notice for each kind of event that may have given up acknowledged records within the last day (H1)."""
     for loss in losses:
         count = loss.partitions_count
         named = f"{count:,} {'partition' if count == 1 else 'partitions'}"
         if loss.example:
             named = loss.example if count == 1 else f"{named}, such as {loss.example},"
-        yield f"acknowledged records of {named} may be lost: {_LOSS_TEXTS[loss.cause]}. This notice ends after a day"
+        yield Finding(
+            Condition.RECORDS_LOST,
+            f"acknowledged records of {named} may be lost: {_LOSS_TEXTS[loss.cause]}. This notice ends after a day",
+        )
 
 
-def refused_link_notices(view: NodeView) -> list[str]:
+def refused_link_notices(view: NodeView) -> list[Finding]:
     """Return a notice for each node whose link was refused although it claims to be of this cluster.
 
     Such a node belongs to another quorum, or is a second process with the same node id.
@@ -210,7 +254,10 @@ def refused_link_notices(view: NodeView) -> list[str]:
             "a snapshot: `kubectl get pvc` shows the age of each claim. If you do not need the records on that volume, "
             "delete it with `kubectl delete pvc/data-POD pod/POD`. The pod then joins with an empty volume"
         )
-    return [f"node {view.node_id} has no link to another node: {reason}. {advice}" for reason in view.refused_links]
+    return [
+        Finding(Condition.LINK_REFUSED, f"node {view.node_id} has no link to another node: {reason}. {advice}")
+        for reason in view.refused_links
+    ]
 
 
 def known_full_disks(troubles: ClusterTroubles, view: NodeView) -> list[FullDisk]:
@@ -224,7 +271,7 @@ def known_store_reports(troubles: ClusterTroubles, view: NodeView) -> list[Store
     return sorted([*others, *([view.store] if view.store else [])], key=lambda one: one.broker_id)
 
 
-def store_reasons(reports: Iterable[StoreReport], *, can_take_over: bool) -> Iterator[str]:
+def store_reasons(reports: Iterable[StoreReport], *, can_take_over: bool) -> Iterator[Finding]:
     """Yield one reason for each distinct trouble with the store, with the nodes that have that trouble.
 
     If a reason advises a take-over that would fail now, it also says what must be done first (H3).
@@ -240,33 +287,38 @@ def store_reasons(reports: Iterable[StoreReport], *, can_take_over: bool) -> Ite
                 ". A take-over writes to internal topics, so it works only when enough replicas are in sync: "
                 "first start or add nodes, or drain those that are lost for good"
             )
-        yield reason
+        yield Finding(Condition.STORE_FAILS, reason)
 
 
-def unserved_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[str]:
+def unserved_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[Finding]:
     """One reason for each node that has failed its clients for a minute (H2)."""
     others = [report for report in troubles.unserved or () if report.broker_id != view.node_id]
     for report in sorted([*others, *([view.unserved] if view.unserved else [])], key=lambda report: report.broker_id):
         more = f" (and {report.count - 1:,} more like it)" if report.count > 1 else ""
-        yield f"clients of node {report.broker_id} have waited for over a minute: {report.reason}{more}"
+        yield Finding(
+            Condition.CLIENTS_UNSERVED,
+            f"clients of node {report.broker_id} have waited for over a minute: {report.reason}{more}",
+        )
 
 
-def clock_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[str]:
+def clock_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[Finding]:
     """Yield a reason for each node whose clock is far from the majority's, and one if no majority agrees (S20)."""
     clocks = {clock.broker_id: clock.ahead_ms for clock in troubles.wrong_clocks or ()}
     if undecided := [str(node_id) for node_id, ahead_ms in clocks.items() if ahead_ms is None]:
-        yield (
+        yield Finding(
+            Condition.CLOCK_WRONG,
             f"the clocks of nodes {', '.join(undecided)} are minutes apart, and no majority agrees, so retention by "
-            "time may stand still: set the clocks, and check the machines' time service"
+            "time may stand still: set the clocks, and check the machines' time service",
         )
     if view.wrong_clock is not None:
         clocks[view.node_id] = view.wrong_clock.ahead_ms
     for node_id, ahead_ms in sorted(clocks.items()):
         if ahead_ms is not None:
-            yield (
+            yield Finding(
+                Condition.CLOCK_WRONG,
                 f"the clock of node {node_id} is {_span(abs(ahead_ms))} {'ahead of' if ahead_ms > 0 else 'behind'} the "
                 "majority's, so retention by time is paused on that node: set its clock, and check its machine's "
-                "time service"
+                "time service",
             )
 
 
@@ -278,19 +330,21 @@ def _span(span_ms: int) -> str:
     return f"{round(span_ms / 60_000)} minutes"
 
 
-def full_disk_reasons(disks: Iterable[FullDisk]) -> Iterator[str]:
+def full_disk_reasons(disks: Iterable[FullDisk]) -> Iterator[Finding]:
     for disk in disks:
         refused = "records, offsets of groups or transactions" if disk.refuses_coordinators else "records"
-        yield (
+        yield Finding(
+            Condition.DISK_FULL,
             f"the disk of node {disk.broker_id} is full: log directory {disk.path} has {_size(disk.free_bytes)} free "
-            f"and takes no {refused} (log.dir.reserved.bytes): free space, or lower retention"
+            f"and takes no {refused} (log.dir.reserved.bytes): free space, or lower retention",
         )
         if (log := disk.unfreed) is not None:
             others = f" and of {disk.unfreed_count - 1} more" if disk.unfreed_count > 1 else ""
-            yield (
+            yield Finding(
+                Condition.DISK_FULL,
                 f"node {disk.broker_id} can't free {_size(log.deletable_bytes)} of {log.topic}-{log.partition}{others}"
                 f": the records that must stay do not fit, their copy needs {_size(log.needed_bytes)} free in "
-                f"{disk.path}: free that much, lower retention further, or trim more"
+                f"{disk.path}: free that much, lower retention further, or trim more",
             )
 
 
@@ -323,7 +377,7 @@ def hanging_advice(cause: str, partition: str, producer_id: int) -> str:
     return "see `kraft transaction list --hanging`"
 
 
-def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[str]:
+def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[Finding]:
     """Yield the reasons why the quorum does not work for this node: it has no leader, or the node can't reach it.
 
     The advice relies on the rule that a majority of voters that can communicate has a leader or elects one.
@@ -332,22 +386,37 @@ def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[str]:
     has_lost_leader = leader_id in view.unreached and not view.has_controller_session
     if (leader_id is None or has_lost_leader) and 2 * len(unreached) >= len(view.voters):
         # To this node, lost voters look like voters behind a cut link, which may be running the cluster.
-        yield "the metadata quorum has no leader: start the other voters" + (
-            f", or mend the network; node {view.node_id} does not reach {unreached}" if unreached else ""
+        yield Finding(
+            Condition.NO_CONTROLLER,
+            "the metadata quorum has no leader: start the other voters"
+            + (f", or mend the network; node {view.node_id} does not reach {unreached}" if unreached else ""),
         )
-        yield f"only if a majority of the voters is lost for good: {RECOVERY_ADVICE}"
+        yield Finding(
+            Condition.MAJORITY_MISSING, f"only if a majority of the voters is lost for good: {RECOVERY_ADVICE}"
+        )
     elif leader_id is not None:
         if has_lost_leader:
             yield _cut_reason(*sorted((view.node_id, leader_id)))
     elif not view.has_committed_directory and len(view.voters) == 1:
-        yield "the only voter has lost its metadata: `kraft quorum recover --dry-run` shows what the other nodes have"
+        yield Finding(
+            Condition.METADATA_LOST,
+            "the only voter has lost its metadata: `kraft quorum recover --dry-run` shows what the other nodes have",
+        )
     elif unreached and not view.has_controller_session:
         yield from (_cut_reason(*sorted((view.node_id, voter))) for voter in unreached)
     else:
         # Voters that have started with empty disks are connected, but can't vote.
-        yield "the metadata quorum has no leader yet: its voters elect one; start the other voters if any is down"
-        yield f"only if a majority of the voters is lost for good, or has lost its disks: {RECOVERY_ADVICE}"
+        yield Finding(
+            Condition.NO_CONTROLLER,
+            "the metadata quorum has no leader yet: its voters elect one; start the other voters if any is down",
+        )
+        yield Finding(
+            Condition.MAJORITY_MISSING,
+            f"only if a majority of the voters is lost for good, or has lost its disks: {RECOVERY_ADVICE}",
+        )
 
 
-def _cut_reason(one: int, other: int) -> str:
-    return f"nodes {one} and {other} do not reach each other: mend the network between them"
+def _cut_reason(one: int, other: int) -> Finding:
+    return Finding(
+        Condition.LINK_CUT, f"nodes {one} and {other} do not reach each other: mend the network between them"
+    )

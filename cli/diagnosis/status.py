@@ -15,6 +15,7 @@ from typing import Final, cast
 import click
 from click.core import ParameterSource
 
+from broker.health.conditions import Condition, Finding
 from cli.client.bootstrap import default_cluster_of, local_servers, names_servers, nodes_at, servers
 from cli.client.cluster_partitions import (
     INTERNAL_TOPICS,
@@ -43,7 +44,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.rendering import nodes_text, print_document
 from cli.terminal.watching import WatchableCommand, watch, watch_option
-from kraft_log.api_types import BrokerData, HealthData, PartitionData, QuorumData, Readiness
+from kraft_log.api_types import BrokerData, ConditionData, HealthData, PartitionData, QuorumData, Readiness
 
 TIMEOUT_S: Final = 5.0
 PAUSE_S: Final = 0.1
@@ -127,12 +128,21 @@ def gather(cluster: LocalCluster, *, timeout_s: float, chosen: ServerAccess = OP
         except Failure as failure:
             if failure.exit_code is ExitCode.DENIED:
                 raise  # that says nothing about the cluster's health
-            document["reasons"].append(failure.message)
+            _put_first(document, [Finding(Condition.NODE_NOT_READY, failure.message)])
         finally:
             client.close()
-    document["reasons"] = [*_address_reasons(cluster), *_local_reasons(nodes), *document["reasons"]]
+    _put_first(document, [*_address_reasons(cluster), *_local_reasons(nodes)])
     document["healthy"] = not document["reasons"]
     return document
+
+
+def _put_first(document: Status, reasons: Sequence[Finding]) -> None:
+    """Add reasons that this command has found by itself, ahead of those that the cluster gives."""
+    document["reasons"][:0] = [reason.text for reason in reasons]
+    document["conditions"][:0] = [
+        ConditionData(name=condition.label, severity=condition.severity, message=text, recipe=condition.recipe)
+        for condition, text in reasons
+    ]
 
 
 def _gather_remote(invocation: Invocation, directory: Path, client: HttpClient) -> Status:
@@ -162,7 +172,8 @@ def _gather_remote(invocation: Invocation, directory: Path, client: HttpClient) 
         raise failure
     *_, last = documents.values()
     reasons = [reason for document in documents.values() for reason in document["reasons"]]
-    return last | {"reasons": reasons, "healthy": not reasons}
+    conditions = [condition for document in documents.values() for condition in document["conditions"]]
+    return last | {"reasons": reasons, "conditions": conditions, "healthy": not reasons}
 
 
 def _ask_node(client: HttpClient) -> Status:
@@ -177,7 +188,7 @@ def _ask_node(client: HttpClient) -> Status:
             raise
         reasons = cast("Readiness", failure.document).get("reasons") if isinstance(failure, RequestFailure) else None
         text = f"the node at {client.server} is not ready: {'; '.join(reasons)}" if reasons else failure.message
-        document["reasons"].append(text)
+        _put_first(document, [Finding(Condition.NODE_NOT_READY, text)])
     return document | {"server": str(client.server)}
 
 
@@ -189,6 +200,7 @@ def _document(cluster_id: str, data_directory: str | None, nodes: list[NodeStatu
         "healthy": False,
         "reasons": [],
         "notices": [],
+        "conditions": [],
         "keeping": [],
         "hints": [],
         "nodes": nodes,
@@ -233,14 +245,15 @@ def _date(seconds: float) -> str:
     return time.strftime("%Y-%m-%d", time.gmtime(seconds))
 
 
-def _address_reasons(cluster: LocalCluster) -> list[str]:
+def _address_reasons(cluster: LocalCluster) -> list[Finding]:
     """Return a problem if the nodes of a secure cluster use an address that is not this machine's current address."""
     if cluster.secure is None or (access := present_access(cluster.secure)) == cluster.secure:
         return []
-    return [f"this machine has the address {access.host} now, but the nodes use {cluster.secure.host}: kraft up"]
+    text = f"this machine has the address {access.host} now, but the nodes use {cluster.secure.host}: kraft up"
+    return [Finding(Condition.ADDRESS_CHANGED, text)]
 
 
-def _local_reasons(nodes: list[NodeStatus]) -> list[str]:
+def _local_reasons(nodes: list[NodeStatus]) -> list[Finding]:
     """Return the problems of local nodes that are down, are not ready, or have a certificate that expires soon.
 
     Checking the nodes directly finds them before the controller does, which notices them only after a timeout.
@@ -248,15 +261,20 @@ def _local_reasons(nodes: list[NodeStatus]) -> list[str]:
     down = [row["node_id"] for row in nodes if row["state"] == "down"]
     reasons = []
     if down:
-        reasons.append(f"{nodes_text(down)} down: kraft up")
+        reasons.append(Finding(Condition.NODE_DOWN, f"{nodes_text(down)} down: kraft up"))
     soon = _date(time.time() + CERTIFICATE_DAYS_MIN * 86_400)
     reasons += [
-        f"the certificate of node {row['node_id']} ends on {row['certificate_ends']}: kraft up renews it"
+        Finding(
+            Condition.CERTIFICATE_EXPIRES,
+            f"the certificate of node {row['node_id']} ends on {row['certificate_ends']}: kraft up renews it",
+        )
         for row in nodes
         if row.get("certificate_ends", soon) < soon
     ]
     return reasons + [
-        f"node {row['node_id']} is not ready: {'; '.join(row['reasons']) or 'starting'}"
+        Finding(
+            Condition.NODE_NOT_READY, f"node {row['node_id']} is not ready: {'; '.join(row['reasons']) or 'starting'}"
+        )
         for row in nodes
         if row["state"] == "not ready"
     ]
@@ -273,6 +291,9 @@ def _add_cluster_facts(document: Status, client: HttpClient) -> None:
         # Skip a reason about nodes that `_local_reasons` already reports as down or not ready.
         if not (silent := silent_nodes(reason)) or not away.issuperset(silent):
             document["reasons"].append(reason)
+    document["notices"] = health.get("notices", [])
+    shown = {*document["reasons"], *document["notices"]}
+    document["conditions"] += [found for found in health.get("conditions", ()) if found["message"] in shown]
     if quorum.get("last_applied") == 0:
         return  # no node has metadata, so none knows more
     document["metadata_version"] = read_version(client)
@@ -283,7 +304,6 @@ def _add_cluster_facts(document: Status, client: HttpClient) -> None:
     document["internal_topics"] = _internal_topics(client)
     nodes = document["nodes"]
     brokers = list_brokers(client, with_lag=True)
-    document["notices"] = health.get("notices", [])
     document["keeping"] = health.get("keeping", [])
     document["hints"] = _hints(health, brokers)
     for broker in brokers:

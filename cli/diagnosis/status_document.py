@@ -3,7 +3,7 @@
 from typing import NotRequired, TypedDict
 
 from cli.cluster import Versions
-from kraft_log.api_types import PartitionData
+from kraft_log.api_types import ConditionData, PartitionData
 
 
 class NodeStatus(TypedDict):
@@ -32,6 +32,8 @@ class Status(TypedDict):
     healthy: bool
     reasons: list[str]
     notices: list[str]
+    conditions: list[ConditionData]
+    """The reasons and notices with their names. Nodes before release 0.5.0 name none of theirs."""
     keeping: list[str]
     hints: list[str]
     nodes: list[NodeStatus]

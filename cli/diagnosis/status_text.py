@@ -18,7 +18,7 @@ from cli.local.data_directory import display_path
 from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import styled
 from cli.terminal.rendering import Column, Columns, Document, count, fitting_columns, table_lines, terminal_columns
-from kraft_log.api_types import PartitionData
+from kraft_log.api_types import ConditionData, PartitionData
 
 OUT_OF_SERVICE: Final = "out of service"
 """The state shown for a fenced node. Only a node of this machine whose process is gone is known to be `down`."""
@@ -67,6 +67,11 @@ PARTITIONS: Final[Columns[PartitionData]] = (
     Column("BEHIND", lambda row: behind_of(row) or None),
     Column("STATE", state_of),
 )
+CONDITIONS: Final[Columns[ConditionData]] = (
+    Column("CONDITION", lambda row: row["name"]),
+    Column("SEVERITY", lambda row: row["severity"], spare=1),
+    Column("RECIPE", lambda row: row["recipe"]),
+)
 
 
 def lines(document: Status, *, wide: bool) -> Iterator[str]:
@@ -93,6 +98,7 @@ def lines(document: Status, *, wide: bool) -> Iterator[str]:
         if rest := _total_text(document):
             yield rest
     yield ""
+    yield from _recipes(document)
     version = document["metadata_version"]
     if version is not None and version["version"] < version["latest_version"]:
         yield from _wrap(state_text(version), indent="")
@@ -107,6 +113,13 @@ def lines(document: Status, *, wide: bool) -> Iterator[str]:
     place += f"Cluster: {document['cluster_id']}"
     summary = _summary(document)
     yield from [summary + place] if len(summary + place) <= (terminal_columns() or 10_000) else [summary, place]
+
+
+def _recipes(document: Status) -> Iterator[str]:
+    """Yield a table with one row for each condition."""
+    if conditions := [*{condition["name"]: condition for condition in document["conditions"]}.values()]:
+        yield from _table(CONDITIONS, conditions, wide=False)
+        yield ""
 
 
 def _verdict(document: Status) -> tuple[str, str]:

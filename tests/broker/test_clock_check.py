@@ -47,7 +47,7 @@ def test_two_running_nodes_decide_if_they_agree_and_are_both_named_if_not():
     majority_ms, wrong_clocks = compared({1: 0, 2: MONTH_MS}, [1, 2])
     (reason,) = clock_reasons(ClusterTroubles(wrong_clocks=wrong_clocks), NodeView(node_id=1, voters=()))
     assert majority_ms is None
-    assert reason.startswith("the clocks of nodes 1, 2 are minutes apart, and no majority agrees")
+    assert reason.text.startswith("the clocks of nodes 1, 2 are minutes apart, and no majority agrees")
 
 
 def test_a_node_that_has_stopped_is_forgotten():

@@ -51,9 +51,9 @@ def test_a_new_address_reaches_files_and_certificates_and_leaves_changed_lines(a
     file = cluster.nodes[0].config_file
     file.write_text(file.read_text().replace("advertised.listeners=", "advertised.listeners = "))
     machine[:] = ["10.0.0.9"]
-    assert ["this machine has the address 10.0.0.9 now, but the nodes use 10.0.0.5: kraft up"] == _address_reasons(
-        cluster
-    )
+    assert ["this machine has the address 10.0.0.9 now, but the nodes use 10.0.0.5: kraft up"] == [
+        reason.text for reason in _address_reasons(cluster)
+    ]
     moved, _ = refresh(cluster, ())
     assert SecureAccess("10.0.0.9") == moved.secure
     assert moved == read_cluster(away / "kraft-data")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from broker.health.cluster_health import health_of
+from broker.health.cluster_health import PartitionSurvey, health_of
 from broker.health.trouble_reasons import NodeView
 from metadata.answers import Refused
 from metadata.codec import encode_snapshot
@@ -81,7 +81,9 @@ def test_h1_a_cut_has_a_notice_for_a_day_although_no_node_has_set_anything_aside
     world, keeper = world_at(SAFEGUARDS_METADATA_VERSION), RedundancyKeeper()
 
     def notices() -> list[str]:
-        return health_of(world.image, leader_id=1, disk_reasons=[], view=NodeView(node_id=1, voters=[1])).notices
+        return health_of(
+            PartitionSurvey(world.image), leader_id=1, disk_reasons=[], view=NodeView(node_id=1, voters=[1])
+        ).notices
 
     assert [] == notices()
     event(world)

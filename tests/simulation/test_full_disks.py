@@ -125,7 +125,7 @@ async def test_a_full_node_that_restarts_and_has_refused_nothing_yet_gets_no_lea
     await one.cluster.until(one.cluster.is_fully_replicated, "in sync", 10)
     await one.cluster.run_for(7)
     assert one.third not in {state.leader for state in one.cluster.states()}
-    assert {*one.cluster.node_ids} == one.cluster.processes[one.first].node.condition.full_broker_ids
+    assert {*one.cluster.node_ids} == one.cluster.processes[one.first].node.reporter.full_broker_ids
     one.fill(one.third, free=None)
     await one.led_by(one.third)
 

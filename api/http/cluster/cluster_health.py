@@ -15,6 +15,7 @@ from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.paths import check_cluster
 from broker.health.cluster_health import Health
+from broker.health.conditions import Condition, Finding, Severity
 from metadata.remote.remote_state import RemoteState
 from metadata.topic_names import is_internal
 
@@ -43,6 +44,19 @@ class StoreData(Answer):
     """The size of the records in stored topics that are not uploaded to the store yet."""
 
 
+class ConditionData(Answer):
+    """One reason or notice, with the name of its condition."""
+
+    name: str
+    """The name of the condition, such as `disk_full`. It stays the same in later releases."""
+    severity: Severity
+    """`critical` and `warning` make the cluster unwell, and `notice` does not."""
+    message: str
+    """The sentence that `reasons` or `notices` has too."""
+    recipe: str
+    """The page of the manual that says what to do, as a path in Kraft's source."""
+
+
 class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
     """The cluster's health. Each count covers all partitions, but each list names only the first `limit` of them."""
 
@@ -55,6 +69,8 @@ class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
     """
     notices: list[str]
     """Sentences on what an operator should know although nothing is wrong now, such as records that are set aside."""
+    conditions: list[ConditionData]
+    """All reasons and notices, with names that a program can rely on."""
     keeping: list[str]
     """Sentences on the cluster's automatic upkeep of voters and replicas.
 
@@ -108,9 +124,9 @@ async def _settled_health(context: Context) -> tuple[Health, list[str]]:
     """
     node, now_s = context.node, asyncio.get_running_loop().time
     health, deadline_s = node.health(), now_s() + CHECKS_WAIT_S
-    if not health.healthy or not node.condition.pending_reasons():
+    if not health.healthy or not node.reporter.pending_reasons():
         return health, []
-    while (pending := node.condition.pending_reasons()) and now_s() < deadline_s and not context.is_draining:  # noqa: ASYNC110 - no event announces it
+    while (pending := node.reporter.pending_reasons()) and now_s() < deadline_s and not context.is_draining:  # noqa: ASYNC110 - no event announces it
         await asyncio.sleep(CHECKS_POLL_S)
     return node.health(), pending
 
@@ -124,6 +140,7 @@ async def get_health(request: web.Request) -> web.Response:
     check_cluster(context, request)
     limit = query_of(request, HealthQuery).limit
     health, pending = await _settled_health(context)
+    unknown = [Finding(Condition.NOT_KNOWN_YET, text) for text in pending] if health.healthy else []
     image = context.node.image
     internal = [topic for topic in image.topics.values() if is_internal(topic)]
 
@@ -136,6 +153,10 @@ async def get_health(request: web.Request) -> web.Response:
             healthy=health.healthy and not pending,
             reasons=health.reasons or pending,
             notices=health.notices,
+            conditions=[
+                ConditionData(name=condition.label, severity=condition.severity, message=text, recipe=condition.recipe)
+                for condition, text in (*unknown, *health.findings)
+            ],
             keeping=health.keeping,
             brokers_count=len(image.brokers),
             fenced_brokers=health.fenced_brokers,

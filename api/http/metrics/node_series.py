@@ -100,7 +100,7 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
             context.in_flight.held_bytes
         ),
         gauge("kraft_requests_wait_seconds", "How long the oldest Kafka request has waited to be handled.").add(
-            max(0.0, node.condition.requests_wait_ms() / 1000)
+            max(0.0, node.reporter.requests_wait_ms() / 1000)
         ),
         unmet,
         gauge("process_open_fds", "Open files and connections.").add(open_files),

@@ -8,6 +8,7 @@ from aiohttp import web
 
 from api.http.metrics.exposition import Format, LoopTurns, exposition
 from api.http.metrics.group_series import GROUP_SERIES
+from api.http.metrics.health_series import health_families
 from api.http.metrics.loop_delay import LOOP_DELAY
 from api.http.metrics.node_series import controller_families, node_families
 from api.http.metrics.partition_series import partition_families
@@ -44,6 +45,7 @@ async def get_metrics(request: web.Request) -> web.StreamResponse:
         *schedule_families(context.node),
         *await request_families(context.node, turns),
         *await controller_families(context.node, turns),
+        *await health_families(context.node, turns),
         *quorum_families(context.node),
         *await node_families(context, loop_delay),
     ]

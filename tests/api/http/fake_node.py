@@ -29,7 +29,7 @@ from broker.configuration.config_values import Listener
 from broker.configuration.part_settings import QuotaSettings
 from broker.controller.producer_ids import ProducerIds
 from broker.errors import ExpectedOffsetError
-from broker.health.cluster_health import health_of
+from broker.health.cluster_health import PartitionSurvey, health_of
 from broker.health.trouble_reasons import NodeView
 from broker.metrics import BrokerCounts, TopicCounts
 from broker.replication.replica import Fetched
@@ -274,7 +274,7 @@ class FakeNode:
         self.transactions = SimpleNamespace(has_topic=False)
         registry = RegistryCoordinator(NoLog(), WorkerProcess("registry", self.tasks), now_ms=lambda: 0)
         self.schemas = SchemaClient(registry.answer, self.tasks, self.leader_changes)
-        self.condition = SimpleNamespace(full_broker_ids=set(), pending_reasons=list)
+        self.reporter = SimpleNamespace(full_broker_ids=set(), pending_reasons=list)
         self.not_ready: list[str] = []
         self.failure: BaseException | None = None
         self.admin_failures: list[Exception] = []
@@ -335,7 +335,7 @@ class FakeNode:
     def health(self):
         defaults, view = self.cluster.topic_defaults, NodeView(node_id=self.broker_id, voters=(1,))
         return health_of(
-            self.image, leader_id=self.quorum.leader_id, disk_reasons=[], view=view, broker_defaults=defaults
+            PartitionSurvey(self.image, defaults), leader_id=self.quorum.leader_id, disk_reasons=[], view=view
         )
 
     def readiness(self) -> list[str]:

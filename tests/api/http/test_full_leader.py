@@ -32,7 +32,7 @@ async def test_s19_a_write_waits_until_a_full_leader_has_handed_over_unless_all_
     answer = await api("POST", f"{C}/topics/t/records?acks=1", json={"value": {"type": "STRING", "data": "a"}})
     assert (200, 0) == (answer.status, answer.body.get("offset")), answer
     fill_disk(api, 2)
-    await until(lambda: api.cluster.members[1].node.condition.full_broker_ids == {1, 2})
+    await until(lambda: api.cluster.members[1].node.reporter.full_broker_ids == {1, 2})
     assert (507, 50003, "not_written") == refusal(await write(api))
 
 

@@ -40,7 +40,7 @@ async def test_every_node_names_the_topic_and_the_reason_and_stays_well(tmp_path
         ]
         assert 'kraft_webhooks_refused_total{topic="pushes",status="413"} 2' in (await ask(1, "GET", "/metrics"))[1]
         third = cluster.running_nodes[2]
-        await until(lambda: sum(one.count for one in third.condition.view().troubles.refused_webhooks or ()) == 5)
+        await until(lambda: sum(one.count for one in third.reporter.view().troubles.refused_webhooks or ()) == 5)
         health = (await ask(3, "GET", "/v3/clusters/-/health"))[1]
         assert "topic pushes has refused 3 webhooks with status 413" in health
         assert "max.message.bytes" in health
@@ -72,7 +72,7 @@ def test_made_up_topics_do_not_push_a_lost_event_out_of_health():
         for refusals in (first, second):
             refusals.add(f"made-up-{number % 10}", 404, "missing", exists=False, now_ms=number)
     troubles = ClusterTroubles(refused_webhooks=first.report(100) + second.report(100))
-    assert "topic pushes has refused 1 webhook" in refused_webhook_notices(troubles, {"pushes"})[0]
+    assert "topic pushes has refused 1 webhook" in refused_webhook_notices(troubles, {"pushes"})[0].text
 
 
 def test_a_reason_that_quotes_any_bytes_fits_into_a_heartbeat():

@@ -91,7 +91,7 @@ class TestFullOfAnswers:
         client.send(ApiKey.FETCH, fetch(topic.topic_id))
         await until(lambda: context.waiting_since_s is not None)
         assert 0 <= asyncio.get_running_loop().time() - context.waiting_since_s < 30
-        await until(lambda: context.node.condition.report().requests_wait_ms > 0)
+        await until(lambda: context.node.reporter.report().requests_wait_ms > 0)
         other = await RawClient.connect(cluster.nodes[0].listener.port)
         assert cluster.cluster_id == (await other.ask(ApiKey.METADATA, MetadataRequest())).cluster_id
         assert 1 == produced(await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset

@@ -149,7 +149,7 @@ def test_the_successor_of_a_dead_leader_is_a_fast_replica():
 def test_health_names_the_disk_and_says_what_follows(disks, version, ending):
     brokers = {broker_id: SimpleNamespace(broker_id=broker_id, fenced=False) for broker_id in ALL}
     (reason,) = slow_disk_reasons(DiskSpeeds(disks), SimpleNamespace(brokers=brokers, cluster_metadata_version=version))
-    assert reason.endswith(ending)
+    assert reason.text.endswith(ending)
     assert not list(recovering_disk_notices(DiskSpeeds(disks)))
 
 

@@ -3,7 +3,8 @@
 import pytest
 from msgspec import structs
 
-from broker.health.cluster_health import Health, health_of
+from broker.health.cluster_health import Health, PartitionSurvey, health_of
+from broker.health.conditions import Condition, Finding
 from broker.health.trouble_reasons import NodeView
 from metadata.broker_reports import ClusterTroubles, SetAsideRecords, StoreReport
 from metadata.requests import ConfigChange, CreateTopicRequest
@@ -21,7 +22,8 @@ def cluster(**configs: str) -> World:
 
 
 def health(world: World, **facts) -> Health:
-    return health_of(world.image, **{"leader_id": 1, "disk_reasons": [], "view": view(), **facts})
+    survey = PartitionSurvey(world.image, facts.pop("broker_defaults", {}))
+    return health_of(survey, **{"leader_id": 1, "disk_reasons": [], "view": view(), **facts})
 
 
 def view(**facts) -> NodeView:
@@ -140,7 +142,12 @@ def test_a_dead_broker_without_replicas_may_be_unregistered():
 @pytest.mark.parametrize("leader_id", [None, 3])
 def test_a_quorum_without_a_leader_and_an_offline_disk_are_named(leader_id):
     unreached = view(unreached=(2, 3), has_controller_session=False)
-    found = health(cluster(), leader_id=leader_id, disk_reasons=["/data is offline"], view=unreached)
+    found = health(
+        cluster(),
+        leader_id=leader_id,
+        disk_reasons=[Finding(Condition.DISK_OFFLINE, "/data is offline")],
+        view=unreached,
+    )
     assert [
         "the metadata quorum has no leader: start the other voters, or mend the network; node 1 does not reach [2, 3]",
         "only if a majority of the voters is lost for good: `kraft quorum recover --dry-run` shows what can be saved",

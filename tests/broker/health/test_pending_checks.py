@@ -26,7 +26,7 @@ def short_waits(monkeypatch):
 
 async def test_h4_every_broker_in_service_must_be_in_the_summary(tmp_path):
     async with RealCluster(tmp_path, 3) as cluster:
-        await until(lambda: not any(node.condition.pending_reasons() for node in cluster.running_nodes))
+        await until(lambda: not any(node.reporter.pending_reasons() for node in cluster.running_nodes))
         image = cluster.running_nodes[0].image
     epochs = {broker.broker_id: broker.epoch for broker in image.brokers.values()}
 
@@ -61,7 +61,7 @@ async def test_h4_a_restored_cluster_is_not_well_before_it_has_looked_into_its_s
 
         monkeypatch.setattr(Ownership, "_read_newest", read_late)
         await put_back(site, copy)
-        await until(lambda: not site.reasons() and len(site.node.condition.pending_reasons()) == 1)
+        await until(lambda: not site.reasons() and len(site.node.reporter.pending_reasons()) == 1)
         status = await kraft(site, "status", "--timeout", "2", code=5)
         assert status.out.startswith("NOT KNOWN YET: 1 of 1 node ready")
         assert "not known yet: whether the store is this cluster's, on node 1" in status.out
@@ -84,7 +84,7 @@ async def test_h4_a_store_that_fails_after_a_recovery_is_named_and_not_awaited_f
             broken.setattr(Ownership, "_read_newest", refuse)
             await recover_from(site, backup)
             await until(lambda: "the bucket does not answer" in site.reasons())
-        await until(lambda: not site.reasons() and not site.node.condition.pending_reasons())
+        await until(lambda: not site.reasons() and not site.node.reporter.pending_reasons())
 
 
 async def test_h4_an_orphaned_transaction_is_not_forgotten_by_a_restart(tmp_path, monkeypatch):
@@ -95,8 +95,8 @@ async def test_h4_an_orphaned_transaction_is_not_forgotten_by_a_restart(tmp_path
         await site.cluster.members[1].stop()
         await site.start_again()
         pending = ["not known yet: whether a transaction of an earlier leader hangs, on node 1"]
-        await until(lambda: site.node.hanging_watch._since_ms and site.node.condition.pending_reasons() == pending)
+        await until(lambda: site.node.hanging_watch._since_ms and site.node.reporter.pending_reasons() == pending)
         assert not (await site.http("GET", "/health"))["healthy"]
         monkeypatch.setattr("broker.transactions.hanging.LASTING_MS", 0)
-        await until(lambda: not site.node.condition.pending_reasons())
+        await until(lambda: not site.node.reporter.pending_reasons())
         assert "a transaction hangs" in " ".join(site.node.health().reasons)

@@ -61,13 +61,20 @@ export function showHealthIn(place) {
   });
 }
 
-/** The reasons, with what helps; nothing if all is well. Nodes of older releases send no `notices` or `keeping`. */
+/** The name and severity of a message's condition, and the place of its recipe in the manual. */
+function conditionLine({ name, severity, recipe }) {
+  return element("small", { class: "condition" }, element("b", {}, name), ` (${severity}), see ${recipe}`);
+}
+
+/** The reasons, with what helps; nothing if all is well. Nodes of older releases send only `reasons`. */
 export function verdictOf(state) {
-  const list = (texts) => element("ul", {}, texts.map((text) => element("li", {}, text)));
+  const conditions = new Map(state.conditions?.map((condition) => [condition.message, condition]));
+  const named = (text) => [text, conditions.has(text) && conditionLine(conditions.get(text))];
+  const list = (texts) => element("ul", {}, texts.map((text) => element("li", {}, named(text))));
   const [kind, heading] = isPending(state) ? ["warning", "Some checks have not run yet:"] : ["bad", "The cluster needs help:"];
   return [
     !state.healthy && notice(kind, element("div", {}, element("b", {}, heading), list(state.reasons))),
-    (state.notices ?? []).map((text) => notice("warning", text)),
+    (state.notices ?? []).map((text) => notice("warning", element("div", {}, named(text)))),
     state.keeping?.length > 0 && notice("", list(state.keeping)),
   ];
 }

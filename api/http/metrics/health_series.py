@@ -1,0 +1,29 @@
+"""The cluster's health as a metric, with one series for each condition.
+
+Every node reports its own view, because a node that is cut off or has a damaged log knows what the others do not.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from api.http.metrics.exposition import Family, LoopTurns, gauge, labels_of
+from broker.health.conditions import FOUND_BY_COMMAND, Condition
+
+if TYPE_CHECKING:
+    from broker.node import Node
+
+
+async def health_families(node: Node, turns: LoopTurns) -> list[Family]:
+    survey = node.reporter.survey()
+    for _ in survey.steps:
+        await turns.pause_if_due()
+    health = node.reporter.health(survey)
+    present = {finding.condition for finding in health.findings}
+    if health.healthy and node.reporter.pending_reasons():
+        present.add(Condition.NOT_KNOWN_YET)
+    family = gauge("kraft_health_condition", "1 while this node's health has a reason or notice of the condition.")
+    for condition in Condition:
+        if condition not in FOUND_BY_COMMAND:
+            family.add(int(condition in present), labels_of(condition=condition.label, severity=condition.severity))
+    return [family]

@@ -1,0 +1,160 @@
+"""The table of everything that health can report: each condition with its name, its severity and its recipe (pure).
+
+`kraft status`, the HTTP answer, the console, the metric `kraft_health_condition` and the table in
+docs/operate/troubleshooting.md all come from this table. Operators write alert rules with the names, so a released name
+must stay. The text of a finding may change.
+"""
+
+from enum import Enum, unique
+from typing import Final, Literal, NamedTuple
+
+Severity = Literal["critical", "warning", "notice"]
+"""How soon an operator must act.
+
+- `critical`: clients fail, or records are in danger now. The cluster is not well.
+- `warning`: clients are served, but something is broken. The cluster is not well.
+- `notice`: something has happened that an operator should know. The cluster is still well.
+"""
+
+
+@unique
+class Condition(Enum):
+    """One kind of reason or notice. Each row has a severity, a meaning, and the place of the recipe below docs/."""
+
+    # Nodes and the quorum.
+    NODE_DOWN = ("warning", "A node has stopped, or does not answer.", "operate/node-failures.md")
+    NODE_NOT_READY = ("warning", "A node runs, but serves no clients.", "operate/monitoring.md#probes-for-programs")
+    NODE_HANGS = (
+        "warning",
+        "A node is connected, but sends no heartbeats.",
+        "operate/node-failures.md#a-node-falls-silent",
+    )
+    NODE_REFUSED = (
+        "critical",
+        "The cluster refuses a node's directories.",
+        "operate/directory-copies.md#what-happens-when-you-put-a-copy-back",
+    )
+    NO_CONTROLLER = ("critical", "The metadata quorum has no leader.", "operate/node-failures.md")
+    MAJORITY_MISSING = ("critical", "Most voters are away, and may be lost.", "operate/lost-majority.md")
+    METADATA_LOST = (
+        "critical",
+        "The only voter has lost its metadata.",
+        "operate/disk-failures.md#if-more-nodes-have-lost-their-metadata",
+    )
+    METADATA_TOO_OLD = (
+        "critical",
+        "The metadata is older than the logs.",
+        "operate/directory-copies.md#restore-metadata",
+    )
+    NOT_KNOWN_YET = ("warning", "A check has not run yet.", "operate/monitoring.md#reasons-and-notices")
+
+    # The network, load and clocks.
+    LINK_CUT = ("warning", "Two nodes do not reach each other.", "operate/network-failures.md#a-link-is-cut")
+    PORT_BLOCKED = ("warning", "A replication port can't be reached.", "operate/network-failures.md#a-port-is-blocked")
+    LINK_REFUSED = (
+        "notice",
+        "A copy of a node, or a second cluster, runs.",
+        "operate/disk-failures.md#when-the-second-cluster-does-not-stop",
+    )
+    ADDRESS_CHANGED = (
+        "warning",
+        "The machine has another address than its nodes use.",
+        "operate/security.md#the-address",
+    )
+    CERTIFICATE_EXPIRES = ("warning", "A node's certificate expires soon.", "operate/security.md#renew-certificates")
+    REQUESTS_WAIT = (
+        "critical",
+        "Requests wait at an overloaded node.",
+        "operate/network-failures.md#requests-wait-at-a-node",
+    )
+    CLIENTS_UNSERVED = (
+        "critical",
+        "Clients have waited for over a minute.",
+        "operate/network-failures.md#clients-have-waited-for-over-a-minute",
+    )
+    CLOCK_WRONG = ("warning", "The nodes' clocks are minutes apart.", "operate/network-failures.md#a-wrong-clock")
+
+    # Disks.
+    DISK_FULL = ("critical", "A log directory takes no more records.", "operate/disk-failures.md#disk-full")
+    DISK_SLOW = ("warning", "A disk's syncs are slow.", "operate/disk-failures.md#disk-slow")
+    DISK_WAS_SLOW = ("notice", "A slow disk has just become fast again.", "operate/disk-failures.md#disk-slow")
+    DISK_OFFLINE = (
+        "critical",
+        "A log directory has failed.",
+        "operate/disk-failures.md#a-disk-error-eio-a-failed-sync",
+    )
+    LOG_DAMAGED = ("critical", "A partition's files are damaged.", "operate/disk-failures.md#damage-on-disk")
+    RECORDS_LOST = ("notice", "Acknowledged records may be lost.", "operate/monitoring.md#the-notice-of-lost-records")
+    RECORDS_SET_ASIDE = ("notice", "A node has set records aside.", "operate/set-aside-records.md")
+
+    # Partitions.
+    NO_LEADER = ("critical", "A partition has no leader.", "operate/troubleshooting.md#partitions-in-trouble")
+    LAST_REPLICA_LOST = (
+        "critical",
+        "No replica of a partition has all its records.",
+        "operate/disk-failures.md#a-lost-log-directory",
+    )
+    TOO_FEW_IN_SYNC = (
+        "critical",
+        "A partition is below `min.insync.replicas`.",
+        "operate/troubleshooting.md#partitions-in-trouble",
+    )
+    UNDER_REPLICATED = ("warning", "A replica is down or behind.", "operate/troubleshooting.md#partitions-in-trouble")
+
+    # Transactions, groups, queues, schedules and webhooks.
+    TRANSACTION_HANGS = (
+        "critical",
+        "A transaction does not end.",
+        "operate/hanging-transactions.md#a-transaction-hangs",
+    )
+    GROUP_MOVED_BACK = (
+        "notice",
+        "A group was moved back after a loss of records.",
+        "guides/consumer-groups.md#when-a-log-loses-records",
+    )
+    DEAD_LETTERS_BLOCKED = (
+        "warning",
+        "A queue can't write its dead letters.",
+        "guides/dead-letters.md#when-a-letter-cant-be-written",
+    )
+    JOBS_EXPIRED = ("notice", "Unfinished jobs have left the log.", "guides/queues.md#dropped-and-expired-jobs")
+    JOBS_DROPPED = ("notice", "Jobs were given up without a dead letter.", "guides/queues.md#dropped-and-expired-jobs")
+    SCHEDULES_OVERDUE = ("warning", "Scheduled records are late.", "guides/schedules.md#when-a-record-is-overdue")
+    WEBHOOKS_REFUSED = ("notice", "A topic has refused webhooks.", "guides/webhooks.md#refused-webhooks")
+
+    # The store.
+    STORE_FAILS = (
+        "warning",
+        "The store can't be used, or lacks a file.",
+        "operate/store-failures.md#when-the-store-fails",
+    )
+    STORE_LEFTOVERS = ("notice", "The store has records that a take-over has left out.", "operate/take-over.md")
+
+    def __init__(self, severity: Severity, meaning: str, recipe: str) -> None:
+        self.severity: Final = severity
+        self.meaning: Final = meaning
+        self.recipe: Final = f"docs/{recipe}"
+
+    @property
+    def label(self) -> str:
+        """The name that users see, such as `disk_full`."""
+        return self.name.lower()
+
+
+CONDITIONS: Final = {condition.label: condition for condition in Condition}
+FOUND_BY_COMMAND: Final = frozenset(
+    {Condition.NODE_NOT_READY, Condition.ADDRESS_CHANGED, Condition.CERTIFICATE_EXPIRES}
+)
+"""The conditions that `kraft status` finds by itself. Nodes never report them, so they have no metric."""
+
+
+class Finding(NamedTuple):
+    """A condition that holds now, with a text of the form `what is wrong and where: what to do`."""
+
+    condition: Condition
+    text: str
+
+    @property
+    def is_reason(self) -> bool:
+        """Whether the finding makes the cluster unwell. Otherwise it is a notice."""
+        return self.condition.severity != "notice"

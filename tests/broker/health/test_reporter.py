@@ -1,0 +1,70 @@
+"""What a broker reports of its links, disks and findings, and how that reaches the answers and metrics of all nodes."""
+
+from types import SimpleNamespace
+
+import pytest
+from msgspec import UNSET, structs
+
+from broker.health.conditions import Condition, Finding
+from broker.health.peer_links import LASTING_MS, PeerLinks
+from broker.health.trouble_reasons import NodeView, worded_findings
+from broker.reporter import FINDINGS_OF_A_KIND_MAX
+from metadata.broker_reports import ClusterTroubles, FullDisk, ReportedFinding
+from tests.api.http.real_groups import group_cluster
+from tests.api.http.scrapes import Scraped
+from tests.waiting import until
+
+
+def test_a_link_is_reported_once_its_state_has_lasted():
+    links, clock = PeerLinks(), SimpleNamespace(now_ms=0)
+
+    def after(ms, *connected):
+        clock.now_ms += ms
+        return links.observe([2, 3], connected, clock.now_ms)
+
+    assert ((), ()) == after(0, 2) == after(LASTING_MS - 1, 2)
+    assert ((2,), (3,)) == after(1, 2)
+    assert ((2,), ()) == after(500, 2, 3) == after(LASTING_MS - 1, 2, 3), "node 3 starts"
+    assert ((2, 3), ()) == after(1, 2, 3)
+    assert ((3,), ()) == after(500, 3) == after(LASTING_MS - 1, 3), "node 2 may return"
+    assert ((3,), (2,)) == after(1, 3)
+
+
+async def test_a_report_has_only_what_the_metadata_version_allows_and_the_own_view_has_all(tmp_path):
+    disks, finding = (FullDisk(broker_id=1, path="/data", free_bytes=0),), Finding(Condition.DISK_SLOW, "slow")
+    sent = (ReportedFinding(1, "disk_slow", "slow"),)
+    async with group_cluster(tmp_path, size=1) as api:
+        (node,) = api.cluster.running_nodes
+        node.reporter.add_source(lambda: [finding])
+        for version, expected in {3: (UNSET, UNSET), 4: (disks, UNSET), 6: (disks, UNSET), 7: (disks, sent)}.items():
+            with pytest.MonkeyPatch.context() as patch:
+                image = structs.replace(node.image, cluster_metadata_version=version)
+                patch.setattr(type(node), "image", property(lambda _, image=image: image), raising=False)
+                patch.setattr(type(node._directories.space), "full_disks", lambda _: disks)
+                report, view = node.reporter.report(), node.reporter.view()
+            assert expected == (report.full_disks, report.findings)
+            assert (disks, [finding]) == (view.full_disks, view.findings)
+
+
+async def test_a_finding_of_one_node_reaches_the_answer_and_the_metric_of_all_and_goes_away(tmp_path):
+    notices = [Finding(Condition.JOBS_DROPPED, f"{number}" * 5000) for number in range(9)]
+    findings = [*notices, Finding(Condition.DISK_FULL, "full")]
+    async with group_cluster(tmp_path) as api:
+        nodes = api.cluster.running_nodes
+        nodes[0].reporter.add_source(lambda: findings)
+        await until(lambda: all(node.health().reasons == ["full"] for node in nodes))
+        assert FINDINGS_OF_A_KIND_MAX == len(nodes[1].health().notices)
+        answer = (await api("GET", "/v3/clusters/-/health", node=2)).body
+        recipe = "docs/operate/disk-failures.md#disk-full"
+        assert {"name": "disk_full", "severity": "critical", "message": "full", "recipe": recipe} in answer[
+            "conditions"
+        ]
+        assert 3 == (await Scraped.all(api)).sum("kraft_health_condition", condition="disk_full", severity="critical")
+        findings.pop()
+        await until(lambda: all(node.health().healthy and node.health().notices for node in nodes))
+        assert 0 == (await Scraped.all(api)).sum("kraft_health_condition", condition="disk_full", severity="critical")
+
+
+def test_a_condition_of_a_newer_release_does_not_break_health():
+    troubles = ClusterTroubles(findings=(ReportedFinding(2, "newer", "a"), ReportedFinding(2, "disk_full", "b")))
+    assert [Finding(Condition.DISK_FULL, "b")] == worded_findings(troubles, NodeView(node_id=1, voters=()))
