@@ -230,15 +230,9 @@ class Reconciler:
         """Return the replicas that this broker leads and that have followers."""
         return [replica for replica in self.replicas.values() if replica.is_leader and replica.follower_states()]
 
-    def hold_writes(self) -> list[Replica]:
-        """Refuse further writes to the led partitions that another broker in service can lead.
-
-        Return their replicas.
-        """
-        held = [replica for replica in self.replicas.values() if replica.is_leader and self._has_successor(replica)]
-        for replica in held:
-            replica.hold_writes()
-        return held
+    def replaceable_leaders(self) -> list[Replica]:
+        """Return the replicas that this broker leads and that another broker in service could lead."""
+        return [replica for replica in self.replicas.values() if replica.is_leader and self._has_successor(replica)]
 
     def _has_successor(self, replica: Replica) -> bool:
         state = self._image.partition(*replica.key)

@@ -63,7 +63,6 @@ class LeadershipHandover:
         self.clients: Clients | None = None
         self._reconciler = reconciler
         self._node = node
-        self._is_for_good = False
         self._log = logger()
 
     async def before_stop(self, heartbeats: Heartbeats) -> None:
@@ -71,14 +70,13 @@ class LeadershipHandover:
 
         Give up after `SHUTDOWN_HANDOVER_S`, or when the quorum has no leader.
         """
-        self._is_for_good = True
         began_s = asyncio.get_running_loop().time()
 
         def is_over() -> bool:
             return heartbeats.may_shut_down.is_set() or self._controller_id is None
 
         clients = self.clients
-        if clients is not None and clients.are_connected() and self._reconciler.hold_writes():
+        if clients is not None and clients.are_connected() and self._hold_for_stop():
             clients.pause()
             try:
                 await self._move_leaderships(heartbeats, deadline_s=began_s + PAUSE_S)
@@ -103,7 +101,7 @@ class LeadershipHandover:
         """Have the controller move the leaderships, and wait until all brokers in service know the new leaders."""
         await self._quiesce()
         heartbeats.request_shutdown(delays_fence=True)
-        await _until(lambda: self._controller_id is None or not self._reconciler.hold_writes(), deadline_s)
+        await _until(lambda: self._controller_id is None or not self._hold_for_stop(), deadline_s)
         index = self._node.image.applied_index
         await _until(
             lambda: (
@@ -112,13 +110,20 @@ class LeadershipHandover:
             deadline_s,
         )
 
+    def _hold_for_stop(self) -> list[Replica]:
+        """Refuse writes to the partitions that others can lead, and return their replicas. This hold is never ended."""
+        held = self._reconciler.replaceable_leaders()
+        for replica in held:
+            replica.hold_writes(self)
+        return held
+
     async def _quiesce(self) -> None:
         """Refuse writes to the partitions that others can lead, and wait until their earlier writes are replicated."""
-        await wait_until_replicated(self._reconciler.hold_writes())
+        await wait_until_replicated(self._hold_for_stop())
 
     async def relieve(self) -> None:
         """Have other brokers elected for this broker's partitions, because it is overloaded and its clients wait."""
-        moved = await self.transfer({None: self._reconciler.hold_writes()})
+        moved = await self.transfer({None: self._reconciler.replaceable_leaders()})
         self._log.warning("requests wait: leaderships handed over", partitions=moved)
 
     async def transfer(
@@ -127,12 +132,13 @@ class LeadershipHandover:
         """Hand these partitions to their successors, and return how many of them have moved.
 
         A key of None lets the controller choose the successor. The partitions refuse writes during the handover. A
-        partition that has not moved accepts them again, unless the broker is stopping. Without `awaits_followers` the
-        writes under way are not awaited, which is right if the followers can't fetch them anyway.
+        partition that has not moved accepts them again, unless another handover holds it too. Without
+        `awaits_followers` the writes under way are not awaited, which is right if no follower can fetch them.
         """
         held = [replica for replicas in by_successor.values() for replica in replicas]
+        holder = object()
         for replica in held:
-            replica.hold_writes()
+            replica.hold_writes(holder)
         if awaits_followers:
             await wait_until_replicated(held)
         try:
@@ -145,8 +151,8 @@ class LeadershipHandover:
         except (RefusedError, OutcomeUnknownError) as error:
             self._log.warning("leaderships not handed over", reason=error.message)
         await self._reconciler.wait_until_idle()  # else a replica about to resign would take writes again
-        for replica in () if self._is_for_good else held:
-            replica.resume_writes()
+        for replica in held:
+            replica.resume_writes(holder)
         return sum(not replica.is_leader for replica in held)
 
 

@@ -46,16 +46,17 @@ class LeavingLeaders:
         replicas = self._reconciler.replicas
         self._held_epochs = {key: epoch for key, epoch in self._held_epochs.items() if key in replicas}
         held: list[Replica] = []
+        holder = object()
         for change in filter(self._ends_own_replica, changes):
             key = change.topic_id, change.partition
             if key in replicas and self._held_epochs.get(key) != change.partition_epoch:
                 self._held_epochs[key] = change.partition_epoch
-                replicas[key].hold_writes()
+                replicas[key].hold_writes(holder)
                 held.append(replicas[key])
         if held:
             await wait_until_replicated(held)
             for replica in held:
-                asyncio.get_running_loop().call_later(HELD_S, self._resume, replica, replica.leader_epoch)
+                asyncio.get_running_loop().call_later(HELD_S, replica.resume_writes, holder)
 
     def _ends_own_replica(self, change: InSyncReplicasChange) -> bool:
         """Whether the controller will end a move that removes this broker's replica, once it has this change."""
@@ -66,8 +67,3 @@ class LeavingLeaders:
         in_sync = [broker_id for broker_id, _ in change.in_sync_replicas]
         minimum = min_in_sync_replicas(image.topics[change.topic_id].configs, self._reconciler.topic_defaults)
         return final_placement(state, in_sync, minimum) is not None
-
-    def _resume(self, replica: Replica, leader_epoch: int) -> None:
-        # A broker that stops holds the writes of all its leaders itself, and for good.
-        if replica.leader_epoch == leader_epoch and not self._node.is_draining:
-            replica.resume_writes()

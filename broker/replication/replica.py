@@ -122,8 +122,8 @@ class Replica(ReplicaRole):
             leader = self._require_leader()
             if log.config.mirror_source:
                 raise read_only_error(log.topic_name)
-            if leader.electable_replicas or needs_all or self._holds_writes:  # else there is nothing to refuse
-                check_write(leader, self._context, log, needs_all=needs_all, is_handing_over=self._holds_writes)
+            if leader.electable_replicas or needs_all or self._holders:  # else there is nothing to refuse
+                check_write(leader, self._context, log, needs_all=needs_all, is_handing_over=bool(self._holders))
         except RefusedError as refused:
             self._note_refused(buffer, refused)
             raise
@@ -178,7 +178,7 @@ class Replica(ReplicaRole):
         TRANSACTION_COORDINATOR_FENCED.
         """
         leader = self._require_leader()
-        check_write(leader, self._context, self.log, needs_all=True, is_handing_over=self._holds_writes)
+        check_write(leader, self._context, self.log, needs_all=True, is_handing_over=bool(self._holders))
         try:
             appended = self.log.append_marker(
                 marker, leader_epoch=leader.leader_epoch, now_ms=self._context.clock.wall_ms(), bumps_epoch=bumps_epoch
@@ -198,7 +198,7 @@ class Replica(ReplicaRole):
         log, leader = self.log, self._require_leader()
         if not log.config.mirror_source:
             raise MirrorStateError(f"topic {self.topic!r} has no mirror.source, so its leader assigns the offsets")
-        check_write(leader, self._context, log, needs_all=True, is_handing_over=self._holds_writes)
+        check_write(leader, self._context, log, needs_all=True, is_handing_over=bool(self._holders))
         if expected_offset != log.log_end_offset:
             unexpected = ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=log.log_end_offset)
             await self.confirm()

@@ -60,7 +60,7 @@ class ReplicaRole:
 
     __slots__ = (
         "_context",
-        "_holds_writes",
+        "_holders",
         "_leader",
         "_suspicion",
         "awaits_store",
@@ -96,7 +96,8 @@ class ReplicaRole:
         self._context = context
         self.counts = context.counts.topic(log.topic_name)
         self._leader: PartitionLeader | None = None
-        self._holds_writes = False
+        self._holders: tuple[object, ...] = ()
+        """The handovers that hold this leader's writes. Several can be under way at once."""
         self._suspicion = DiskSuspicion()
         log.on_durable = self._on_synced
         log.on_damaged = partial(context.on_damage, self)  # also if the log itself finds the damage (S18)
@@ -255,7 +256,7 @@ class ReplicaRole:
         self.resign()
         log = self.log
         self.on_durable = None
-        self._holds_writes = False
+        self._holders = ()
         self._suspicion.clear()
         store = self._context.store
         self.awaits_store = store is not None and store.may_have_forgotten(log, state.leader_epoch)
@@ -388,13 +389,17 @@ class ReplicaRole:
         """Make the waiting fetches read again, as when the log's start has moved or a download has ended."""
         self._context.purgatory.advance(self.high_watermark_key, self.log.high_watermark)
 
-    def hold_writes(self) -> None:
-        """Refuse writes for the rest of this leader epoch, so that the successor has every acknowledged record."""
-        self._holds_writes = True
+    def hold_writes(self, holder: object) -> None:
+        """Refuse writes, so that the successor has every acknowledged record.
 
-    def resume_writes(self) -> None:
-        """Undo `hold_writes`, so that a replica that still leads accepts writes again."""
-        self._holds_writes = False
+        The hold lasts until `resume_writes` is called with the same `holder`, or until this leader epoch ends.
+        """
+        if holder not in self._holders:
+            self._holders = (*self._holders, holder)
+
+    def resume_writes(self, holder: object) -> None:
+        """End the hold of `holder`. A replica that still leads accepts writes again when no other hold is left."""
+        self._holders = tuple(other for other in self._holders if other is not holder)
 
     # ---- in-sync replicas
 

@@ -84,7 +84,7 @@ async def test_unverified_batches_are_refused_and_markers_are_admitted_as_other_
     for checked in (None, check_append(buffer, replica.log.config, now_ms=NOW_MS)):
         with pytest.raises(RefusedError, match="needs a transactional id"):
             replica.append_now(buffer, acks=ACKS_ALL, checked=checked)
-    replica.hold_writes()
+    replica.hold_writes(object())
     with pytest.raises(RefusedError, match="hands t-0 over"):
         replica.append_marker(ABORT)
     assert 2 == replica.log.log_end_offset

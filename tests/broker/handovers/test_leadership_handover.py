@@ -71,7 +71,7 @@ async def test_no_write_is_accepted_between_an_election_and_the_old_leaders_resi
 
         handover._node = SimpleNamespace(image=handover._node.image, admin=elect)
         relief = asyncio.create_task(handover.relieve())
-        await until(lambda: replica._holds_writes)
+        await until(lambda: replica._holders)
         for _ in range(10):
             await asyncio.sleep(0)
             with pytest.raises(RefusedError, match="hands pay-0 over"):
@@ -79,3 +79,24 @@ async def test_no_write_is_accepted_between_an_election_and_the_old_leaders_resi
         resigning.set()
         await relief
         assert 1 == await three.send(topic_id, b"b"), "without a new leader the old one continues"
+
+
+async def test_a_handover_that_ends_leaves_the_hold_of_another_in_place(tmp_path: Path) -> None:
+    async def elect(request: AdminRequest, *, timeout_s: float) -> AdminAnswer:
+        if request.leader is None:
+            await elected.wait()
+        return Done(index=0)
+
+    async with three_nodes(tmp_path, *PATIENT) as three:
+        topic_id, elected = await create(three.nodes[1], "pay", replication_factor=3), asyncio.Event()
+        replica, state = await three.leading(topic_id), three.state(topic_id)
+        handover = three.nodes[state.leader].handover
+        handover._node = SimpleNamespace(admin=elect)
+        relief = asyncio.create_task(handover.relieve())
+        await until(lambda: replica._holders)
+        assert 0 == await handover.transfer({state.replicas[1]: [replica]})
+        with pytest.raises(RefusedError, match="hands pay-0 over"):
+            replica.append_now(one(b"a"), acks=1)
+        elected.set()
+        await relief
+        assert 0 == await three.send(topic_id, b"a")
