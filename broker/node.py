@@ -64,6 +64,7 @@ from broker.remote.context import RemoteContext
 from broker.remote.remote_storage import RemoteStorage
 from broker.replication.fetch_settings import FetchSettings
 from broker.replication.fetchers import Fetchers
+from broker.replication.rejoin_waits import RejoinWaits
 from broker.replication.replica import Replica
 from broker.replication.replica_context import ReplicaContext
 from broker.replication.throttle import ReplicationThrottle
@@ -181,6 +182,8 @@ class Node:
         leaving = LeavingLeaders(self, self._reconciler)
         self._in_sync_changes = InSyncReplicasChanges(self, self._reconciler.led_replicas, leaving.before_report)
         self._catching_up = CatchingUp(self.broker_id)
+        wait_ms_max = self.config.replica_rejoin_wait_max_ms
+        self._rejoin_waits = RejoinWaits(self.broker_id, wait_ms_max, self.clock.monotonic_ms, self._epoch)
 
     def _list_parts(self) -> list[Part]:
         """Return the parts in the order in which they see a new image and start. They are closed in reverse order.
@@ -210,6 +213,7 @@ class Node:
             Part("tokens", close=None if self.tokens is None else self.tokens.close),
             Part("passwords", close=self.passwords.close),
             Part("log cleaning", run=cleaning.run if config.cleaning.is_enabled else None, close=cleaning.close),
+            Part("waits of brokers that flap", self._rejoin_waits.on_image_change),
             Part("fetchers", self._fetchers.on_image_change),
             Part("replicas", self._reconciler.on_image_change, close=self._reconciler.close),
             Part("in-sync replicas", run=self._in_sync_changes.run),
@@ -354,6 +358,7 @@ class Node:
         self.reporter.on_answer(answer)
         self.clock_check.on_answer(answer)
         self._slow_disks.on_troubles(answer.troubles)
+        self._rejoin_waits.on_troubles(answer.troubles)
         self._unfit.on_troubles(answer.troubles)
         self._port_probes.on_troubles(answer.troubles)
         if answer.may_hand_over:
@@ -522,6 +527,7 @@ class Node:
             on_set_aside=self._directories.on_set_aside,
             disk_speeds=self._disk_speeds,
             may_report_port=partial(may_report_port, self),
+            rejoin_waits=self._rejoin_waits,
             load_pages=self._page_loader.load,
             store=self.remote,
             unserved=self.unserved,

@@ -199,6 +199,8 @@ class UnreachedPort(Struct, frozen=True, kw_only=True):
     address: bounds.MessageField
     """The port's host and number, as its owner advertises them."""
     error: bounds.MessageField
+    loses_large_packets: bool | UnsetType = UNSET
+    """Whether a login works there, but a large answer does not arrive. Left out if not, and before version 7."""
 
 
 UnreachedPorts = Annotated[tuple[UnreachedPort, ...], Meta(max_length=NAMED_MAX)]

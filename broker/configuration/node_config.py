@@ -267,6 +267,10 @@ class NodeConfig:
         "Remove a follower from the in-sync replicas if it has not caught up for this long. A follower whose "
         "connection has ended is removed after 2 s.",
     )
+    replica_rejoin_wait_max_ms: int = setting(
+        "replica.rejoin.wait.max.ms", Integer(0, MAX_INT64), 60_000,
+        "The longest that a broker which keeps dropping out waits before it is in sync again. With 0 it never waits.",
+    )
     fetching: FetchingSettings = field(default_factory=FetchingSettings)
 
     groups: GroupSettings = field(default_factory=GroupSettings)

@@ -45,7 +45,7 @@ class LeavingLeaders:
         """Wait until these changes of the in-sync replicas can be requested without failing a write."""
         replicas = self._reconciler.replicas
         self._held_epochs = {key: epoch for key, epoch in self._held_epochs.items() if key in replicas}
-        held: list[Replica] = []
+        held = list[Replica]()
         holder = object()
         for change in filter(self._ends_own_replica, changes):
             key = change.topic_id, change.partition

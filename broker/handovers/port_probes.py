@@ -2,8 +2,9 @@
 
 A leader can't see by itself that its port is blocked, because its followers then look dead. So they probe the port when
 their fetches fail, and report it. A probe connects and logs in as a fetcher does, so the limits on clients'
-connections do not apply to it. The probes go on for as long as they fail, also when the broker leads nothing any more,
-so that it does not get its leaderships back too early.
+connections do not apply to it. Then it asks for a large answer, because a link with a wrong MTU carries a login but no
+records. The probes go on for as long as they fail, also when the broker leads nothing any more, so that it does not get
+its leaderships back too early.
 
 To decide which end of a link is at fault, the cluster needs to know all links that fail. So a broker probes all other
 brokers when it finds a new failure, and both ends of each link that another broker reports. While no fetch fails and
@@ -12,8 +13,11 @@ no link is reported, nothing is probed.
 
 import asyncio
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import asynccontextmanager
 from typing import Final, NamedTuple
+
+from msgspec import structs
 
 from broker.event_log import logger
 from broker.node_context import NodeContext
@@ -21,11 +25,11 @@ from broker.replication.fetchers import Fetchers, replication_endpoint
 from broker.replication.leader_connection import open_connection
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import NAMED_MAX, ClusterTroubles, UnreachedPort
-from metadata.image import PROGRESS_METADATA_VERSION, Broker, Endpoint
+from metadata.image import CONTINUITY_METADATA_VERSION, PROGRESS_METADATA_VERSION, Broker
 
 TURN_S: Final = 0.1
 TURNS_MAX: Final = 20
-"""A probe fails if it has no answer after this many pauses of `TURN_S`.
+"""A probe fails if its login, or its large answer, takes this many pauses of `TURN_S`.
 
 The time is counted in pauses, so that it stretches while this node's own loop is overloaded or stands still.
 """
@@ -34,8 +38,8 @@ The time is counted in pauses, so that it stretches while this node's own loop i
 class _Failure(NamedTuple):
     port: UnreachedPort
     broker_epoch: int
-    answers_count: int
-    """How many fetches the port's broker had answered when the probe began."""
+    progress: tuple[int, int]
+    """The progress of the fetches from the port's broker when the probe began."""
 
 
 class PortProbes:
@@ -46,6 +50,8 @@ class PortProbes:
         self._fetchers = fetchers
         self._on_change = on_change
         self._failures: dict[int, _Failure] = {}
+        self._failed_ids: set[int] = set()
+        """The brokers whose last probe has failed, even if that failure is not reported any more."""
         self._doubted_ids: set[int] = set()
         """The brokers to probe next. A broker that is out of service stays here until it is back."""
         self._is_due = asyncio.Event()
@@ -59,10 +65,10 @@ class PortProbes:
     def on_troubles(self, troubles: ClusterTroubles) -> None:
         """Wake `run` if a port is in doubt. Each answer to a heartbeat calls this, and so sets the pace of probes."""
         silent_ids = self._fetchers.silent_leader_ids()
-        is_in_doubt = silent_ids or self._failures or self._doubted_ids or troubles.unreached_ports
+        is_in_doubt = silent_ids or self._failed_ids or self._doubted_ids or troubles.unreached_ports
         if not is_in_doubt or self._node.image.cluster_metadata_version < PROGRESS_METADATA_VERSION:
             return
-        self._doubted_ids.update(silent_ids, self._failed_ids())
+        self._doubted_ids.update(silent_ids, self._ids_to_retry())
         for port in troubles.unreached_ports or ():
             self._doubted_ids.update(end for end in (port.broker_id, port.owner_id) if not self._fetchers.follows(end))
         if self._peers(self._doubted_ids):
@@ -74,13 +80,14 @@ class PortProbes:
             await self._is_due.wait()
             self._is_due.clear()
             before = {port.owner_id for port in self.unreached_ports()}
-            self._doubted_ids.update(self._failed_ids())
+            self._doubted_ids.update(self._ids_to_retry())
             doubted = self._peers(self._doubted_ids)
             failures = await self._probe_all(doubted)
             probed_ids = {broker.broker_id for broker in doubted}
             if failures.keys() - before:
                 failures |= await self._probe_all(self._peers(self._node.image.brokers.keys() - probed_ids))
             self._doubted_ids = (self._doubted_ids - probed_ids).intersection(self._node.image.brokers)
+            self._failed_ids.intersection_update(self._node.image.brokers)
             self._failures = failures
             self._announce(before)
 
@@ -97,10 +104,13 @@ class PortProbes:
         brokers = map(self._node.image.brokers.get, sorted(broker_ids))
         return [one for one in brokers if one is not None and one.in_service and one.broker_id != self._node.broker_id]
 
-    def _failed_ids(self) -> list[int]:
-        """Return the brokers whose last probe has failed, and that have answered no fetch since."""
-        count = self._fetchers.answers_count
-        return [owner_id for owner_id, failure in self._failures.items() if count(owner_id) == failure.answers_count]
+    def _ids_to_retry(self) -> list[int]:
+        """Return the brokers whose last probe has failed, unless fetches show how their link does.
+
+        A small answer, such as the refusal of a former leader, withdraws a report but does not prove the link sound.
+        """
+        reported_ids = {owner_id for owner_id, failure in self._failures.items() if self._is_current(failure)}
+        return [one for one in self._failed_ids if one in reported_ids or not self._fetchers.follows(one)]
 
     def _is_current(self, failure: _Failure) -> bool:
         """Whether the failure still says something about its port. The port of a dead broker fails too."""
@@ -109,7 +119,7 @@ class PortProbes:
             owner is not None
             and owner.in_service
             and owner.epoch == failure.broker_epoch
-            and self._fetchers.answers_count(owner.broker_id) == failure.answers_count
+            and self._fetchers.progress(owner.broker_id) == failure.progress
         )
 
     async def _probe_all(self, brokers: list[Broker]) -> dict[int, _Failure]:
@@ -117,47 +127,62 @@ class PortProbes:
         return {one.port.owner_id: one for one in failures if one is not None and self._is_current(one)}
 
     async def _probe(self, broker: Broker) -> _Failure | None:
-        endpoint, answers_count = replication_endpoint(broker), self._fetchers.answers_count(broker.broker_id)
+        node, owner_id = self._node, broker.broker_id
+        endpoint, progress = replication_endpoint(broker), self._fetchers.progress(owner_id)
         if endpoint is None:
             return None
+        connection, has_logged_in = None, False
         try:
-            await self._log_in(broker.broker_id, endpoint)
+            async with _patience():
+                connection = await open_connection(
+                    endpoint, client_id=f"broker-{node.broker_id}-probe", leader_id=owner_id, tls=node.replication_tls
+                )
+                await connection.log_in(node.broker_id, node.image.access.secret)
+            has_logged_in = True
+            if node.image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION:
+                # A fetch of many partitions is large too. But the way there is tested only while a fetch is stuck,
+                # because a broker that can only receive large packets is still a good follower.
+                is_stuck = owner_id in self._fetchers.silent_leader_ids()
+                async with _patience():
+                    await connection.ask_for_large_answer(is_request_large=is_stuck)
         except OSError as error:
+            self._failed_ids.add(owner_id)
             host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
             port = UnreachedPort(
-                broker_id=self._node.broker_id,
-                owner_id=broker.broker_id,
+                broker_id=node.broker_id,
+                owner_id=owner_id,
                 address=f"{host}:{endpoint.port}",
                 error=_describe(error)[:MAX_MESSAGE_CHARACTERS],
             )
-            return _Failure(port, broker.epoch, answers_count)
+            if has_logged_in and isinstance(error, TimeoutError):
+                port = structs.replace(port, error="large packets vanish", loses_large_packets=True)
+            return _Failure(port, broker.epoch, progress)
+        finally:
+            if connection is not None:
+                connection.close()
+        self._failed_ids.discard(owner_id)
         return None
 
-    async def _log_in(self, broker_id: int, endpoint: Endpoint) -> None:
-        """Connect to the broker and log in. Raises OSError, which includes TimeoutError."""
-        node, loop = self._node, self._node.loop
-        timer: asyncio.Handle
 
-        def count_down(turns_left: int) -> None:
-            nonlocal timer
-            if turns_left:
-                timer = loop.call_later(TURN_S, count_down, turns_left - 1)
-            else:
-                deadline.reschedule(loop.time())
+@asynccontextmanager
+async def _patience() -> AsyncIterator[None]:
+    """Raise TimeoutError if the block takes more than `TURNS_MAX` pauses."""
+    loop = asyncio.get_running_loop()
+    timer: asyncio.Handle
 
-        async with asyncio.timeout(None) as deadline:
-            timer = loop.call_soon(count_down, TURNS_MAX)
-            try:
-                name = f"broker-{node.broker_id}-probe"
-                connection = await open_connection(
-                    endpoint, client_id=name, leader_id=broker_id, tls=node.replication_tls
-                )
-                try:
-                    await connection.log_in(node.broker_id, node.image.access.secret)
-                finally:
-                    connection.close()
-            finally:
-                timer.cancel()
+    def count_down(turns_left: int) -> None:
+        nonlocal timer
+        if turns_left:
+            timer = loop.call_later(TURN_S, count_down, turns_left - 1)
+        else:
+            deadline.reschedule(loop.time())
+
+    async with asyncio.timeout(None) as deadline:
+        timer = loop.call_soon(count_down, TURNS_MAX)
+        try:
+            yield
+        finally:
+            timer.cancel()
 
 
 def may_report_port(node: NodeContext, broker_id: int) -> bool:

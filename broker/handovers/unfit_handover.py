@@ -131,10 +131,10 @@ class UnfitHandover:
                 plan.setdefault(handover.reason, {}).setdefault(handover.successor, []).append(replica)
                 continue
             self._slow_disks.review(replica, state)
-            # A follower that has never connected in this leader epoch would hold up the writes until it counts as
-            # lagging. Its report shows that it is as good as disconnected.
+            # A follower that has never connected in this leader epoch, or whose answers vanish, would hold up the
+            # writes until it counts as lagging. Its report shows that it is as good as disconnected.
             for follower_id in blocked_ids.intersection(state.in_sync_replicas):
-                replica.on_follower_left(follower_id, is_disconnected=True)
+                replica.on_follower_blocked(follower_id)
         return plan
 
     def _unconfirmed(self) -> list[Handicap]:

@@ -36,7 +36,7 @@ from broker.replication.follower import (
     Step,
     TruncateTo,
 )
-from broker.replication.leader_connection import LeaderConnection, open_connection
+from broker.replication.leader_connection import PROBE_BYTES, LeaderConnection, open_connection
 from broker.replication.replica import Replica
 from broker.replication.replica_role import ReplicaRole
 from broker.steps import STEP_BYTES
@@ -130,7 +130,7 @@ class LeaderFetcher:
 
     def __init__(self, leader_id: int, settings: FetchSettings) -> None:
         self.leader_id = leader_id
-        self.answers_count = 0
+        self._answers_count = 0
         self._settings = settings
         self._endpoint: Endpoint | None = None
         self._followed: dict[Key, FollowedPartition] = {}
@@ -168,6 +168,11 @@ class LeaderFetcher:
         """Whether there is something to fetch, and the last attempt has failed or the answer is overdue."""
         is_overdue = self._connection is not None and self._connection.waiting_s > self._poll_s + OVERDUE_S
         return bool(self._followed) and (self._failures > 0 or is_overdue)
+
+    @property
+    def progress(self) -> tuple[int, int]:
+        """A value that changes with each answer, and with each `PROBE_BYTES` of an answer that arrives slowly."""
+        return self._answers_count, 0 if self._connection is None else self._connection.answer_bytes // PROBE_BYTES
 
     def set_endpoint(self, endpoint: Endpoint | None) -> None:
         """Set the address at which the leader has registered, and connect to it without waiting for a backoff."""
@@ -259,7 +264,7 @@ class LeaderFetcher:
             timeout_s=self._poll_s + self._settings.bounds.answer_timeout_ms / 1000,
         )
         assert isinstance(answer, FetchResponse), answer
-        self.answers_count += 1
+        self._answers_count += 1
         self._end_idling()
         if answer.error_code in SESSION_ERRORS:
             self._session.reset()

@@ -68,9 +68,9 @@ class Fetchers:
         """Return the leaders whose fetches fail or are overdue."""
         return [leader_id for leader_id, fetcher in self._fetchers.items() if fetcher.is_unanswered]
 
-    def answers_count(self, leader_id: int) -> int:
-        """Return how many fetches this broker has answered."""
-        return self._fetchers[leader_id].answers_count if leader_id in self._fetchers else 0
+    def progress(self, leader_id: int) -> tuple[int, int]:
+        """Return a value that changes whenever this leader gets an answer through, or a good part of one."""
+        return self._fetchers[leader_id].progress if leader_id in self._fetchers else (0, 0)
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
         """Update the leaders' endpoints and the throttle."""

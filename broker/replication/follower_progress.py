@@ -16,7 +16,9 @@ class FollowerProgress:
     __slots__ = (
         "broker_epoch",
         "broker_id",
+        "is_blocked",
         "is_disconnected",
+        "is_held_back",
         "last_caught_up_ms",
         "left_ms",
         "log_end_offset",
@@ -41,6 +43,10 @@ class FollowerProgress:
         """The time at which the follower stopped fetching this partition, or None while it fetches."""
         self.is_disconnected = False
         """Whether the follower's connection has ended since its last fetch."""
+        self.is_blocked = False
+        """Whether the follower has reported that it gets no records, and no fetch has disproved that since (L7)."""
+        self.is_held_back = False
+        """Whether the follower had to wait at its last fetch before it may be in sync again (`rejoin_waits.py`)."""
         self.takes_records = True
         """Whether the follower's disk had free space at its last fetch."""
 
@@ -71,7 +77,9 @@ class FollowerProgress:
         elif self.previous_fetch_ms is not None and fetch_offset >= self.previous_leader_end_offset:
             self.last_caught_up_ms = self.previous_fetch_ms
         self.broker_epoch = broker_epoch
-        self.left_ms, self.is_disconnected = None, False
+        # A follower whose answers vanish reconnects and asks for the same records again, which is no return.
+        if not (self.is_blocked and self.log_end_offset == fetch_offset < leader_end_offset):
+            self.left_ms, self.is_disconnected, self.is_blocked = None, False, False
         self.log_end_offset = fetch_offset
         self.previous_fetch_ms = now_ms
         self.previous_leader_end_offset = leader_end_offset

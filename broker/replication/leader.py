@@ -22,6 +22,7 @@ from typing import Final
 
 from broker.replication.divergence import EpochEnd, ReplicaLog, end_of_epoch, has_diverged, is_older_than_history
 from broker.replication.follower_progress import UNKNOWN, FollowerProgress
+from broker.replication.rejoin_waits import RejoinWaits
 from broker.replication.undecided_changes import ChangeInSyncReplicas, UndecidedChanges
 from metadata.deciding.disk_speeds import NO_SLOW_DISKS, DiskSpeeds
 from metadata.image import Partition
@@ -143,6 +144,7 @@ class PartitionLeader:
         "_may_report_port",
         "_min_in_sync_replicas",
         "_own_durable_end_offset",
+        "_rejoin_waits",
         "_state",
         "_waited_for",
         "broker_id",
@@ -167,6 +169,7 @@ class PartitionLeader:
         epoch_in_service: EpochInService = no_broker_in_service,
         disk_speeds: Callable[[], DiskSpeeds] = no_slow_disks,
         may_report_port: Callable[[int], bool] = no_broker_runs,
+        rejoin_waits: RejoinWaits | None = None,
     ) -> None:
         """Begin to lead. The offsets are the current offsets of the leader's log, and the epoch starts at its end."""
         assert broker_id == state.leader, (broker_id, state)
@@ -181,6 +184,7 @@ class PartitionLeader:
         self._epoch_in_service = epoch_in_service
         self._disk_speeds = disk_speeds
         self._may_report_port = may_report_port
+        self._rejoin_waits = rejoin_waits
         self._changes = UndecidedChanges()
         self._followers = {
             follower: FollowerProgress(follower, caught_up_ms=now_ms if follower in state.in_sync_replicas else None)
@@ -222,6 +226,12 @@ class PartitionLeader:
         """
         if (follower := self._followers.get(broker_id)) is not None:
             follower.on_left(now_ms, is_disconnected=is_disconnected)
+
+    def on_follower_blocked(self, broker_id: int, *, now_ms: float) -> None:
+        """Take a follower for disconnected until it gets records, because it reports that it gets none (L7)."""
+        if (follower := self._followers.get(broker_id)) is not None:
+            follower.on_left(now_ms, is_disconnected=True)
+            follower.is_blocked = True
 
     def has_counted(self, broker_id: int, fetch_offset: int) -> bool:
         """Whether this follower is in sync, and its last counted fetch was from `fetch_offset`."""
@@ -339,6 +349,8 @@ class PartitionLeader:
         if follower.broker_id in self.maximal_in_sync_replicas:
             must_leave = follower.is_stuck(leader_end_offset=leader_end_offset) and not self._changes.is_pending
             return Acknowledged(high_watermark_moved=self._advance(), wants_change=must_leave)
+        if self._rejoin_waits is not None:
+            follower.is_held_back = self._rejoin_waits.on_fetch(follower.broker_id)
         self._wait_for(follower, leader_end_offset, now_ms)
         may_join = self._may_join(follower)
         wants_change = may_join and not self._changes.is_pending
@@ -372,6 +384,7 @@ class PartitionLeader:
         return (
             follower.takes_records
             and self._is_in_service(follower)
+            and not (follower.is_held_back and self.has_enough_in_sync)
             and not self._is_too_slow(follower.broker_id, self._state.in_sync_replicas)
         )
 
@@ -493,6 +506,7 @@ class PartitionLeader:
         assert state.leader_epoch == self.leader_epoch, "S4: another leader epoch is another PartitionLeader"
         assert self.broker_id in state.in_sync_replicas, (self.broker_id, state)
         if state.partition_epoch > self.partition_epoch:
+            self._count_drop_outs(state)
             self._changes.clear()
             self._forget_all_but(state.in_sync_replicas)
         self._take_state(state, min_in_sync_replicas)
@@ -503,6 +517,13 @@ class PartitionLeader:
         }
         self._take_membership()
         return self._advance()
+
+    def _count_drop_outs(self, state: Partition) -> None:
+        """Count the followers that `state` removes because only their link to this leader has failed (L1)."""
+        for broker_id in set(self._state.in_sync_replicas).difference(state.in_sync_replicas):
+            follower = self._followers[broker_id]
+            if self._rejoin_waits is not None and follower.is_disconnected and self._is_in_service(follower):
+                self._rejoin_waits.on_drop_out(broker_id)
 
     def _forget_all_but(self, in_sync_replicas: tuple[int, ...]) -> None:
         """Forget the progress of the replicas that are not in sync after a change of the partition.

@@ -25,12 +25,18 @@ CONNECT_TIMEOUT_S: Final = 3.0
 LOGIN_TIMEOUT_S: Final = 3.0
 LOGIN_RETRY_S: Final = 0.5
 """The pause between attempts to log in, while the leader has not yet applied the metadata with the secret."""
+PROBE_MECHANISM: Final = "KRAFT-PROBE"
+"""A logged-in broker names this mechanism in a SaslHandshake to get an answer of `PROBE_BYTES` (L7)."""
+PROBE_BYTES: Final = 12_000
+"""More than a jumbo frame holds, and little enough that a new TCP connection sends it in one round trip."""
 
 
 class LeaderConnection(asyncio.BufferedProtocol):
     """A connection that sends one Kafka request at a time to another broker. `open_connection` creates it."""
 
     def __init__(self, client_id: str, buffers: ReceiveBuffers) -> None:
+        self.answer_bytes = 0
+        """How many bytes have arrived since the last request was sent."""
         self._wire = ClientConnection(client_id, buffers=buffers)
         self._transport: asyncio.Transport | None = None
         self._in_flight: tuple[int, asyncio.Future[Any]] | None = None
@@ -64,7 +70,7 @@ class LeaderConnection(asyncio.BufferedProtocol):
         answer: asyncio.Future[Any] = self._loop.create_future()
         correlation_id, buffers = self._wire.send(api_key, version, request)
         self._in_flight = correlation_id, answer
-        self._sent_s = self._loop.time()
+        self._sent_s, self.answer_bytes = self._loop.time(), 0
         try:
             transport.write(b"".join(buffers))
             if self._timer is None or timeout_s != self._timeout_s:
@@ -130,6 +136,11 @@ class LeaderConnection(asyncio.BufferedProtocol):
         self._wire.close()
         return self._transport
 
+    async def ask_for_large_answer(self, *, is_request_large: bool) -> None:
+        """Have the other broker send packets of the full size over this logged-in connection. Raises OSError."""
+        mechanism = PROBE_MECHANISM.ljust(PROBE_BYTES if is_request_large else 0)
+        await self._ask_latest(ApiKey.SASL_HANDSHAKE, SaslHandshakeRequest(mechanism))
+
     async def _ask_latest(self, api_key: ApiKey, request: Any) -> Any:
         return await self.ask(api_key, API[api_key].versions.stop - 1, request, timeout_s=LOGIN_TIMEOUT_S)
 
@@ -148,6 +159,7 @@ class LeaderConnection(asyncio.BufferedProtocol):
         return self._wire.space()
 
     def buffer_updated(self, nbytes: int) -> None:
+        self.answer_bytes += nbytes
         try:
             answers = self._wire.received(nbytes)
         except ValueError as error:

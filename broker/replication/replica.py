@@ -266,7 +266,7 @@ class Replica(ReplicaRole):
         def is_ongoing() -> bool:
             return self.is_leader and self.leader_epoch == leader_epoch and self.high_watermark <= offset
 
-        reason = f"writes to {self.name} are not committed: look at the disks of its in-sync replicas"
+        reason = f"writes to {self.name} are not committed: look at the disks and links of its in-sync replicas"
         self._context.unserved.on_stall(self.name, reason, is_ongoing, since_ms=self._now_ms() - waited_ms)
 
     # ---- reading

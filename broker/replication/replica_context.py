@@ -16,6 +16,7 @@ from broker.clock import Clock
 from broker.errors import ExpectedOffsetError, OutcomeUnknownError
 from broker.metrics import BrokerCounts
 from broker.replication.leader import EpochInService, no_broker_runs, no_slow_disks
+from broker.replication.rejoin_waits import RejoinWaits
 from broker.replication.stored_records import StoredRecords
 from broker.replication.unserved_clients import UnservedClients
 from logstore.log_answers import DamagedRangeError, NotCachedError
@@ -99,6 +100,7 @@ class ReplicaContext:
     disk_speeds: Callable[[], DiskSpeeds] = no_slow_disks
     may_report_port: Callable[[int], bool] = no_broker_runs
     """Whether a broker is known to run, and would report this broker's port if it did not reach it (L7)."""
+    rejoin_waits: RejoinWaits | None = None
     load_pages: Callable[[Storage, NotCachedError], asyncio.Future[None] | None] = lambda _storage, _missing: None
     """Has a thread load bytes for which a read would have to wait (see `PageLoader.load`)."""
     store: StoredRecords | None = None

@@ -272,6 +272,7 @@ class ReplicaRole:
             epoch_in_service=self._context.epoch_in_service,
             disk_speeds=self._context.disk_speeds,
             may_report_port=self._context.may_report_port,
+            rejoin_waits=self._context.rejoin_waits,
         )
         self._show_high_watermark(self._leader)
 
@@ -409,6 +410,12 @@ class ReplicaRole:
             self._leader.on_follower_left(broker_id, is_disconnected=is_disconnected, now_ms=self._now_ms())
             if is_disconnected:
                 self._context.on_follower_disconnected(self)
+
+    def on_follower_blocked(self, broker_id: int) -> None:
+        """Note that a follower reports that it gets no records from this broker, and schedule a check of it (L7)."""
+        if self._leader is not None:
+            self._leader.on_follower_blocked(broker_id, now_ms=self._now_ms())
+            self._context.on_follower_disconnected(self)
 
     def wanted_in_sync_change(self) -> InSyncReplicasChange | None:
         """Return the change of the in-sync replicas that is due, or None.

@@ -34,6 +34,7 @@ SETTINGS: Final = (
     "transaction.state.log.num.partitions=4",
     "controller.quorum.wanted.voters=0",  # a test that kills a node finds the cluster as it left it
     "auto.replica.moves=off",
+    "replica.rejoin.wait.max.ms=0",  # a test may pause the same node many times
     "log.redo.bytes=0",  # a short test would only pay for the creation of the file
 )
 

@@ -16,6 +16,8 @@ from tests.faults.network_choice import Layer, choose
 from tests.faults.preload import FailingCalls, library
 
 SESSION_TIMEOUT_MS = 2000
+SHORT_REJOIN_WAIT = "replica.rejoin.wait.max.ms=8000"
+"""The same node is hit again and again, and its wait must fit into the deadline of L1."""
 
 
 def calls_can_fail() -> bool:
@@ -42,7 +44,12 @@ class Battlefield:
         lay: Layer | None = None,
     ) -> None:
         """`lay` creates the network; by default the best kind that this machine supports."""
-        settings = (f"broker.session.timeout.ms={SESSION_TIMEOUT_MS}", "log.retention.ms=-1", *settings)
+        settings = (
+            f"broker.session.timeout.ms={SESSION_TIMEOUT_MS}",
+            "log.retention.ms=-1",
+            SHORT_REJOIN_WAIT,
+            *settings,
+        )
         self.cluster = Cluster(directory, nodes, settings)
         self.calls: dict[int, FailingCalls] = {}
         self._network: Network | None = None

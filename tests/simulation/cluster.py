@@ -249,6 +249,7 @@ class SimulatedCluster:
         """Start all nodes, reconnect all links, and repair clocks and disks."""
         self.network.slowness = 0.0
         self.network.refused.clear()
+        self.network.widen()
         self.metadata.rejected.clear()
         for source, target in sorted(self.network.blocked):
             self.network.unblock(source, target)

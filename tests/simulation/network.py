@@ -40,6 +40,8 @@ class Network:
         """The pairs (machine, port) whose packets a firewall drops, and the time when it began to drop them."""
         self.refused_ports: set[tuple[int, int]] = set()
         """The pairs (machine, port) whose connections a firewall rejects."""
+        self.narrow: set[tuple[int, int]] = set()
+        """The links with a wrong MTU. A connection gets no further on them than its first large packet."""
         self.slowness = 0.0
         """The share of deliveries that take a hundred times as long."""
         self._listeners: dict[int, Listener] = {}
@@ -71,6 +73,13 @@ class Network:
         self.blocked.pop((source, target), None)
         for connection in sorted(self._connections, key=lambda one: one.number):
             connection.flush()
+
+    def widen(self) -> None:
+        """Give all links their right MTU again."""
+        if self.narrow:
+            self.narrow.clear()
+            for connection in sorted(self._connections, key=lambda one: one.number):
+                connection.flush()
 
     def block_port(self, source: int, port: int, *, rejects: bool) -> None:
         """Stop the open and the new connections from a machine to a port: with a reset, or by dropping packets."""

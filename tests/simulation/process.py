@@ -36,6 +36,7 @@ SHORT_TIMES: Final = (
     f"broker.session.timeout.ms={SESSION_TIMEOUT_MS}",
     "broker.heartbeat.interval.ms=250",
     f"replica.lag.time.max.ms={LAG_TIME_MAX_MS}",
+    f"replica.rejoin.wait.max.ms={LAG_TIME_MAX_MS}",
     f"replica.fetch.wait.max.ms={FETCH_WAIT_MS}",
     "log.flush.offset.checkpoint.interval.ms=1000",
     "leader.imbalance.check.interval.seconds=5",

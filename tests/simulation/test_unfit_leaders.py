@@ -1,4 +1,4 @@
-"""L7 on whole nodes with usual timeouts: who hands over, how soon, and that nothing moves back and forth."""
+"""L1 and L7 on whole nodes with usual timeouts: who hands over, how soon, and that nothing moves back and forth."""
 
 import asyncio
 
@@ -6,6 +6,7 @@ import pytest
 
 from broker.errors import OutcomeUnknownError
 from broker.handovers.unfit_handover import REST_MS
+from broker.replication.leader_connection import PROBE_BYTES, LeaderConnection
 from broker.replication.replica import ACKS_ALL
 from metadata.requests import AlterConfigsRequest, ConfigChange
 from tests.broker.replication.brokers import batch
@@ -18,6 +19,7 @@ DEFAULTS = (
     "broker.session.timeout.ms=6000",
     "broker.heartbeat.interval.ms=500",
     "replica.lag.time.max.ms=30000",
+    "replica.rejoin.wait.max.ms=20000",
     "replica.fetch.wait.max.ms=500",
 )
 BALANCED_S = 6.0
@@ -38,7 +40,7 @@ class Story:
     def reasons(self) -> str:
         return "\n".join(self.cluster.processes[self.second].node.health().reasons)
 
-    async def write(self) -> bool:
+    async def write(self, padding_bytes: int = 0) -> bool:
         """Return whether the leader acknowledges a write with acks=all within half a second."""
         process = self.cluster.processes[self.state.leader]
         sent = self.cluster.watch.of(self.key).sent
@@ -46,12 +48,19 @@ class Story:
 
         async def write() -> bool:
             try:
-                await process.node.replica(*self.key).append(batch(b"%d" % value), acks=ACKS_ALL, timeout_ms=500)
+                records = batch((b"%d" % value).ljust(padding_bytes))
+                await process.node.replica(*self.key).append(records, acks=ACKS_ALL, timeout_ms=500)
             except (RefusedError, OutcomeUnknownError):
                 return False
             return True
 
         return await self.cluster.loop.create_task(write(), context=process.os_process.context)
+
+    async def write_within(self, within_s: float, padding_bytes: int = 0) -> None:
+        deadline_s = self.cluster.loop.time() + within_s
+        while not await self.write(padding_bytes):
+            assert self.cluster.loop.time() < deadline_s, self.state
+            await self.cluster.run_for(0.1)
 
     async def keeps_leaders(self, for_s: float) -> bool:
         elections_count = self.cluster.watch.elections
@@ -59,9 +68,9 @@ class Story:
         return elections_count == self.cluster.watch.elections
 
 
-def play(story, *, minimum: int = 2) -> None:
+def play(story, *, minimum: int = 2, settings: tuple[str, ...] = ()) -> None:
     async def live(cluster: SimulatedCluster) -> None:
-        cluster.settings += DEFAULTS
+        cluster.settings += DEFAULTS + settings
         await cluster.begin()
         change = ConfigChange(name="min.insync.replicas", value=str(minimum))
         cluster.ask(1, AlterConfigsRequest(name=cluster.topic.name, changes=(change,)))
@@ -203,3 +212,84 @@ def test_a_leader_that_is_too_busy_to_answer_probes_in_time_keeps_its_partitions
         assert elections_count == cluster.watch.elections
 
     play(story)
+
+
+@pytest.mark.parametrize(("minimum", "is_both_ways"), [(1, True), (2, True), (2, False), (3, False)])
+def test_a_leader_whose_large_packets_vanish_hands_over_and_health_names_the_link(minimum, is_both_ways):
+    async def story(one: Story) -> None:
+        outward = {(one.first, one.second), (one.first, one.third)}
+        await one.cluster.run_for(1.2)  # the followers have just begun their longest polls
+        one.cluster.network.narrow |= outward | {link[::-1] for link in outward if is_both_ways}
+        await one.write_within(20, 2000)
+        assert one.first != one.state.leader
+        assert await one.keeps_leaders(2 * BALANCED_S)
+        assert await one.write(2000)
+        assert "large packets" in one.reasons()
+        assert f":{port_of(one.first)}" in one.reasons()
+
+    play(story, minimum=minimum)
+
+
+def test_a_follower_that_gets_no_large_packets_leaves_and_its_leader_stays():
+    async def story(one: Story) -> None:
+        epoch = one.state.leader_epoch
+        one.cluster.network.narrow |= {(one.first, one.third), (one.second, one.third)}
+        await one.write_within(15, 2000)
+        for _ in range(6):
+            await one.cluster.run_for(2)
+            assert await one.write(2000)
+        assert epoch == one.state.leader_epoch
+
+    play(story)
+
+
+def test_followers_whose_records_arrive_slowly_move_no_leader_although_their_probes_drown(monkeypatch):
+    async def drown(*_, **__) -> None:
+        probes.append(None)
+        await asyncio.Event().wait()
+
+    async def story(one: Story) -> None:
+        cluster, elections_count = one.cluster, one.cluster.watch.elections
+        ends = [end for other in (one.second, one.third) for end in cluster.network.client_ends(other, one.first)]
+        for end in ends:
+            end.peer.window_bytes = PROBE_BYTES // 2
+            end.pause_reading()
+        assert not await one.write(20 * PROBE_BYTES)
+        for _ in range(30):
+            await cluster.run_for(0.4)
+            for end in ends:
+                end._is_paused = False
+                end.os_process.context.run(end.deliver)
+                end.pause_reading()
+            assert "" == one.reasons()
+        assert (elections_count, True) == (cluster.watch.elections, bool(probes))
+        for end in ends:
+            end.os_process.context.run(end.resume_reading)
+
+    probes = []
+    monkeypatch.setattr(LeaderConnection, "ask_for_large_answer", drown)
+    play(story)
+
+
+@pytest.mark.parametrize("is_fenced", [True, False])
+def test_a_follower_that_flaps_stops_stalling_writes_until_the_partition_needs_it(is_fenced):
+    async def story(one: Story) -> None:
+        cluster, stalls = one.cluster, []
+        flapping, steady = sorted((one.second, one.third), key=lambda node_id: node_id == cluster.controller_id)
+        cut = CutLinks(flapping, (one.first, steady), rejects=False)
+        fault = cut if is_fenced else BlockedPort(flapping, "kafka", is_inbound=False, rejects=True)
+        for _ in range(6 if is_fenced else 3):
+            fault.begin(cluster)
+            stalls.append(not await one.write())
+            await cluster.run_for(3.5)
+            fault.end(cluster)
+            for _ in range(4):
+                await cluster.run_for(1)
+                assert await one.write()
+        assert [True, True] + [False] * (len(stalls) - 2) == stalls
+        if is_fenced:
+            assert flapping not in one.state.in_sync_replicas
+            cluster.kill(steady)
+            await one.write_within(5)
+
+    play(story, settings=("broker.session.timeout.ms=3000",))

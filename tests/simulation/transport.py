@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 TCP_USER_TIMEOUT: Final[int] = getattr(socket, "TCP_USER_TIMEOUT", 18)
 WINDOW_BYTES: Final = 256 * 1024
+NARROW_BYTES: Final = 1400
 RETRANSMIT_S: Final = 0.25
 """The time after which a kernel sends unacknowledged data again to a machine without power."""
 
@@ -227,10 +228,22 @@ class Transport(_FlowControlMixin):
             self._sent.clear()
             self._loop.call_soon(self._lose, ConnectionResetError("reset"), context=self.os_process.context)
             return
+        if network.narrow and self._is_stuck():
+            if self.socket.user_timeout_s:
+                self._loop.call_later(self.socket.user_timeout_s, self._end_if_stuck, context=self.os_process.context)
+            return
         peer._received.extend(self._sent)
         self._sent.clear()
         if not peer.is_dead and peer._protocol is not None:
             self._loop.call_soon(peer.deliver, context=peer.os_process.context)
+
+    def _is_stuck(self) -> bool:
+        is_narrow = (self.os_process.address, self.peer.os_process.address) in self.connection.network.narrow
+        return is_narrow and any(data is not None and len(data) > NARROW_BYTES for data in self._sent)
+
+    def _end_if_stuck(self) -> None:
+        if self._is_stuck():
+            self._force_close(TimeoutError(errno.ETIMEDOUT, "a packet is not acknowledged"))
 
     def deliver(self) -> None:
         """Pass received data to the protocol, in the process that owns this end."""

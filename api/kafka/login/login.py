@@ -17,6 +17,7 @@ from broker.access.listener_security import SaslMechanism
 from broker.access.node_login import NODE_MECHANISM, leader_proof, node_that_answered
 from broker.access.principal_mapping import UnmappedCertificateError
 from broker.node import Node
+from broker.replication.leader_connection import PROBE_BYTES, PROBE_MECHANISM
 from metadata.access.credentials import ScramCredential, ScramMechanism
 from metadata.access.scram import ScramError, ScramServer
 from wire.connection import DecodeError
@@ -215,6 +216,8 @@ class Login:
         """Answer a SaslHandshake, and begin a login with this mechanism if the client may use it."""
         enabled = self._listener.security.mechanisms
         self._exchange = None
+        if mechanism.rstrip() == PROBE_MECHANISM and self.identity.is_node:
+            return SaslHandshakeResponse(mechanisms=[PROBE_MECHANISM.ljust(PROBE_BYTES)])
         if mechanism == NODE_MECHANISM and self._node.image.access.secret:
             self._exchange = NodeExchange(self._node)
         elif self.node_login_due_s is not None:

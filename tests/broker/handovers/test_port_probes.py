@@ -1,0 +1,127 @@
+"""What a follower reports of its leader's port, and when a failed probe stops counting (L7)."""
+
+import asyncio
+import errno
+from uuid import UUID
+
+import pytest
+from msgspec import UNSET, structs
+
+from broker.handovers import port_probes
+from broker.handovers.port_probes import PortProbes
+from metadata.broker_reports import NO_TROUBLES
+from metadata.image import CONTINUITY_METADATA_VERSION, PROGRESS_METADATA_VERSION, Broker, Endpoint
+from tests.broker.stand_in_node import stand_in_node
+from tests.simulation.virtual_loop import virtual_loop
+
+AT = Endpoint("leader.test", 9092)
+LEADER = Broker(
+    broker_id=2, epoch=5, incarnation_id=UUID(int=2), directory_ids=(), http=AT, peer=AT, fenced=False,
+    listeners={"BROKERS": AT}, replication_listener="BROKERS",
+)  # fmt: skip
+
+
+class Follower:
+    """Broker 1, whose fetch from broker 2 is overdue. It stands in for its fetchers and for each probe's connection."""
+
+    def __init__(self, fault: str | None) -> None:
+        self.fault, self.is_following, self.is_overdue = fault, True, True
+        self.answers_count = self.open_count = self.probes_count = 0
+        self.node = stand_in_node(replication_tls=None)
+        self.probes = PortProbes(self.node, self, lambda: None)
+        self.see()
+
+    def see(self, version: int = CONTINUITY_METADATA_VERSION, **state: object) -> None:
+        brokers = {2: structs.replace(LEADER, **state)}
+        self.node.image = structs.replace(self.node.image, brokers=brokers, cluster_metadata_version=version)
+
+    async def errors_after(self, seconds: float = 5.0) -> list[str]:
+        """Get the answer to a heartbeat, and return the errors that the report has some time later."""
+        self.probes.on_troubles(NO_TROUBLES)
+        await asyncio.sleep(seconds)  # sleeps: in virtual time
+        return [port.error for port in self.probes.unreached_ports()]
+
+    def follows(self, _: int) -> bool:
+        return self.is_following
+
+    def silent_leader_ids(self) -> list[int]:
+        return [2] if self.is_overdue else []
+
+    def progress(self, _: int) -> tuple[int, int]:
+        return self.answers_count, 0
+
+    async def connect(self, *_, **__) -> "Follower":
+        self.probes_count += 1
+        if self.fault == "connection refused":
+            raise ConnectionRefusedError(errno.ECONNREFUSED, "Connect call failed")
+        self.open_count += 1
+        return self
+
+    async def log_in(self, *_) -> None:
+        if self.fault == "no answer":
+            await asyncio.Event().wait()
+
+    async def ask_for_large_answer(self, **_) -> None:
+        if self.fault == "large packets vanish":
+            await asyncio.Event().wait()
+
+    def close(self) -> None:
+        self.open_count -= 1
+
+
+def play(story, fault: str | None) -> None:
+    async def run() -> None:
+        follower = Follower(fault)
+        patch.setattr(port_probes, "open_connection", follower.connect)
+        follower.node.tasks.start(follower.probes.run(), "probes")
+        await story(follower)
+        await follower.node.tasks.close()
+        assert 0 == follower.open_count
+
+    with virtual_loop() as loop, pytest.MonkeyPatch.context() as patch:
+        loop.run_until_complete(run())
+
+
+@pytest.mark.parametrize("fault", ["connection refused", "no answer", "large packets vanish"])
+def test_a_port_is_reported_and_probed_until_it_works_also_when_its_broker_leads_nothing(fault):
+    async def story(one: Follower) -> None:
+        assert [fault] == await one.errors_after()
+        (port,) = one.probes.unreached_ports()
+        assert ("leader.test:9092", "large" in fault or UNSET) == (port.address, port.loses_large_packets)
+        one.is_following = one.is_overdue = False
+        assert [fault] == await one.errors_after()
+        one.fault = None
+        assert ([], [], 3) == (await one.errors_after(), await one.errors_after(), one.probes_count)
+
+    play(story, fault)
+
+
+@pytest.mark.parametrize("has_ended", [True, False])
+@pytest.mark.parametrize("state", [{"epoch": 6}, {"fenced": True}, {"in_controlled_shutdown": True}])
+def test_a_failed_probe_does_not_outlive_the_restart_or_the_stop_of_its_broker(state, has_ended):
+    async def story(one: Follower) -> None:
+        assert ["no answer"] * has_ended == await one.errors_after(5 if has_ended else 1)
+        one.see(**state)
+        await asyncio.sleep(5)  # sleeps: in virtual time
+        assert () == one.probes.unreached_ports()
+
+    play(story, "no answer")
+
+
+def test_an_answer_withdraws_the_report_but_a_former_leader_must_pass_a_probe():
+    async def story(one: Follower) -> None:
+        assert await one.errors_after()
+        one.answers_count, one.is_overdue = 1, False
+        assert ([], 1) == (await one.errors_after(), one.probes_count)
+        one.is_following = False
+        assert await one.errors_after()
+
+    play(story, "large packets vanish")
+
+
+def test_large_answers_are_asked_for_only_when_all_nodes_know_that_request():
+    async def story(one: Follower) -> None:
+        one.see(PROGRESS_METADATA_VERSION)
+        assert ([], 1) == (await one.errors_after(), one.probes_count)
+
+    play(story, "large packets vanish")
