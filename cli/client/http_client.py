@@ -26,6 +26,7 @@ from kraft_log.api import Api
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import Answer, Call, Options, T
 from kraft_log.core.cluster_check import ClusterCheck
+from kraft_log.core.foreign_answers import is_from_node
 from kraft_log.core.requester import Requester, read_answer
 from kraft_log.core.retries import NoAnswerError, NotANodeError
 from runtime.tls.contexts import client_context, public_client_context
@@ -62,6 +63,8 @@ class RequestFailure(Failure):
     def __init__(self, error: errors.KraftError) -> None:
         assert error.status is not None, "a node has answered"
         super().__init__(str(error), EXIT_CODES.get(error.status, ExitCode.FAILURE))
+        if self.exit_code is ExitCode.NOT_FOUND and not is_from_node(error):
+            self.exit_code = ExitCode.FAILURE  # a proxy's 404 does not say that a topic or a group is missing
         self.status = error.status
         self.document: Error = error.details
         self.error_code = self.document.get("error_code")

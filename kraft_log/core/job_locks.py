@@ -17,6 +17,7 @@ import msgspec
 from msgspec import Struct
 
 from kraft_log.core.error_codes import RETRIABLE
+from kraft_log.core.foreign_answers import is_from_node
 from kraft_log.core.handlers import ACCEPT, GIVE_BACK, Verdict, job_name, log
 from kraft_log.core.runtime import Background
 from kraft_log.core.session import CALLS
@@ -234,7 +235,7 @@ class JobLocks:
         if isinstance(error, Refused) and error.status == 400 and self._adapt_to_older_cluster(request):
             return
         is_final = isinstance(error, Refused) or not isinstance(error, KraftError)
-        if isinstance(error, KraftError) and error.status is not None:
+        if isinstance(error, KraftError) and is_from_node(error):
             self.answered_s = time.monotonic()
             self._session.change_node(error)
         if is_final:

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, Typ
 
 from kraft_log.core.calls import JSON
 from kraft_log.core.cluster_check import HEADER, UNKNOWN, is_misdirected
-from kraft_log.core.retries import Attempts, NoAnswerError
+from kraft_log.core.foreign_answers import is_proxy_failure, is_success
+from kraft_log.core.retries import Attempts, NoAnswerError, ProxyFailureError
 from kraft_log.core.routes import Routes
 from kraft_log.core.runtime import Address, Attempt
 from kraft_log.errors import Refused
@@ -93,9 +94,9 @@ class Requester(Generic[S]):
             except NoAnswerError as silence:
                 self.put_last(server)
                 self._silent_s[server.host, server.port] = time.monotonic()
-                following = attempts.on_silence(silence, time.monotonic())
+                following = attempts.on_silence(silence, time.monotonic(), has_connected=self.has_connected)
             else:
-                if answer.status < 300:
+                if is_success(call, answer):
                     self.has_connected = True
                     return answer
                 following = attempts.on_refusal(answer, time.monotonic())
@@ -128,7 +129,7 @@ class Requester(Generic[S]):
         A failure does not count as an attempt, because it may be long over when the application asks for the answer.
         """
         answer = await early.sent.receive(attempts.answer_s(time.monotonic()))
-        if answer is None or answer.status >= 300 or early.cluster_identity != self.cluster.identity:
+        if answer is None or not is_success(early.call, answer) or early.cluster_identity != self.cluster.identity:
             return None
         self.cluster.note_answer(early.server, answer)
         return answer
@@ -157,7 +158,7 @@ class Requester(Generic[S]):
         async def ask(server: S, timeout_s: float) -> Answer:
             question = self._attempt(server, Routes().list_clusters(), {}, attempts, UNKNOWN)
             try:
-                return await self.runtime.exchange(question._replace(connect_s=timeout_s, answer_s=timeout_s))
+                return await self._send(question._replace(connect_s=timeout_s, answer_s=timeout_s))
             except NoAnswerError as silence:
                 silence.is_sent = False  # the caller's request has not left
                 raise
@@ -169,12 +170,19 @@ class Requester(Generic[S]):
             expected = cluster.identity
             if not cluster.knows(server):  # another thread has just followed
                 break
-            answer = await self.runtime.exchange(self._attempt(server, call, options, attempts, expected))
+            answer = await self._send(self._attempt(server, call, options, attempts, expected))
             if not is_misdirected(answer):
                 cluster.note_answer(server, answer)
                 return answer
             await cluster.on_misdirected(server, ask, timeout_s=timeout_s, expected=expected)
         raise cluster.not_a_node(server)
+
+    async def _send(self, attempt: Attempt) -> Answer:
+        """Make one attempt and return its answer. Raises NoAnswerError, also if a proxy reports a failure (P1)."""
+        answer = await self.runtime.exchange(attempt)
+        if is_proxy_failure(answer):
+            raise ProxyFailureError(attempt.server, answer)
+        return answer
 
     def _attempt(self, server: S, call: Call[Any], options: Options, attempts: Attempts, expected: str) -> Attempt:
         headers = {"Accept": call.accept, HEADER: expected}

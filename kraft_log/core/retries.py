@@ -2,16 +2,17 @@
 
 Invariants:
 - A request that a node may have carried out is sent again only if it is repeatable.
+- A proxy's 5xx is a lost answer, exactly like a connection that broke after the request was sent (P1).
 - Once an attempt may have changed something, every error is `OutcomeUnknown` (S15).
 - No attempt and no pause begins after the deadline.
 """
 
 from __future__ import annotations
 
-from http.client import responses
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kraft_log.core.error_codes import DAMAGED
+from kraft_log.core.foreign_answers import explain, node_error, summary
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 
 if TYPE_CHECKING:
@@ -19,7 +20,11 @@ if TYPE_CHECKING:
 
 CONNECT_S: Final = 5.0
 READ_ATTEMPT_S: Final = 5.0
-"""How long the client waits for a node's answer to a read before it asks another node."""
+"""How long the client first waits for the answer to a read before it asks again."""
+WRITE_ATTEMPT_S: Final = 10.0
+"""How long the client waits for the answer to a repeatable write before it asks again."""
+UPLOAD_BYTES: Final = 64 * 1024
+"""A larger body may take long only because the link is slow, so sending it again would not help."""
 ANSWER_S_MAX: Final = 600.0
 """The longest wait for one answer, even in a client without a timeout. No node works on a request for so long."""
 WAIT_S_MIN: Final = 0.05
@@ -29,7 +34,7 @@ _RETRIED: Final = frozenset({ABOVE_QUOTA, 503})
 _PASSING: Final = _RETRIED | {408, 502, 504, 507}
 """The statuses of temporary errors, which are raised as `Unavailable`. Only those in `_RETRIED` are retried."""
 _AFTER_ANYTHING: Final = frozenset({500, 502, 504})
-"""The statuses of a node's bug or of a proxy's failure, which do not say whether the request was carried out."""
+"""The statuses of a node's errors that do not say whether the request was carried out."""
 
 
 class NoAnswerError(Exception):
@@ -46,6 +51,15 @@ class NoAnswerError(Exception):
         self.is_of_tls = is_of_tls
         self.is_final = is_final
         """Whether retrying is useless, because the node's certificate is not trusted."""
+        self.has_timed_out = False
+        """Whether the request was sent, and the client has stopped waiting for its answer."""
+
+
+class ProxyFailureError(NoAnswerError):
+    """A proxy has answered with its own 5xx, which does not say whether a node has carried the request out."""
+
+    def __init__(self, server: object, answer: Answer) -> None:
+        super().__init__(server, f"a proxy answered {summary(answer)}", is_sent=True)
 
 
 class NotANodeError(NoAnswerError):
@@ -77,6 +91,7 @@ class Attempts:
         self._began_s = now_s
         self.is_in_doubt = False
         """Whether an attempt may have changed something, so that any error must be `OutcomeUnknown`."""
+        self._timeouts_count = 0
         self._last_answer: Answer | None = None
         self._silences: list[NoAnswerError] = []
         """The attempts that have got no answer, since the last answer or the last pause."""
@@ -91,16 +106,27 @@ class Attempts:
         return max(WAIT_S_MIN, min(CONNECT_S, (self._deadline_s - now_s) / share))
 
     def answer_s(self, now_s: float) -> float:
-        """How long the next attempt may wait for its answer."""
+        """Return how long the next attempt may wait for its answer.
+
+        Even a single address gets a limit, because it may be a load balancer that has chosen a frozen node. It may also
+        be a slow node, so the limit grows with each timeout, and has doubled when every address has had its turn.
+        """
         usual_s = ANSWER_S_MAX
-        if self._is_repeatable and self._servers_count > 1 and not self._call.is_write:
-            usual_s = min(READ_ATTEMPT_S, self._timeout_s / 2)
+        if self._is_repeatable and not self._call.is_write:
+            rounds = min(self._timeouts_count / self._servers_count, 16)
+            usual_s = min(usual_s, min(READ_ATTEMPT_S, self._timeout_s / 2) * 2**rounds)
+        elif self._is_repeatable and len(self._call.body or b"") <= UPLOAD_BYTES:
+            usual_s = min(usual_s, max(WRITE_ATTEMPT_S, self._timeout_s / 2))
         attempt_s = min(self._options.get("attempt_s", usual_s), self._deadline_s - now_s)
         return max(WAIT_S_MIN, attempt_s + self._call.wait_s)
 
-    def on_silence(self, silence: NoAnswerError, now_s: float) -> Next:
-        """Decide how to go on after a connection has failed, broken or timed out, or raise KraftError."""
+    def on_silence(self, silence: NoAnswerError, now_s: float, *, has_connected: bool = False) -> Next:
+        """Decide how to go on after an attempt has got no answer from a node, or raise KraftError.
+
+        `has_connected` says whether an earlier request of this client has succeeded.
+        """
         self._silences.append(silence)
+        self._timeouts_count += silence.has_timed_out
         self.is_in_doubt |= silence.is_sent and self._call.is_write
         if silence.is_sent:  # the wait that a long poll has asked for does not count against its timeout
             self._deadline_s = min(now_s, self._began_s + self._call.wait_s) + self._timeout_s
@@ -111,8 +137,7 @@ class Attempts:
             # A kept connection can break for no fault of its node, so a node that was reached gets a second attempt.
             if sum(1 if failed.is_sent else 2 for failed in self._silences) < 2 * self._servers_count:
                 return Next(0.0, changes_node=True)
-            is_hopeless = all(failed.is_final for failed in self._silences)
-            if self._options.get("patient") and not is_hopeless and now_s + PAUSE_S < self._deadline_s:
+            if self._is_patient(has_connected=has_connected) and now_s + PAUSE_S < self._deadline_s:
                 self._silences.clear()
                 return Next(PAUSE_S, changes_node=True)
         # A node's earlier refusal explains more than a timeout does.
@@ -120,12 +145,27 @@ class Attempts:
             raise self._answer_error(self._last_answer) from None
         raise self._silence_error()
 
+    def _is_patient(self, *, has_connected: bool) -> bool:
+        """Whether to go on although every address has failed.
+
+        Unless the caller has decided that, it depends on whether an address behaves like a load balancer, which may
+        choose another node next time. An address that has only ever closed its connections is more likely a wrong port.
+        """
+        if all(failed.is_final for failed in self._silences):
+            return False
+        may_be_balanced = any(
+            isinstance(failed, ProxyFailureError) or failed.has_timed_out or (failed.is_sent and has_connected)
+            for failed in self._silences
+        )
+        return self._options.get("patient", may_be_balanced and self._options.get("retry", True))
+
     def on_refusal(self, answer: Answer, now_s: float) -> Next:
-        """Decide how to go on after a node has answered with an error, or raise that error as a KraftError."""
+        """Decide how to go on after an answer that is neither a success nor a proxy's failure, or raise KraftError."""
         self._silences.clear()
         self._last_answer = answer
-        details = _details(answer)
+        details = node_error(answer) or {}
         says_nothing = answer.status in _AFTER_ANYTHING and details.get("error_code") != DAMAGED
+        says_nothing |= answer.status < 300  # a foreign page, which may have replaced the node's answer
         is_unknown = details.get("outcome", "unknown" if says_nothing else None) in ("unknown", "written")
         self.is_in_doubt |= is_unknown and self._call.is_write
         may_retry = answer.status in _RETRIED and (self._is_repeatable or not is_unknown)
@@ -136,10 +176,8 @@ class Attempts:
         raise self._answer_error(answer)
 
     def _answer_error(self, answer: Answer) -> KraftError:
-        details = _details(answer)
+        details: Any = node_error(answer) or {"message": explain(self._call, answer)}
         kind = OutcomeUnknown if self.is_in_doubt else Unavailable if answer.status in _PASSING else Refused
-        plain = f"the server answered {answer.status} {responses.get(answer.status, '')}".rstrip()
-        details["message"] = str(details.get("message") or plain)
         error = kind(details["message"], answer.status, details)
         error.retry_after_s = retry_after_s(answer) if answer.status == ABOVE_QUOTA else None
         return error
@@ -169,11 +207,3 @@ def retry_after_s(answer: Answer) -> float:
     """Return the seconds that the answer's header `Retry-After` asks the client to wait, or 1 if it names none."""
     text = answer.headers.get("retry-after", "")
     return (float(text) if text.isdecimal() else 0.0) or 1.0
-
-
-def _details(answer: Answer) -> Any:
-    try:
-        document = answer.document()
-    except ValueError:  # the page of a proxy
-        return {}
-    return document if isinstance(document, dict) else {}

@@ -131,4 +131,6 @@ def no_answer(server: Address, error: BaseException, *, is_sent: bool) -> NoAnsw
         reason = "no HTTPS there: try http://"
     else:
         reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-    return NoAnswerError(server, reason, is_sent=is_sent, is_of_tls=isinstance(error, ssl.SSLError) and not is_sent)
+    silence = NoAnswerError(server, reason, is_sent=is_sent, is_of_tls=isinstance(error, ssl.SSLError) and not is_sent)
+    silence.has_timed_out = is_sent and isinstance(error, TimeoutError)
+    return silence

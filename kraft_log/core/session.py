@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Unpack
 
 from kraft_log.core.cluster_check import ClusterCheck
 from kraft_log.core.requester import Requester
+from kraft_log.core.retries import WRITE_ATTEMPT_S
 from kraft_log.core.routes import Routes
 from kraft_log.core.settings import LOOPBACK_HOSTS, Server, Settings
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused
@@ -28,8 +29,6 @@ if TYPE_CHECKING:
 
 CALLS: Final = Routes()
 """The builder of calls: each of its methods returns the `Call` for a route, and sends nothing."""
-ATTEMPT_S: Final = 10.0
-"""How long the client waits for a node's answer to a repeatable write before it asks the next node."""
 NODES_AGE_S: Final = 60.0
 """For how long the list of nodes stays valid."""
 TOPIC_AGE_S: Final = 5.0
@@ -43,7 +42,7 @@ class Session:
     def __init__(self, settings: Settings, runtime: Runtime, *, program: str = "kraft_log") -> None:
         self.runtime = runtime
         self.timeout_s = settings.timeout_s
-        self.attempt_s = min(ATTEMPT_S, self.timeout_s / 2)
+        self.attempt_s = min(WRITE_ATTEMPT_S, self.timeout_s / 2)
         self.pid = os.getpid()
         self.secrets = settings.secrets
         self._settings = settings
@@ -62,7 +61,9 @@ class Session:
         await self._find_nodes(options)
         left_s = options.get("timeout_s", self.timeout_s) - (time.monotonic() - began_s)
         # A cluster that has answered before is worth waiting for. A wrong address should fail at once.
-        return {"patient": self._requester.has_connected or self.timeout_s == math.inf, **options, "timeout_s": left_s}
+        if self._requester.has_connected or self.timeout_s == math.inf:
+            return {"patient": True, **options, "timeout_s": left_s}
+        return {**options, "timeout_s": left_s}
 
     async def ask(self, call: Call[T], **options: Unpack[Options]) -> T:
         """Make a call and return its answer; raises KraftError."""

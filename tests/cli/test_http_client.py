@@ -181,7 +181,7 @@ def test_a_connection_closed_while_idle_is_replaced(cluster):
 
 def test_an_answer_that_is_not_json_is_reported(kraft, cluster):
     cluster.rules.append(lambda *_: (502, None))
-    ended = kraft("topic", "list")
+    ended = kraft("topic", "list", "--timeout", "1")
     assert 5 == ended.code
     assert "502" in ended.err
 

@@ -17,7 +17,7 @@ from cli.client.login import Login, ServerAccess
 from cli.jobs.worker_sessions import access_of
 from kraft_log import AsyncClient, Client, OutcomeUnknown, Unavailable
 from kraft_log.core.blocking_runtime import BlockingRuntime
-from kraft_log.core.calls import Answer, Call
+from kraft_log.core.calls import Call
 from kraft_log.core.retries import Attempts, NoAnswerError
 from tests.python.both_clients import values
 
@@ -169,12 +169,6 @@ def test_a_bad_certificate_of_one_node_does_not_hide_the_lost_answer_of_another(
     attempts.on_silence(NoAnswerError("a", "expired", is_sent=False, is_final=True), 1)
     with pytest.raises(OutcomeUnknown, match="may have carried out"):
         attempts.on_silence(BROKEN, 2)
-
-
-def test_the_page_of_a_proxy_is_named_by_its_status():
-    attempts = Attempts(Call("GET", "/"), {}, servers_count=1, timeout_s=30, now_s=0)
-    with pytest.raises(Unavailable, match="the server answered 502 Bad Gateway"):
-        attempts.on_refusal(Answer(502, {}, b"<html>"), 1)
 
 
 # ---- workers

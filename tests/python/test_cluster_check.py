@@ -30,13 +30,15 @@ class Addresses(BlockingRuntime):
         self.asked_ports.append(attempt.server.port)
         if (own := self.clusters.get(attempt.server.port)) is None:
             raise NoAnswerError(attempt.server, "refused", is_sent=False)
+        if own == EMPTY and attempt.call.is_write:
+            return Answer(503, {"kraft-cluster": "shop"}, b'{"error_code": 50003, "message": "no metadata"}')
         if own == EMPTY:
-            return Answer(503 if attempt.call.is_write else 200, {"kraft-cluster": "shop"}, b"{}")
+            return Answer(200, {"kraft-cluster": "shop"}, b"{}")
         cluster_id, expected = own.partition("/")[0], attempt.headers["Kraft-Cluster"]
         if "/" in own and expected not in ("-", cluster_id, own):
             return Answer(421, {}, b'{"error_code": 42101}')
         if own in self.refusing:
-            return Answer(401, {}, b'{"message": "wrong password"}')
+            return Answer(401, {}, b'{"error_code": 40101, "message": "wrong password"}')
         if attempt.call.is_write:
             self.written_to.append((attempt.server.port, own))
         data = [

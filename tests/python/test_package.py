@@ -52,7 +52,7 @@ def test_the_blocking_client_imports_nothing_slow():
 
 
 def error(status, **fields):
-    return Answer(status, {}, json.dumps({"message": "no", **fields}).encode())
+    return Answer(status, {}, json.dumps({"error_code": status, "message": "no", **fields}).encode())
 
 
 REFUSED, BROKEN = NoAnswerError("a", "refused", is_sent=False), NoAnswerError("a", "broken", is_sent=True)

@@ -1,0 +1,109 @@
+"""What a proxy answers by itself is never taken for a node's word (P1). The answers and the clock are scripted."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from kraft_log import Client, OutcomeUnknown, Refused, Unavailable
+from kraft_log.core.blocking_runtime import BlockingRuntime, run
+from kraft_log.core.calls import MSGPACK, Answer, Call
+from kraft_log.core.job_locks import HeldJob, JobLocks
+from kraft_log.core.runtime import no_answer
+from kraft_log.core.session import Session
+
+READ = Call("GET", "/")
+WRITE = Call("POST", "/", b"content", is_write=True, is_repeatable=False)
+IDEMPOTENT = WRITE._replace(is_repeatable=True)
+DONE = Answer(200, {"content-type": "application/json"}, b"{}")
+FROZEN = TimeoutError()
+
+
+def page(status, body=b"<html>", **headers):
+    return Answer(status, {"content-type": "text/html; charset=utf-8", **headers}, body)
+
+
+class Balancer(BlockingRuntime):
+    """Gives its answers in turn, and the last one for ever."""
+
+    def __init__(self):
+        super().__init__()
+        self.now_s, self.answers, self.limits_s = 0.0, [], []
+        settings = Client("127.0.0.1:1", user="alice", password="sesame")._settings
+        settings.finds_nodes = False
+        self.session = Session(settings, self)
+
+    def request(self, call, *answers, **options):
+        self.answers, self.limits_s = list(answers), []
+        return run(self.session.request(call, **options))
+
+    async def exchange(self, attempt):
+        self.limits_s.append(attempt.answer_s)
+        answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
+        if isinstance(answer, OSError):
+            self.now_s += attempt.answer_s if answer is FROZEN else 0
+            raise no_answer(attempt.server, answer, is_sent=True)
+        return answer
+
+    async def sleep(self, seconds):
+        self.now_s += seconds
+
+
+@pytest.fixture
+def balancer(monkeypatch):
+    balancer = Balancer()
+    for module in ("requester", "session", "job_locks"):
+        monkeypatch.setattr(f"kraft_log.core.{module}.time", SimpleNamespace(monotonic=lambda: balancer.now_s))
+    return balancer
+
+
+@pytest.mark.parametrize(
+    "failure",
+    [*map(page, (500, 502, 503, 504, 520)), page(503, b'{"message": "no upstream"}'), page(503, b'{"error_code": 7}')],
+)
+def test_a_proxys_failure_is_a_lost_answer(balancer, failure):
+    for call in (READ, IDEMPOTENT):
+        assert balancer.request(call, *[failure] * 7, DONE) is DONE
+    with pytest.raises(OutcomeUnknown, match=f"may have carried out: a proxy answered {failure.status}"):
+        balancer.request(WRITE, failure, DONE)
+    with pytest.raises(OutcomeUnknown):
+        balancer.request(IDEMPOTENT, failure, Answer(503, {}, b'{"error_code": 50003, "message": "starting"}'))
+    with pytest.raises(Unavailable):
+        balancer.request(READ, failure)
+
+
+def test_one_address_is_asked_again_with_a_growing_limit(balancer):
+    balancer.request(READ, FROZEN, FROZEN, FROZEN, DONE, timeout_s=100)
+    assert [5, 10, 20, 40] == balancer.limits_s
+    assert balancer.request(IDEMPOTENT, FROZEN, DONE) is DONE
+
+
+def test_an_address_that_has_only_ever_hung_up_fails_at_once(balancer):
+    with pytest.raises(Unavailable):
+        balancer.request(READ, ConnectionResetError())
+    assert 0 == balancer.now_s
+
+
+@pytest.mark.parametrize(
+    ("call", "answer", "kind", "words"),
+    [
+        (READ, page(200, b"<title>Sign\x1b\n in</title>"), Refused, '200 OK with text/html ("Sign in"), which is not'),
+        (READ._replace(accept=MSGPACK), page(200), Refused, "200 OK with text/html"),
+        (WRITE, Answer(200, {}, b""), OutcomeUnknown, "200 OK with no content type"),
+        (WRITE, page(302, location="https://a:sesame@sso/in?state=sesame"), Refused, "redirect to https://sso/in, "),
+        (WRITE, page(413), Refused, "a request of 7 bytes is above its limit"),
+        (READ, page(403, b'{"message": "no key"}'), Refused, '403 Forbidden ("no key")'),
+    ],
+)
+def test_the_error_for_a_page_says_what_came(balancer, call, answer, kind, words):
+    with pytest.raises(kind) as failure:
+        balancer.request(call, answer)
+    assert words in str(failure.value)
+
+
+@pytest.mark.parametrize("status", [200, 429, 502, 503])
+def test_no_page_confirms_a_lock(balancer, status):
+    locks = JobLocks(balancer.session, "group", start_jobs=print, on_failure=print)
+    job = SimpleNamespace(topic="t", partition=0, offset=0, delivery_count=1, has_lock=True)
+    balancer.answers, balancer.now_s = [page(status)], 60
+    run(locks._acknowledge([HeldJob(job, "receipt", lock_s=3)]))
+    assert not job.has_lock
