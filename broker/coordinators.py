@@ -8,6 +8,7 @@ from broker.controller.producer_ids import ProducerIds
 from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
 from broker.groups.cut_watch import CutWatch
 from broker.groups.host import GroupHost
+from broker.groups.leaves import Leaves
 from broker.node_context import NodeContext
 from broker.schedules.host import ScheduleHost
 from broker.schemas.host import RegistryHost
@@ -30,6 +31,7 @@ class Coordinators:
         self.groups = GroupHost(node, node.config.groups, has_transactions=lambda: self.transactions.has_topic)
         self.calls = BrokerCalls(node)
         self.calls.incoming.serve(ListAllOffsets, partial(list_coordinated_offsets, self.groups))
+        self.leaves = Leaves(node, self.groups, self.calls)
         self.cut_watch = CutWatch(node, self.groups, self.calls)
         self.shares = Shares(node, self.groups, self.calls)
         self.transactions = TransactionHost(node, node.config.transactions, self.calls, self.producer_ids)

@@ -12,6 +12,7 @@ from typing import Any
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now
+from broker.groups.classic.departures import departure_tombstones, read_departure
 from broker.groups.classic.group import ClassicGroup
 from broker.groups.classic.member import Joining
 from broker.groups.consumer import classic_members
@@ -40,6 +41,8 @@ class GroupCoordinator:
         self._loaded: dict[str, dict[int, list[KindRecord]]] = {}
         """The records that `load` keeps for `start_groups`, by group id and by the position of their kind in
         `KINDS`."""
+        self._departed: dict[str, list[str]] = {}
+        """The ids of the classic members whose departures `load` keeps for `start_groups`, by group id."""
         self._settings = settings
         self.offsets = OffsetStore(self.context, new_group=self._new)
         self.consumers = ConsumerRequests(self.context)
@@ -159,6 +162,8 @@ class GroupCoordinator:
             group = self.groups.get(record.group_id) or self._new(record.group_id, now)
             assert isinstance(group, ClassicGroup), group
             group.restore(record.value)
+        elif (departure := read_departure(key)) is not None:
+            self._departed.setdefault(departure.group_id, []).append(departure.member_id)
         elif (found := read_kind_record(key, value)) is not None:
             position, other = found
             self._loaded.setdefault(other.key.group_id, {}).setdefault(position, []).append(other)
@@ -174,6 +179,8 @@ class GroupCoordinator:
         """
         for group_id in list(dict.fromkeys([*self.groups, *self._loaded])):
             group = self.groups.get(group_id)
+            if isinstance(group, ClassicGroup) and group.stored_count:
+                group.restore_departures(self._departed.pop(group_id, ()))
             for position, records in sorted(self._loaded.pop(group_id, {}).items()):
                 if group is not None and group.stored_count:
                     self.context.journal.repair(kind_record(one.key, None) for one in records)
@@ -184,11 +191,13 @@ class GroupCoordinator:
                 loaded.stored_count, group = 1, loaded
             self.groups[group_id].start_sessions(now())
             yield len(self.groups[group_id].members)
+        while self._departed:  # an interrupted write has deleted only the record of their group
+            self.context.journal.repair(departure_tombstones(*self._departed.popitem()))
 
     # ---- helpers
 
     def _new(self, group_id: str, now: Now) -> ClassicGroup:
-        group = self.groups[group_id] = ClassicGroup(group_id, self.effects, self._settings, wall_ms=now.wall_ms)
+        group = self.groups[group_id] = ClassicGroup(group_id, self.context, wall_ms=now.wall_ms)
         return group
 
     def _active_group(self, group_id: str) -> tuple[ClassicGroup | ConsumerGroup | None, ErrorCode]:

@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from broker.coordination.effects import Call
 from broker.coordination.host import CoordinatorHost, internal_topic
 from broker.errors import OutcomeUnknownError
-from broker.groups.group import Group, GroupState
+from broker.groups.group import Group, GroupState, GroupType
+from broker.groups.held_commits import HeldCommits
 from broker.groups.log_events import EVENTS
 from broker.groups.offset_audit import OffsetAudit, moves_back
 from broker.now_or_later import NowOrLater, settle, then
@@ -118,6 +119,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         self._has_transactions = has_transactions
         self._topics_deleted = asyncio.Event()
         self._heartbeats = TurnLimit(node.loop, HEARTBEATS_AT_ONCE)
+        self._held: dict[int, HeldCommits] = {}
         self.audit = OffsetAudit(node.loop)
         self.on_share_groups_loaded: Callable[[], object] = lambda: None
         self.on_cut_due: Callable[[], object] = lambda: None
@@ -213,9 +215,44 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         """Return the topic pattern of a member of a KIP-848 group, or "" if it has none. Raises as `shard` does."""
         return self.shard(group_id).core.consumers.pattern_of(group_id, member_id)
 
-    def leave(self, group_id: str, members: Iterable[tuple[str, str | None]]) -> list[ErrorCode]:
-        """Remove members, given as (member id, instance id); returns an error code for each. Raises as `shard`."""
-        return self.shard(group_id).execute(lambda core, now: core.leave(group_id, members, now))
+    def leave(
+        self,
+        group_id: str,
+        members: Iterable[tuple[str, str | None]],
+        *,
+        protocol: GroupType = GroupType.CLASSIC,
+        keeps_place: bool = False,
+    ) -> NowOrLater[list[ErrorCode] | ErrorCode]:
+        """Remove members, given as (member id, instance id), and answer when the log has committed that (G6).
+
+        The answer has an error code for each member, or is one code if the leave may not be stored. Listeners use
+        `Leaves`, which then passes the leave on. Its `PassLeave` explains the other arguments.
+        """
+        call: Call[list[ErrorCode] | ErrorCode] = Call()
+
+        def question(core: GroupCoordinator, now: Now) -> None:
+            if protocol is GroupType.CLASSIC:
+                codes = core.leave(group_id, members, now)
+            elif protocol is GroupType.CONSUMER:
+                codes = [core.consumers.leave_late(group_id, ids, now, keeps_place=keeps_place) for ids in members]
+            else:
+                codes = [core.shares.leave_late(group_id, member_id, now) for member_id, _ in members]
+            core.context.journal.when_committed(lambda code: core.effects.answer(call, code or codes))
+
+        return self._ask(group_id, call, question)
+
+    def hold_commit(self, commit: OffsetsToCommit, handle: Callable[[], NowOrLater[T]]) -> asyncio.Future[T] | None:
+        """Call `handle` when the loading that has refused the commit ends. Return None if the refusal must stand."""
+        partition = self.partition_of(commit.group_id)
+        assert partition is not None
+        if partition not in self._held:
+            self._held[partition] = HeldCommits(self._node.loop)
+        return self._held[partition].hold(handle, len(commit.offsets))
+
+    def _release_commits(self, partitions: Iterable[int]) -> None:
+        for partition in partitions:
+            if (held := self._held.pop(partition, None)) is not None:
+                held.release()
 
     def commit(self, commit: OffsetsToCommit, producer: Producer | None = None) -> NowOrLater[ChangeResult]:
         """Commit offsets, and answer when the log has committed them.
@@ -291,6 +328,19 @@ class GroupHost(CoordinatorHost["GroupShard"]):
             self.on_share_groups_loaded()
         if shard.groups:
             self._log.info("groups loaded", log=shard.replica.name, groups=len(shard.groups), seconds=seconds)
+        self._release_commits([shard.replica.key[1]])
+
+    def resign(self) -> None:
+        super().resign()
+        self._release_commits(list(self._held))
+
+    def stops_without_successor(self, group_id: str) -> bool:
+        """Whether this broker has stopped coordinating for good, and no other broker can take the group over."""
+        image, partition = self._node.image, self.partition_of(group_id)
+        if not self._is_closing or partition is None or (topic := self._topic_in(image)) is None:
+            return False
+        others = set(topic.partitions[partition].in_sync_replicas) - {self._node.broker_id}
+        return not any(broker.in_service for broker in image.brokers.values() if broker.broker_id in others)
 
     def _resign(self, partition: int) -> None:
         shard = self._shards[partition]
@@ -302,6 +352,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
         super().on_image_change(image, delta)
+        self._release_commits([partition for partition in self._held if not self._leads_by_image(partition)])
         for topic in filter(None, map(image.topics.get, delta.changed_partitions)):
             if topic.cut_epochs:  # it may have a new cut, or at last a leader that can say where an earlier one is
                 for shard in self._shards.values():

@@ -198,10 +198,12 @@ class GroupShard(Shard[GroupCoordinator]):
 def _is_final(answer: object) -> bool:
     """Whether an answer of the core contains one of `FINAL_CODES`.
 
-    The answer may be an error code, a dict of codes by partition, a RefusedError or a response with an `error_code`.
+    The answer may be an error code, a dict or list of codes, a RefusedError or a response with an `error_code`.
     """
     if isinstance(answer, dict):
         return not FINAL_CODES.isdisjoint(answer.values())
+    if isinstance(answer, list):
+        return any(isinstance(one, ErrorCode) and one in FINAL_CODES for one in answer)
     if isinstance(answer, RefusedError):
         return answer.code in FINAL_CODES
     return (answer if isinstance(answer, ErrorCode) else getattr(answer, "error_code", None)) in FINAL_CODES

@@ -4,6 +4,7 @@ from typing import Any, Final
 
 import msgspec
 
+from broker.groups.classic.departures import read_departure
 from broker.groups.consumer_protocol import decode_assignment, decode_subscription
 from broker.groups.group import CONSUMER
 from broker.groups.kind import KindRecord
@@ -19,6 +20,8 @@ _encode: Final = msgspec.json.Encoder().encode
 def decode_group_record(record: Record) -> Record:
     """Return the record with its key and value converted to JSON, or unchanged if Kraft can't decode it."""
     try:
+        if (departure := read_departure(record.key or b"")) is not None:
+            return _decode_kind(record, KindRecord(departure, None if record.value is None else {}))
         known = read_record(record.key, record.value)
         other = read_kind_record(record.key or b"", record.value) if known is None else None
     except DecodeError:

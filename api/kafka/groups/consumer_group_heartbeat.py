@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import structs
 
 from api.kafka.context import Caller
-from broker.groups.consumer.heartbeats import Heartbeat, Matches, refusal_of
+from broker.groups.consumer.heartbeats import Heartbeat, Matches, is_leave, refusal_of
 from broker.now_or_later import NowOrLater, result_of
 from metadata.versions import check_groups
 from wire.errors import RefusedError
@@ -37,6 +37,10 @@ def handle(
     beat = Heartbeat(request, header.client_id or "", f"/{caller.address}")
     try:
         check_groups(context.node.image, "group.protocol=consumer")
+        if request.member_epoch < JOIN_EPOCH and is_leave(request):
+            first, member = context.node.groups.consumer_heartbeat(beat), (request.member_id, request.instance_id)
+            leaves = context.node.coordinators.leaves
+            return leaves.follow_heartbeat(first, request.group_id, member, epoch=request.member_epoch)
         if (renewed := context.node.groups.renew_consumer(beat)) is not None:
             return renewed
         stored = context.node.groups.pattern_of(request.group_id, request.member_id)

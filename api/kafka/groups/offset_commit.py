@@ -49,6 +49,11 @@ def handle(caller: Caller, header: RequestHeader, request: OffsetCommitRequest) 
         answer = node.groups.set_offsets(commit, caller.identity, connection=caller.port)
     else:
         answer = node.groups.commit(commit)
+    if answer is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
+        # The whole request is handled again, because its topics may be deleted while it waits (S17).
+        held = node.groups.hold_commit(commit, lambda: handle(caller, header, request))
+        if held is not None:
+            return held
     return then(answer, commit_request.response)
 
 

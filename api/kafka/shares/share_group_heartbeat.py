@@ -4,7 +4,7 @@ The answer is sent only when the state of the group that it shows is committed i
 """
 
 from api.kafka.context import Caller
-from broker.groups.share.coordinator import Heartbeat
+from broker.groups.share.coordinator import LEAVE_EPOCH, Heartbeat
 from broker.now_or_later import NowOrLater
 from metadata.versions import check_groups
 from wire.errors import RefusedError
@@ -20,4 +20,8 @@ def handle(
         check_groups(node.image, "a share group")
     except RefusedError as refused:
         return ShareGroupHeartbeatResponse(error_code=refused.code, error_message=refused.message)
-    return node.shares.coordinator.heartbeat(Heartbeat(request, header.client_id or "", f"/{caller.address}"))
+    answer = node.shares.coordinator.heartbeat(Heartbeat(request, header.client_id or "", f"/{caller.address}"))
+    if request.member_epoch != LEAVE_EPOCH:
+        return answer
+    member = request.member_id, None
+    return node.coordinators.leaves.follow_heartbeat(answer, request.group_id, member, epoch=LEAVE_EPOCH)

@@ -10,16 +10,17 @@ new member first gets its id and then joins with it (KIP-394). A static member k
 - A generation starts with the members that joined in time, and with the static members, which may be away for a while.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from msgspec.structs import replace
 
-from broker.configuration.part_settings import GroupSettings
-from broker.coordination.effects import Call, Committed, Effects, Failed, LogRecord, Now, Write
+from broker.coordination.effects import Call, Committed, Failed, LogRecord, Now, Write
+from broker.groups.classic.departures import Departures
 from broker.groups.classic.facts import ClassicFacts
 from broker.groups.classic.group_value import stored_member, stored_value
 from broker.groups.classic.member import NO_BYTES, Joining, Member, Members, Protocol
+from broker.groups.context import GroupContext
 from broker.groups.group import Deadline, Event, GroupState
 from broker.groups.offsets import OffsetsToCommit
 from broker.groups.records import GroupMetadataValue, group_record
@@ -56,11 +57,12 @@ class Gathering:
 class ClassicGroup(ClassicFacts):
     """A group of the classic protocol: members send JoinGroup and SyncGroup, and their leader assigns partitions."""
 
-    def __init__(self, group_id: str, effects: Effects[Deadline], settings: GroupSettings, *, wall_ms: int) -> None:
+    def __init__(self, group_id: str, context: GroupContext, *, wall_ms: int) -> None:
         super().__init__(group_id, wall_ms=wall_ms)
         self.members = Members()
-        self._effects = effects
-        self._settings = settings
+        self._effects = context.effects
+        self._settings = context.settings
+        self._departures = Departures(group_id, context)
         self._pending: dict[str, None] = {}  # member ids that were assigned and not used yet
         self._unsynced: dict[str, None] = {}  # members of this generation that have not sent SyncGroup
         self._storing: int | None = None  # the generation whose assignments are being written
@@ -88,18 +90,18 @@ class ClassicGroup(ClassicFacts):
                 self.sync_due(now)
 
     def tombstones(self) -> list[LogRecord]:
-        return [group_record(self.group_id, None)]
+        return [group_record(self.group_id, None), *self._departures.tombstones()]
 
     def start_sessions(self, now: Now) -> None:
         super().start_sessions(now)
-        # A group that was converted from KIP-848 has no leader, and needs a rebalance to elect one.
+        # A group that was converted from KIP-848, or loaded with departures, has no leader and needs a rebalance.
         if self.state is GroupState.STABLE and self.leader_id is None:
             self._rebalance(now)
 
     def retire(self) -> None:
         self.state = GroupState.DEAD
         for member in list(self.members):
-            self._remove(member, ErrorCode.REBALANCE_IN_PROGRESS)
+            self._drop(member, ErrorCode.REBALANCE_IN_PROGRESS)
         for member_id in self._pending:
             self._clear_deadline(Event.PENDING_JOIN, member_id)
         self._clear_deadline(Event.REBALANCE)
@@ -406,7 +408,12 @@ class ClassicGroup(ClassicFacts):
         """Write the group's current state with these assignments."""
         self.stored_count += 1
         record = group_record(self.group_id, stored_value(self, assignments))
-        self._effects.writes.append(Write([record], committed, failed))
+        self._effects.writes.append(Write([record, *self._departures.tombstones()], committed, failed, self._on_stored))
+
+    def _on_stored(self) -> None:
+        self._departures.clear()
+        for member in self.members:
+            member.stored_id = member.member_id
 
     def restore(self, value: GroupMetadataValue | None) -> None:
         """Replace the group's state with the value of a log record. Sessions do not start before `start_sessions`."""
@@ -421,6 +428,14 @@ class ClassicGroup(ClassicFacts):
             is_twice = one.group_instance_id and self.members.of_instance(one.group_instance_id)
             if one.member_id not in self.members and not is_twice:  # a bad record must not stop the node
                 self.members.add(stored_member(value, one))
+
+    def restore_departures(self, member_ids: Iterable[str]) -> None:
+        """Remove the restored members that have left since the record was written (G6)."""
+        for member_id in member_ids:
+            self._departures.stored_ids.add(member_id)
+            if (member := self.members.get(member_id)) is not None:
+                self.members.remove(member)
+                self.leader_id = None
 
     # ---- staying and leaving
 
@@ -437,6 +452,8 @@ class ClassicGroup(ClassicFacts):
         """Remove a member and rebalance. An administrator may name a static member by its instance id alone."""
         if member_id in self._pending:
             self.pending_join_due(member_id, now)
+            return ErrorCode.NONE
+        if self._departures.repeat(member_id):
             return ErrorCode.NONE
         if not member_id and instance_id is not None:
             member = self.members.of_instance(instance_id)
@@ -491,7 +508,12 @@ class ClassicGroup(ClassicFacts):
         self._remove(member)
         self._rebalance(now, is_needed=self.state is not GroupState.EMPTY)
 
-    def _remove(self, member: Member, code: ErrorCode = ErrorCode.UNKNOWN_MEMBER_ID) -> None:
+    def _remove(self, member: Member) -> None:
+        self._drop(member, ErrorCode.UNKNOWN_MEMBER_ID)
+        self._departures.store(member)
+
+    def _drop(self, member: Member, code: ErrorCode) -> None:
+        """Forget a member in memory, and answer its waiting calls with `code`."""
         member_id = member.member_id
         if (call := self.members.end_join(member)) is not None:
             self._refuse_join(call, code, member_id)

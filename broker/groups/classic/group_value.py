@@ -47,4 +47,5 @@ def stored_member(value: GroupMetadataValue, one: MemberMetadata) -> Member:
         rebalance_timeout_ms=one.session_timeout if one.rebalance_timeout < 0 else one.rebalance_timeout,
         protocols=(Protocol(value.protocol or "", one.subscription),),
         assignment=one.assignment,
+        stored_id=one.member_id,
     )

@@ -35,6 +35,8 @@ class Member(GroupMember):
     syncing: Call[SyncGroupResponse] | None = None
     knows_its_id: bool = True
     """Whether the client has been sent its member id. If it disconnects before that, no client will use the id."""
+    stored_id: str | None = None
+    """The id under which the group's record has this member, if it does. A static member may have a newer id."""
 
     def metadata_for(self, protocol: str | None) -> bytes:
         return next((one.metadata for one in self.protocols if one.name == protocol), NO_BYTES)

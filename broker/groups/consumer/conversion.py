@@ -107,7 +107,7 @@ def to_classic(group: ConsumerGroup, now: Now) -> ClassicGroup:
     The classic group has no leader yet, so it begins a rebalance if it has members.
     """
     context = group.context
-    classic = ClassicGroup(group.group_id, context.effects, context.settings, wall_ms=group.state_since_ms)
+    classic = ClassicGroup(group.group_id, context, wall_ms=group.state_since_ms)
     classic.protocol_type, classic.stored_count = CONSUMER, 1
     classic.generation_id = next((one.holding.epoch for one in group.members), group.generation_id)
     for one in group.members:
@@ -120,6 +120,7 @@ def to_classic(group: ConsumerGroup, now: Now) -> ClassicGroup:
             rebalance_timeout_ms=one.rebalance_timeout_ms,
             protocols=one.protocols,
             assignment=encode_assignment(group.assignment_of(one.member_id)),
+            stored_id=one.member_id,
         )
         classic.members.add(member)
     if group.members:

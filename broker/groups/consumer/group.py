@@ -39,6 +39,8 @@ class ConsumerGroup(ConsumerFacts):
         super().__init__(group_id, context, wall_ms=wall_ms)
         self.unsent: set[str] = set()
         """The ids of the members that may not have received their latest assignment."""
+        self.joined_here: set[str] = set()
+        """The ids of the members that have joined at this coordinator, and have not tried to leave here since."""
         self.matched_at: dict[str, int] = {}
         """For each member with a pattern, the `Matches.version` that came with its last heartbeat."""
         self._checked_index = -1
@@ -94,6 +96,14 @@ class ConsumerGroup(ConsumerFacts):
         if not self.members:
             # This record's timestamp stores when the group became empty. The retention of the offsets counts from then.
             self._finish_assignment({}, now)
+
+    def leave(self, member: Member, now: Now, *, keeps_place: bool) -> None:
+        """Let a member leave for good, or with `keeps_place` until the next start of its process."""
+        self.joined_here.discard(member.member_id)
+        if keeps_place:
+            self.keep_place(member, now)
+        else:
+            self.remove(member, now)
 
     def reconcile(self, member: Member, owned: AbstractSet[Partition] | None, known_epoch: int, now: Now) -> Member:
         """Move a member one step toward its target assignment, and return the updated member.
@@ -321,6 +331,7 @@ class ConsumerGroup(ConsumerFacts):
         if new is None:
             self._clear_deadlines(member_id)
             self.unsent.discard(member_id)
+            self.joined_here.discard(member_id)
             self.matched_at.pop(member_id, None)
             self.targets.pop(member_id, None)
         elif old is None:

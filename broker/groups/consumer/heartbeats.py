@@ -20,6 +20,7 @@ from wire.decoding import TEXT_BYTES_MAX
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.consumer_group_heartbeat import (
     JOIN_EPOCH,
+    LEAVE_EPOCH,
     STATIC_LEAVE_EPOCH,
     Assignment,
     ConsumerGroupHeartbeatRequest,
@@ -91,6 +92,12 @@ def check_request(request: ConsumerGroupHeartbeatRequest, settings: GroupSetting
         )
 
 
+def is_leave(request: ConsumerGroupHeartbeatRequest) -> bool:
+    """Whether the heartbeat is a valid way to leave."""
+    epoch = request.member_epoch
+    return epoch == LEAVE_EPOCH or (epoch == STATIC_LEAVE_EPOCH and request.instance_id is not None)
+
+
 def _invalid(message: str) -> RefusedError:
     return RefusedError(ErrorCode.INVALID_REQUEST, message)
 
@@ -114,6 +121,7 @@ def join(group: ConsumerGroup, beat: Heartbeat, answer: Answer, now: Now) -> Non
         if member is not None:
             group.remove(member, now)
         member = group.hand_over(former, request.member_id, now)
+    group.joined_here.add(request.member_id)
     _answer_member(group, member, beat, answer, now)
 
 
@@ -168,10 +176,7 @@ def renew(group: ConsumerGroup, beat: Heartbeat, now: Now) -> ConsumerGroupHeart
 def leave(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest, answer: Answer, now: Now) -> None:
     """Handle a heartbeat with a negative epoch: -1 removes the member, and -2 keeps a static member's place."""
     member = _find(group, request)
-    if request.member_epoch == STATIC_LEAVE_EPOCH:
-        group.keep_place(member, now)
-    else:
-        group.remove(member, now)
+    group.leave(member, now, keeps_place=request.member_epoch == STATIC_LEAVE_EPOCH)
     response = ConsumerGroupHeartbeatResponse(member_id=member.member_id, member_epoch=request.member_epoch)
     group.context.journal.when_committed(lambda code: answer(_not_stored(code) if code else response))
 

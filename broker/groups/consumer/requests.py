@@ -51,6 +51,21 @@ class ConsumerRequests:
         group = self._context.groups.get(beat.request.group_id)
         return heartbeats.renew(group, beat, now) if isinstance(group, ConsumerGroup) else None
 
+    def leave_late(self, group_id: str, ids: tuple[str, str | None], now: Now, *, keeps_place: bool) -> ErrorCode:
+        """Handle the leave of a member of KIP-848 that a broker has passed on. `ids` is (member id, instance id)."""
+        group = self._context.groups.get(group_id)
+        if not isinstance(group, ConsumerGroup):
+            return ErrorCode.UNKNOWN_MEMBER_ID
+        member, refusal = group.find_member(*ids)
+        if member is None or member.is_classic:
+            return refusal or ErrorCode.UNKNOWN_MEMBER_ID
+        # A consumer keeps its member id when it subscribes again, and may be reading its new partitions by now (G1).
+        if member.member_id in group.joined_here:
+            return ErrorCode.FENCED_MEMBER_EPOCH
+        group.leave(member, now, keeps_place=keeps_place)
+        self.convert_if_classic(group, now)
+        return ErrorCode.NONE
+
     def _find(self, request: ConsumerGroupHeartbeatRequest, now: Now) -> ConsumerGroup:
         """Return the request's group, or raise RefusedError. A joining member creates the group or converts it."""
         group = self._context.groups.get(request.group_id)

@@ -135,6 +135,14 @@ class ShareCoordinator:
             raise RefusedError(ErrorCode.FENCED_MEMBER_EPOCH, reason)
         return self._update(group, member, request, now)
 
+    def leave_late(self, group_id: str, member_id: str, now: Now) -> ErrorCode:
+        """Handle a leave that a broker has passed on. If the member is back already, it only has to join once more."""
+        group = self.groups.get(group_id)
+        if group is None or group.members.get(member_id) is None:
+            return ErrorCode.UNKNOWN_MEMBER_ID
+        group.remove_member(member_id, now)
+        return ErrorCode.NONE
+
     def would_get_presets(self, request: ShareGroupHeartbeatRequest) -> bool:
         """Whether this heartbeat would give its group the safe presets. Raises RefusedError as `heartbeat` does."""
         if request.member_epoch != JOIN_EPOCH or not presets_are_for_all(self.context.image(), self.context.settings):

@@ -317,6 +317,7 @@ async def test_a_restarted_coordinator_knows_its_groups_from_the_log(tmp_path, s
 
 
 async def test_a_coordinator_that_loads_accepts_heartbeats_but_no_commit(cluster, client, monkeypatch):
+    monkeypatch.setattr("broker.groups.held_commits.HOLD_S", 0.01)
     await cluster.create("t")
     joined = await stable(client)
     stale = HeartbeatRequest("g", joined.generation_id + 1, joined.member_id)

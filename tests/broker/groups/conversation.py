@@ -30,7 +30,7 @@ def image_with(applied_index: int = 1, **counts: int) -> Image:
         Topic(topic_id=UUID(int=ord(name[-1])), name=name.lower(), partitions=(partition,) * count)
         for name, count in counts.items()
     ]
-    return Image.of("c", 4, applied_index=applied_index, topics=topics, brokers=(), answers={})
+    return Image.of("c", 7, applied_index=applied_index, topics=topics, brokers=(), answers={})
 
 
 class Conversation:

@@ -13,7 +13,6 @@ from unittest.mock import patch
 from broker.groups.assigning.subscriptions import Partition
 from broker.groups.classic.group import ClassicGroup
 from broker.groups.consumer.group import ConsumerGroup
-from broker.groups.group import GroupState
 from broker.groups.journal import Journal
 from broker.groups.offset_store import OffsetStore
 from tests.broker.replication.model_checkers import ViolationError
@@ -70,10 +69,9 @@ class Owners:
             self._removed_s[member.member_id] = self._cluster.loop.time()
             drop(group, member, now)
 
-        def remove_and_note(group: ClassicGroup, member: Any, *code: Any) -> None:
-            if group.state is not GroupState.DEAD:
-                self._removed_s[member.member_id] = self._cluster.loop.time()
-            remove(group, member, *code)
+        def remove_and_note(group: ClassicGroup, member: Any) -> None:
+            self._removed_s[member.member_id] = self._cluster.loop.time()
+            remove(group, member)
 
         def begin_and_report(journal: Journal) -> Any:
             self._cluster.watch.on_point("changes group", [current_process().address])

@@ -1,0 +1,81 @@
+"""Stores which members have left a classic group since the group's record was written. Pure.
+
+The group's record has all members, and is written only when a rebalance ends. Writing it for each member that leaves
+would make the cost quadratic. So each departure is a small record of its own, which is deleted with the next write of
+the group's record. Kafka has no such record, and its tools skip the unknown type.
+
+Invariant (G6): a coordinator never loads a member whose departure is in the log.
+"""
+
+from collections.abc import Iterable
+from typing import ClassVar, Final
+
+from broker.coordination.effects import LogRecord
+from broker.coordination.versioned import decode_versioned, version_of
+from broker.groups.classic.member import Member
+from broker.groups.context import GroupContext
+from broker.groups.kind import kind_record
+from metadata.image import CONTINUITY_METADATA_VERSION
+from wire.schema import NEVER, Message, Versions
+
+DEPARTURE_TYPE: Final = 1100
+
+
+class DepartureKey(Message, frozen=True):
+    wire_versions: ClassVar = Versions(DEPARTURE_TYPE, DEPARTURE_TYPE, flexible_from=NEVER)
+
+    group_id: str = ""
+    member_id: str = ""
+
+
+class DepartureValue(Message, frozen=True):
+    """An empty value, because the key says everything."""
+
+    wire_versions: ClassVar = Versions(0, 0, flexible_from=0)
+
+
+def read_departure(key: bytes) -> DepartureKey | None:
+    """Decode the key of a departure, and return None for any other key. Raises DecodeError."""
+    return decode_versioned(DepartureKey, key) if version_of(key) == DEPARTURE_TYPE else None
+
+
+def departure_tombstones(group_id: str, member_ids: Iterable[str]) -> list[LogRecord]:
+    return [kind_record(DepartureKey(group_id, member_id), None) for member_id in member_ids]
+
+
+class Departures:
+    """The members that the record of one classic group still has, although they are gone."""
+
+    __slots__ = ("_context", "_group_id", "_refused", "stored_ids")
+
+    def __init__(self, group_id: str, context: GroupContext) -> None:
+        self._group_id = group_id
+        self._context = context
+        self.stored_ids: set[str] = set()
+        """The member ids for which the log may have a departure."""
+        self._refused: dict[str, Member] = {}
+        """The members whose departure the log has refused, by their last member id."""
+
+    def store(self, member: Member) -> None:
+        """Write that the member is gone, if the group's record has it."""
+        if member.stored_id is None or self._context.image().cluster_metadata_version < CONTINUITY_METADATA_VERSION:
+            return
+        self.stored_ids.add(member.stored_id)
+        record = kind_record(DepartureKey(self._group_id, member.stored_id), DepartureValue())
+        self._context.journal.write([record], lambda _: self._refused.update({member.member_id: member}))
+
+    def repeat(self, member_id: str) -> bool:
+        """Write the member's departure again if the log has refused it, and return whether it had."""
+        member = self._refused.pop(member_id, None)
+        if member is not None:
+            self.store(member)
+        return member is not None
+
+    def tombstones(self) -> list[LogRecord]:
+        """Return the records that delete all departures. They must follow the group's next record or its tombstone."""
+        return departure_tombstones(self._group_id, sorted(self.stored_ids))
+
+    def clear(self) -> None:
+        """Forget all departures, because the log has taken their tombstones."""
+        self.stored_ids.clear()
+        self._refused.clear()

@@ -1,0 +1,107 @@
+"""A member that has left a classic group stays gone at the next coordinator (G6)."""
+
+import pytest
+
+from broker.groups.classic.departures import read_departure
+from metadata.image import Image
+from tests.broker.groups.consumer_conversation import Consumer, conversation, protocols
+from tests.broker.groups.conversation import Conversation
+from wire.errors import ErrorCode
+
+
+def names(group: Conversation) -> list[str]:
+    return [member.member_id.partition("-")[0] for member in group.current.members]
+
+
+def departures_count(group: Conversation) -> int:
+    return sum(value is not None and read_departure(key) is not None for key, value in dict(group.log).items())
+
+
+@pytest.mark.parametrize("gone", "ab")
+@pytest.mark.parametrize("how", ["leaves", "expires"])
+def test_the_successor_rebalances_without_the_member(gone, how):
+    group = Conversation()
+    joined = group.stable("a", "b")
+    left, ((name, stays),) = joined.pop(gone), joined.items()
+    if how == "leaves":
+        group.leave(left.member_id)
+    else:
+        group.wait(6_000)
+        group.heartbeat(stays)
+        group.wait(6_000)
+    group = group.successor().successor()
+    assert [name.encode()] == [member.assignment for member in group.current.members]
+    assert ErrorCode.REBALANCE_IN_PROGRESS == group.heartbeat(stays)
+    assert ErrorCode.NONE == group.code(group.commit(5, stays.member_id, stays.generation_id))
+    assert ErrorCode.UNKNOWN_MEMBER_ID == group.code(group.commit(4, left.member_id, left.generation_id))
+    group.sync_all({name: group.joined(group.join(stays.member_id))})
+    assert ("Stable", 0) == (group.successor().current.state, departures_count(group))
+
+
+def test_a_group_whose_stored_members_have_all_left_is_empty():
+    group = Conversation()
+    joined = group.stable("a")["a"]
+    group.join(name="new")
+    group.leave(joined.member_id)
+    group = group.successor()
+    assert ("Empty", 0) == (group.current.state, departures_count(group))
+
+
+def test_a_static_member_leaves_under_the_id_that_is_stored():
+    group = Conversation()
+    group.stable("static", instance_id="i")
+    group.join(name="new")
+    restarted = group.joined(group.join(name="static", instance_id="i"))
+    group.leave(restarted.member_id, "i")
+    assert [] == names(group.successor())
+
+
+def test_a_repeated_leave_writes_the_departure_that_the_log_has_refused():
+    group = Conversation()
+    member_id = group.stable("a", "b")["b"].member_id
+    group.is_full = True
+    group.leave(member_id)
+    group.is_full = False
+    assert ErrorCode.NONE == group.leave(member_id)
+    assert ["a"] == names(group.successor())
+
+
+def test_each_of_a_thousand_leaves_writes_a_few_bytes():
+    group = Conversation(members_max=1000)
+    joined = group.stable(*(f"m{number}" for number in range(1000)))
+    group.log.clear()
+    for one in joined.values():
+        group.leave(one.member_id)
+    assert 1000 * 50 > sum(len(key) + len(value or b"") for key, value in group.log)
+    assert 0 == departures_count(group)
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_a_conversion_leaves_no_departure_behind(is_interrupted):
+    group = conversation()
+    joined = group.joined(group.join(name="a", protocols=protocols()))
+    group.sync(joined, {})
+    group.join(name="b", protocols=protocols())
+    group.leave(joined.member_id)
+    Consumer(group, "new").step()
+    if is_interrupted:
+        group.log = [one for one in group.log if one.value is not None or not read_departure(one.key)]
+        assert 1 == departures_count(group)
+        group = group.successor()
+    assert 0 == departures_count(group)
+
+
+def test_no_departure_is_written_while_an_older_node_could_be_the_next_coordinator():
+    group = Conversation()
+    group.image = Image.of("c", 6, applied_index=1, topics=(), brokers=(), answers={})
+    group.leave(group.stable("a", "b")["b"].member_id)
+    assert 0 == departures_count(group)
+
+
+def test_a_late_leave_spares_a_consumer_that_has_joined_again_with_its_id():
+    group = conversation()
+    Consumer(group, "a").step()
+    group = group.successor()
+    Consumer(group, "a").step()
+    assert group.core.consumers.leave_late("g", ("a", None), group.now, keeps_place=False)
+    assert ["a"] == names(group)
