@@ -1,7 +1,8 @@
 """A cluster that a release wrote opens whole: every record, setting, committed offset and idempotent producer.
 
 The second format also has transactions, a user, ACLs and a quota. The third adds a queue, a group of KIP-848, schemas,
-a topic whose older records are only in the store, and a backup. The fourth has the same as the third.
+a topic whose older records are only in the store, and a backup. The fourth has the same as the third. The fifth
+adds schedules, and records that a power cut has left only in the redo logs.
 """
 
 import contextlib
@@ -29,9 +30,10 @@ from tests.faults.transactions.kafka_requests import KafkaRequests, Leader, Step
 from tests.ports import free_ports
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2, 3, 4)
+FORMATS = (1, 2, 3, 4, 5)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
-    4: record_batches.Producer(2, 0, 117)
+    4: record_batches.Producer(2, 0, 117),
+    5: record_batches.Producer(800251003, 0, 117),
 }
 """Where the last producer of orders-0 stopped, by format."""
 
@@ -244,6 +246,23 @@ def test_schemas_queues_and_groups_of_kip_848_are_there(started, number):
         assert group["offset"] == consumer.poll(60).offset()
 
 
+def assert_schedules_are_whole(released: Released) -> None:
+    schedules = released.manifest["schedules"]
+    assert schedules["pending"] == sorted(released.kraft("-q", "schedule", "list", schedules["topic"]).split())
+    with Client("127.0.0.1", released.http_port, timeout_s=30) as client:
+        for path, stored in schedules["answers"].items():
+            today = client.get(path).json()
+            assert {name for name in stored if stored[name] != today[name]} <= {"metadata", "cluster_id"}
+
+
+@pytest.mark.parametrize("number", FORMATS[4:])
+def test_schedules_and_the_records_of_the_redo_logs_are_there(started, number):
+    released = started(number)
+    assert_schedules_are_whole(released)
+    redone = released.manifest["redone"]
+    assert redone["records"] == len(released.kraft("consume", redone["topic"], "--from-beginning").splitlines())
+
+
 @pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize(("folder", "options"), [("backup", ()), ("kraft-data/remote", ("--take-over",))])
@@ -254,6 +273,8 @@ def test_the_backup_and_the_store_of_a_release_restore_whole(tmp_path, number, f
         released.kraft("--yes", "restore", str(tmp_path / folder), "-r", "1", *options)
         names = ["clicks-0"] if options else list(released.manifest["partitions"])
         assert_records_are_whole(released, names)
+        if "schedules" in released.manifest and not options:
+            assert_schedules_are_whole(released)
         assert_schemas_are_whole(released)
     finally:
         released.kraft("down")
