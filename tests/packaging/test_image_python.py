@@ -6,13 +6,13 @@ They take that Python from PATH or pyenv, or install it from conda-forge, and ne
 import os
 import re
 import shutil
-import subprocess
 import tomllib
 from pathlib import Path
 
 import pytest
 
-from scripts.container.lock import RUN_LOCK, image_python
+from scripts.container.lock import RUN_LOCK
+from tests.packaging.pythons import environment_of_image
 from tests.packaging.wheels import PROJECT, run
 
 TLS_TESTS = (
@@ -27,27 +27,9 @@ TLS_TESTS = (
 NEEDED = re.compile(r"pytest|hypothesis|aiokafka|confluent-kafka|kafka-python|kio")
 
 
-def find_python(version: str, folder: Path) -> str | None:
-    if shutil.which(f"python{version}"):
-        command = [f"python{version}", "-c", "import ensurepip, sys; print(sys.executable)"]
-        environment = os.environ | {"PYENV_VERSION": version}
-        found = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-        if found.returncode == 0:
-            return found.stdout.strip()
-    if installer := next(filter(shutil.which, ("micromamba", "mamba", "conda")), None):
-        run(installer, "create", "-y", "-q", "-p", folder, "-c", "conda-forge", f"python={version}", cwd=folder.parent)
-        return str(folder / "bin/python")
-    return None
-
-
 @pytest.fixture
 def python(tmp_path) -> Path:
-    """The interpreter of a new virtual environment."""
-    version = image_python()
-    if (found := find_python(version, tmp_path / "python")) is None:
-        pytest.skip(f"needs python{version}, or micromamba or conda to install it")
-    run(found, "-m", "venv", tmp_path / "venv", cwd=tmp_path)
-    return tmp_path / "venv/bin/python"
+    return environment_of_image(tmp_path)
 
 
 @pytest.mark.long
