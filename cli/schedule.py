@@ -9,9 +9,11 @@ from urllib.parse import parse_qs, urlsplit
 
 import click
 
+from cli.access.acl_words import principal_of
 from cli.client.cluster_partitions import without_links
 from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient
+from cli.client.schedule_owners import warn_of_stranded_schedules
 from cli.records.scheduling import ask_once, entry_of, parse_header, time_options, timing_of, with_distance
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
@@ -29,6 +31,7 @@ COMMANDS: Final = {
     "list": (f"{_HERE}:list_schedules", "List a topic's pending schedules, or count those of all topics."),
     "describe": (f"{_HERE}:describe", "Show a pending schedule with its record."),
     "cancel": (f"{_HERE}:cancel", "Cancel schedules, and say whether that came in time."),
+    "transfer": (f"{_HERE}:transfer", "Give the schedules of one user to another user."),
 }
 PAGE_MAX: Final = 1_000
 
@@ -53,8 +56,12 @@ def _checked_id(schedule_id: str) -> str:
     help="The schedule's id. It replaces the topic's pending schedule with that id. A repeating schedule needs one.",
 )
 @time_options
-@click.option("--every", type=parse_seconds, metavar="DURATION", help="Write the record again and again, such as 10m.")
-@click.option("--cron", metavar="LINE", help="Write the record at the times of a cron line, such as '0 3 * * *'.")
+@click.option(
+    "--every", type=parse_seconds, metavar="DURATION", help="Write the record again and again, such as 1h30m."
+)
+@click.option(
+    "--cron", metavar="LINE", help="Write the record at the times of a cron line, such as '0 3 * * *' or @daily."
+)
 @click.option("--timezone", metavar="ZONE", help="The time zone of --cron, such as Europe/Berlin or UTC.")
 @click.option("-k", "--key", metavar="KEY", help="The record's key.")
 @click.option(
@@ -97,13 +104,22 @@ def create(
     given = {"id": schedule_id, "every_s": every, "cron": cron, "timezone": timezone}
     entry |= timing_of(delay, at) | {name: content for name, content in given.items() if content is not None}
     receipt = ask_once(HttpClient.of(invocation), CALLS.create_schedule(topic, {}), entry)
+    for warning in receipt.get("warnings", ()):
+        click.echo(f"Warning: {printable(warning)}", err=True)
     if invocation.quiet and not invocation.is_machine_readable:
         print_data(receipt["id"])
         return
     action = "Replaced schedule" if receipt["is_replacement"] else "Scheduled"
     when = "It is due" if (every, cron) == (None, None) else "It is next due"
     text = f"{action} {printable(receipt['id'])} in {topic}. {when} at {with_distance(receipt['due'])}."
-    print_document(invocation, {"topic_name": topic, **receipt}, [text])
+    print_document(
+        invocation, {"topic_name": topic, **receipt}, [text, *(f"Then at {time}." for time in _later_times(receipt))]
+    )
+
+
+def _later_times(answer: Mapping[str, Any]) -> list[str]:
+    """Return the two times after the next one. Nodes of release 0.4.0 do not name them."""
+    return [*map(with_distance, answer.get("next_times", ())[1:])]
 
 
 def _repetition(row: Mapping[str, Any]) -> str | None:
@@ -193,6 +209,7 @@ def describe(*, topic: str, schedule_id: str) -> None:
         "Id": found["id"],
         "Topic": topic,
         "Due": with_distance(found["due"]),
+        "Then": ", ".join(_later_times(found)) or None,
         "Obstacle": found["obstacle"],
         "Repeats": _repetition(found),
         "Missed": count(found["missed_count"], "time") if found["missed_count"] else None,
@@ -237,3 +254,30 @@ def cancel(*, topic: str, schedule_ids: tuple[str, ...]) -> None:
     if missing:
         names = printable(", ".join(missing))
         raise Failure(f"not pending in {topic}, so either delivered already or unknown: {names}", ExitCode.NOT_FOUND)
+
+
+@command()
+@click.argument("owner")
+@click.option("--to", "new_owner", metavar="USER", required=True, help="The new owner.")
+@click.option("--topic", metavar="TOPIC", shell_complete=complete_topics, help="Transfer only this topic's schedules.")
+def transfer(*, owner: str, new_owner: str, topic: str | None) -> None:
+    """Give the pending schedules of the user OWNER to another user. This needs alter on the cluster.
+
+    \b
+      kraft schedule transfer ANONYMOUS --to shop
+
+    A schedule writes its record with the rights of its owner. Its times and its record do not change.
+    """  # noqa: D301 - click's mark for "keep these lines"
+    invocation = current()
+    client, total = HttpClient.of(invocation), 0
+    if topic is not None:
+        client.api.get_topic(topic)  # a misspelt name must not look like a topic without schedules
+    after: str | None = ""
+    while after is not None:
+        answer = client.api.transfer_schedules(
+            {"owner": principal_of(owner), "new_owner": principal_of(new_owner), "topic_name": topic, "after": after}
+        )
+        total, after = total + answer["transferred_count"], answer["after"]
+    text = f"Gave {count(total, 'schedule')} of {owner} to {new_owner}."
+    print_document(invocation, {"transferred_count": total}, [printable(text)])
+    warn_of_stranded_schedules(client)

@@ -694,7 +694,7 @@ class NewSchedule(TypedDict):
     every_s: NotRequired[float | None]
     """The seconds between the times of a repeating schedule, at least 1."""
     cron: NotRequired[str | None]
-    """The times of a repeating schedule as minute, hour, day of the month, month and day of the week."""
+    """The times of a repeating schedule as minute, hour, day of the month, month and day of the week, or `@daily`."""
     timezone: NotRequired[str | None]
     """The time zone of `cron`, such as `Europe/Berlin`. It may be left out if the line names only minutes."""
     partition_id: NotRequired[int | None]
@@ -714,6 +714,12 @@ class ScheduleReceipt(TypedDict):
     """Whether the topic had a pending schedule with this id, which will not write its record any more."""
     missed_count: int
     """How many times a repeating schedule has left out, if it was declared again unchanged. Otherwise 0."""
+    next_times: NotRequired[list[str]]
+    """The next three times of a repeating schedule, beginning with `due`."""
+    cron: NotRequired[str]
+    """The cron line in the form in which it is stored."""
+    warnings: NotRequired[list[str]]
+    """Says where the cron line probably does not mean what you want, and what to write instead."""
 
 
 class NewSchedules(TypedDict):
@@ -1797,13 +1803,15 @@ class ScheduleWithRecord(TypedDict):
     partition_id: int | None
     """The partition that the client has named, or null if the partition is chosen when the record is due."""
     owner: str
-    """The principal that has made the schedule. It needs WRITE on the topic at each delivery."""
+    """The principal that has made the schedule, or has been given it. Each delivery needs its right to write."""
     size_bytes: int
     """The size of the record's key, value and headers."""
     missed_count: int
     """How many times a repeating schedule has left out, because a later time was already due."""
     obstacle: str | None
     """Why the record is not written although it is due, or null. The coordinator keeps trying."""
+    next_times: list[str]
+    """The next times, beginning with `due`. A repeating schedule has three."""
     key: FetchedData | None
     value: FetchedData | None
     headers: list[FetchedHeader]
@@ -2190,6 +2198,24 @@ class ReplicaDataList(TypedDict):
     data: list[ReplicaData]
 
 
+class OwnedSchedules(TypedDict):
+    """Some pending schedules of one owner in one topic. A later page may count more of the same owner and topic."""
+
+    topic_name: str
+    owner: str
+    may_write: bool
+    """Whether the ACLs let the owner write these records. It does not depend on whether the ACLs are enforced."""
+    pending_count: int
+    ids: list[str]
+    """The ids of up to three of these schedules."""
+
+
+class ScheduleOwnerList(TypedDict):
+    kind: Literal["KraftScheduleOwnerList"]
+    metadata: ListMetadata
+    data: list[OwnedSchedules]
+
+
 class ScheduleData(TypedDict):
     """A pending schedule."""
 
@@ -2206,7 +2232,7 @@ class ScheduleData(TypedDict):
     partition_id: int | None
     """The partition that the client has named, or null if the partition is chosen when the record is due."""
     owner: str
-    """The principal that has made the schedule. It needs WRITE on the topic at each delivery."""
+    """The principal that has made the schedule, or has been given it. Each delivery needs its right to write."""
     size_bytes: int
     """The size of the record's key, value and headers."""
     missed_count: int
@@ -2828,6 +2854,23 @@ class OwnershipData(TypedDict):
     kind: Literal["KraftStoreOwnership"]
     checkpoint: int
     """The number of the first checkpoint with this cluster's token, which makes the cluster the store's owner."""
+
+
+class ScheduleTransfer(TypedDict):
+    owner: str
+    """The principal whose schedules are meant, such as `User:ANONYMOUS`."""
+    new_owner: str
+    """The principal with whose rights the records are written from now on, such as `User:shop`."""
+    topic_name: NotRequired[str | None]
+    """Transfer only the schedules of this topic."""
+    after: NotRequired[str]
+    """Where to go on, as the previous answer has it."""
+
+
+class TransferredSchedules(TypedDict):
+    transferred_count: int
+    after: str | None
+    """Null if all schedules were looked at. Otherwise send the request again, with this value."""
 
 
 class Trim(TypedDict):

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 
 from kraft_log.api import AsyncApi
 from kraft_log.core import scheduler
-from kraft_log.core.async_runtime import AsyncRuntime
 from kraft_log.core.batch import OpenBatch
 from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.member import Member, check_batch_limits, check_timeout
@@ -17,6 +17,10 @@ from kraft_log.core.reader import Item, Pages, Reader
 from kraft_log.core.settings import BaseClient
 from kraft_log.core.worker import WorkOrder, work
 from kraft_log.records import Message, Schedule, ScheduledMessage
+
+# Without aiohttp this module must still load, for `pydoc` and `import *`. The first call then says what to install.
+with suppress(ModuleNotFoundError):
+    import kraft_log.core.async_runtime  # noqa: F401 - loaded now, so that the first call does not block the loop
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -63,6 +67,8 @@ class AsyncClient(BaseClient):
         owned, owner = self._parts_by_owner, (os.getpid(), asyncio.get_running_loop())
         parts: Parts | None = owned.get(owner)
         if parts is None:
+            from kraft_log.core.async_runtime import AsyncRuntime  # noqa: PLC0415 - see above
+
             # A program that runs a new loop for each call would otherwise keep the connections of all its loops.
             for pid, loop in list(owned):
                 if pid == os.getpid() and loop.is_closed():
@@ -122,11 +128,11 @@ class AsyncClient(BaseClient):
         headers: Mapping[str, object] | None = None,
         partition: int | None = None,
         id: str | None = None,  # noqa: A002 - the word that users expect
-        delay_s: float | None = None,
+        delay_s: float | dt.timedelta | None = None,
         at: dt.datetime | None = None,
-        every_s: float | None = None,
+        every_s: float | dt.timedelta | None = None,
         cron: str | None = None,
-        timezone: str | None = None,
+        timezone: str | dt.tzinfo | None = None,
         schema: bool = False,
     ) -> Schedule:
         """Have the cluster write a record later, exactly once and never early. See `Client.schedule`."""

@@ -118,18 +118,19 @@ class Client(BaseClient):
         headers: Mapping[str, object] | None = None,
         partition: int | None = None,
         id: str | None = None,  # noqa: A002 - the word that users expect
-        delay_s: float | None = None,
+        delay_s: float | dt.timedelta | None = None,
         at: dt.datetime | None = None,
-        every_s: float | None = None,
+        every_s: float | dt.timedelta | None = None,
         cron: str | None = None,
-        timezone: str | None = None,
+        timezone: str | dt.tzinfo | None = None,
         schema: bool = False,
     ) -> Schedule:
         """Have the cluster write a record later, exactly once and never early. Return when the schedule is stored.
 
         Give the time as `delay_s`, or as a datetime with a time zone in `at`. A time in the past means now. With
         `every_s`, or with a `cron` line and its `timezone`, the record is written again and again until you cancel it.
-        `every_s` begins after one interval, unless `delay_s` or `at` names its first time.
+        `every_s` begins after one interval, unless `delay_s` or `at` names its first time. Seconds may also be a
+        `timedelta`, and the time zone a `ZoneInfo`. A cron line that is often misunderstood causes a warning.
 
         A schedule replaces the topic's pending schedule with the same `id`. A repeating schedule needs an id, and keeps
         its next time if you declare it again with the same times. The other arguments are those of `send`.

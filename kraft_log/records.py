@@ -43,11 +43,11 @@ class ScheduledMessage(Struct, frozen=True):
     headers: Mapping[str, object] | None = None
     partition: int | None = None
     id: str | None = None
-    delay_s: float | None = None
+    delay_s: float | dt.timedelta | None = None
     at: dt.datetime | None = None
-    every_s: float | None = None
+    every_s: float | dt.timedelta | None = None
     cron: str | None = None
-    timezone: str | None = None
+    timezone: str | dt.tzinfo | None = None
 
 
 class Schedule(Struct, frozen=True, kw_only=True, gc=False):

@@ -158,7 +158,7 @@ class Cluster:
         self._order("fail_next", api=api, error=error, times=times)
 
     def move_time(self, ahead: timedelta) -> None:
-        """Move the nodes' clocks ahead and delete the records whose retention is over by then."""
+        """Move the nodes' clocks ahead. Return when expired records are deleted, and due schedules are written."""
         self._order("move_time", ms=ahead // timedelta(milliseconds=1))
 
     def mend(self) -> None:

@@ -6,6 +6,7 @@ the next order comes. No listener of the node leads to this code, so clients can
 
 import asyncio
 import json
+import math
 import os
 import socket
 from typing import TYPE_CHECKING, Any, Final
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
 
 READ_BYTES: Final = 1 << 16
 POLL_S: Final = 0.002
+DELIVERY_S: Final = 8.0
+"""How long a node waits for its next due record. That covers a failover, or the pause after a failed attempt."""
 
 _log: Final = logger()
 
@@ -55,6 +58,7 @@ class ParentProcess:
             "fail": self._fail,
             "set_clock": self._set_clock,
             "move_time": self._move_time,
+            "deliver": self._deliver,
         }
 
     def take_orders(self, node: Node) -> None:
@@ -121,3 +125,12 @@ class ParentProcess:
         if (queues := self._node.shares.running_leader) is not None and skipped_ms > 0:
             queues.skip_time(skipped_ms)
         self._node.apply_retention()
+
+    async def _deliver(self, *, brokers: list[int]) -> None:
+        """Wait until this node has written the schedules that are due, unless the test's own faults prevent that."""
+        schedules, loop, until_ms = self._node.coordinators.schedules, self._node.loop, self._clock.wall_ms()
+        fewest_count, deadline_s = math.inf, math.inf
+        while not schedules.hurry(until_ms, brokers) and loop.time() < deadline_s:
+            if (pending_count := sum(shard.core.count for shard in schedules.loaded_shards())) < fewest_count:
+                fewest_count, deadline_s = pending_count, loop.time() + DELIVERY_S
+            await asyncio.sleep(POLL_S)

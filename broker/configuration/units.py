@@ -34,9 +34,12 @@ def parse_bytes_per_s(text: str) -> int:
 
 
 def _milliseconds(text: str) -> int:
-    if (match := _DURATION.fullmatch(text)) is None:
+    """Add up the parts of a duration such as `1h30m`. Their units must fall, because `1m1h` is probably a mistake."""
+    parts = list(_DURATION.finditer(text))
+    units_ms = [_UNIT_MS[part["unit"].lower()] for part in parts]
+    if "".join(part[0] for part in parts) != text or units_ms != sorted(set(units_ms), reverse=True):
         raise ValueError("milliseconds, or a time such as 90s, 30m, 12h or 7d")
-    return round(float(match["number"]) * _UNIT_MS[match["unit"].lower()])
+    return round(sum(float(part["number"]) * unit_ms for part, unit_ms in zip(parts, units_ms, strict=True)))
 
 
 def _size(text: str) -> int:

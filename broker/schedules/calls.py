@@ -58,6 +58,16 @@ class RestoreSchedules(BrokerCall[int], frozen=True):
     schedules: list[Schedule]
 
 
+class TransferSchedules(BrokerCall[int], frozen=True):
+    """Gives those of the schedules that `owner` still has to `new_owner`, and answers how many (metadata version 7)."""
+
+    shard: int
+    topic_id: UUID
+    schedule_ids: list[str]
+    owner: str
+    new_owner: str
+
+
 class Pending(Struct, frozen=True):
     """A pending schedule as an operator sees it."""
 
@@ -112,6 +122,7 @@ COORDINATOR_CALLS: Final = (
     StoreSchedules,
     CancelSchedule,
     RestoreSchedules,
+    TransferSchedules,
     GetSchedule,
     ListSchedules,
     CountSchedules,

@@ -1,4 +1,4 @@
-"""Creates, replaces, cancels and restores schedules at their coordinator.
+"""Creates, replaces, cancels, restores and transfers schedules at their coordinator.
 
 Each request of a client is stored with a *receipt*, in the same batch. A retry finds the receipt and gets the first
 answer, even if the schedule has been delivered, cancelled or replaced since (D4). Every answer rests on a committed
@@ -18,11 +18,11 @@ from broker.coordination.effects import LogRecord
 from broker.coordination.shard import not_coordinator
 from broker.errors import OutcomeUnknownError
 from broker.schedules import core
-from broker.schedules.calls import ANSWER_S, CancelSchedule, RestoreSchedules, Stored, StoreSchedules
+from broker.schedules.calls import ANSWER_S, CancelSchedule, RestoreSchedules, Stored, StoreSchedules, TransferSchedules
 from broker.schedules.log_reading import RecordReader
 from broker.schedules.records import RECEIPTS, digest_of, encode_value, entry_key, schedule_record
 from broker.schedules.shard import ScheduleShard
-from broker.schedules.timing import first_time
+from broker.schedules.timing import declared_time
 from broker.steps import Pace
 from wire.errors import ErrorCode, RefusedError
 
@@ -47,10 +47,9 @@ async def store(shard: ScheduleShard, call: StoreSchedules) -> list[Stored]:
             if entry is not None and schedule.timing.repeats:
                 with suppress(RefusedError):  # a schedule whose record is damaged can still be replaced
                     before = reader.read(entry.offset, Schedule)
-            if before is not None and before.timing == schedule.timing:
-                stored = replace(schedule, due_ms=before.due_ms, missed_count=before.missed_count)
-            else:
-                stored = replace(schedule, due_ms=first_time(schedule.timing, now_ms))
+            stored = replace(schedule, due_ms=declared_time(schedule.timing, before, now_ms))
+            if before is not None and before.due_ms == stored.due_ms:
+                stored = replace(stored, missed_count=before.missed_count)
             records.append(schedule_record(call.topic_id, digest, stored))
             answers.append(Stored(stored.due_ms, entry is not None, stored.missed_count))
             await pace.pause_if_due()
@@ -86,6 +85,26 @@ async def restore(shard: ScheduleShard, call: RestoreSchedules) -> int:
 
     await _wait_until_free(shard, call.topic_id, list(by_digest))
     return await _change(shard, call.topic_id, list(by_digest), decide)
+
+
+async def transfer(shard: ScheduleShard, call: TransferSchedules) -> int:
+    digests = [*map(digest_of, call.schedule_ids)]
+
+    async def decide() -> tuple[list[LogRecord], int]:
+        records, reader, pace = [], RecordReader(shard.replica), Pace()
+        for digest in digests:
+            # Since the caller has seen it, the schedule may have been delivered, cancelled or replaced (D3).
+            entry = shard.core.entry(call.topic_id, digest)
+            if entry is not None and (schedule := reader.read(entry.offset, Schedule)).owner[0] == call.owner:
+                transferred = replace(schedule, owner=(call.new_owner, schedule.owner[1]))
+                records.append(schedule_record(call.topic_id, digest, transferred))
+            await pace.pause_if_due()
+        if not records:
+            await shard.confirm()
+        return records, len(records)
+
+    await _wait_until_free(shard, call.topic_id, digests)
+    return await _change(shard, call.topic_id, digests, decide)
 
 
 def _check_space(shard: ScheduleShard, added_count: int) -> None:

@@ -90,6 +90,12 @@ class ScheduleClient:
         )
         return sum(counts)
 
+    async def transfer(self, topic: Topic, schedules: Sequence[Schedule], owner: str, new_owner: str) -> int:
+        """Give the schedules of one exported page a new owner, and return how many of them `owner` still had."""
+        shard, ids = _shard_of(topic, schedules[0].schedule_id), [schedule.schedule_id for schedule in schedules]
+        call = calls.TransferSchedules(shard, topic.topic_id, ids, owner, new_owner)
+        return await self._ask(shard, call, is_change=True)
+
     async def cancel(self, topic: Topic, schedule_id: str, request: bytes) -> bool:
         """Remove a schedule, and return whether it was pending. If so, it writes no record after this call (D3)."""
         if not await self.is_used():

@@ -205,7 +205,7 @@ class Deliveries:
             check_size(schedule, limit_bytes)
             return _Due(digest, schedule, occurrence(schedule.timing, due_ms, now_ms))
         except RefusedError as refused:
-            self._postpone_one(topic.topic_id, digest, due_ms, refused.message, REFUSAL_PAUSE_MS_MAX)
+            self._postpone_one(topic.topic_id, digest, due_ms, refused.message, is_outage=False)
             return None
 
     def _next_partition(self, topic: Topic) -> int:
@@ -217,14 +217,17 @@ class Deliveries:
 
     def _postpone(self, topic_id: UUID, some: Iterable[_Due], reason: str) -> None:
         for due in some:
-            self._postpone_one(topic_id, due.digest, due.schedule.due_ms, reason, OUTAGE_PAUSE_MS_MAX)
+            self._postpone_one(topic_id, due.digest, due.schedule.due_ms, reason, is_outage=True)
 
-    def _postpone_one(self, topic_id: UUID, digest: bytes, due_ms: int, reason: str, pause_ms_max: int) -> None:
+    def _postpone_one(self, topic_id: UUID, digest: bytes, due_ms: int, reason: str, *, is_outage: bool) -> None:
         """Try a schedule again after a quarter of the time that it is late, so that long trouble costs little."""
         present = present_at(self._node)
         now_ms = max(due_ms, 0 if present is None else present.earliest_ms)
+        pause_ms_max = OUTAGE_PAUSE_MS_MAX if is_outage else REFUSAL_PAUSE_MS_MAX
         pause_ms = min(max((now_ms - due_ms) // 4, PAUSE_MS_MIN), pause_ms_max)
-        self._core.timetable(topic_id).postpone(digest, reason, due_ms=due_ms, until_ms=now_ms + pause_ms)
+        self._core.timetable(topic_id).postpone(
+            digest, reason, due_ms=due_ms, until_ms=now_ms + pause_ms, is_outage=is_outage
+        )
 
     # ---- one batch
 
@@ -263,7 +266,7 @@ class Deliveries:
         for index, message in invalid:
             # The rest of such a message may quote the record, which not every reader of the reason may see.
             reason = message.partition(": ")[0]
-            self._postpone_one(topic_id, some[index].digest, some[index].schedule.due_ms, reason, REFUSAL_PAUSE_MS_MAX)
+            self._postpone_one(topic_id, some[index].digest, some[index].schedule.due_ms, reason, is_outage=False)
 
     async def _resume(self, intent: Intent) -> None:
         """Finish a delivery that an earlier coordinator has begun."""

@@ -7,7 +7,7 @@ that it takes no memory in a cluster without schedules.
 from __future__ import annotations
 
 from collections import Counter
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from broker.calls.record_links import NoLinkError
@@ -18,6 +18,7 @@ from metadata.broker_reports import OVERDUE_NAMED_MAX, OverdueSchedules
 from metadata.topic_names import SCHEDULE_SHARDS, SCHEDULES_TOPIC, is_schedule_log
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
     from uuid import UUID
 
     from broker.access.authorizer import Authorizer
@@ -142,6 +143,7 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
             calls.StoreSchedules: changes.store,
             calls.CancelSchedule: changes.cancel,
             calls.RestoreSchedules: changes.restore,
+            calls.TransferSchedules: changes.transfer,
             calls.GetSchedule: views.get,
             calls.ListSchedules: views.list_page,
             calls.ExportSchedules: views.export,
@@ -156,6 +158,27 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
 
         shards = self.loaded_shards()
         return merge_summaries(one for shard in shards for one in summaries(shard, only_overdue=only_overdue))
+
+    def hurry(self, until_ms: int, running: Collection[int]) -> bool:
+        """Wake the deliveries after a test has moved the clock. Return whether they have caught up with `until_ms`.
+
+        They have not while a coordinator is loading, or still has to move to one of the `running` brokers.
+        """
+        image, shards = self._node.image, list(self.loaded_shards())
+        for shard in shards:
+            shard.has_work.set()
+        if (topic := self.topic) is None:
+            return True
+        leaders = [
+            leader and leader.broker_id for leader in map(partial(image.leader_of, topic), range(SCHEDULE_SHARDS))
+        ]
+        if not set(leaders) <= set(running) or leaders.count(self._node.broker_id) != len(shards):
+            return False
+        return not any(
+            topic_id in image.topics and timetable.has_deliverable(until_ms)
+            for shard in shards
+            for topic_id, timetable in shard.core.timetables.items()
+        )
 
     def overdue(self) -> tuple[OverdueSchedules, ...]:
         """Return the topics whose schedules are latest at this node's coordinators, for its heartbeats."""

@@ -38,6 +38,8 @@ class Obstacle:
     reason: str
     due_ms: int
     """The earliest due time of the schedules that have met this obstacle."""
+    is_outage: bool
+    """Whether the obstacle may pass by itself. Otherwise the topic refuses the records."""
     count: int = 0
 
 
@@ -99,7 +101,7 @@ class Timetable:
 
     # ---- records that could not be written
 
-    def postpone(self, digest: bytes, reason: str, *, due_ms: int, until_ms: int) -> None:
+    def postpone(self, digest: bytes, reason: str, *, due_ms: int, until_ms: int, is_outage: bool = False) -> None:
         """Move a due schedule back, so that it holds up no other schedule. The log keeps its real time."""
         entry = self.get(digest)
         assert entry is not None, "only a held schedule is postponed"
@@ -108,7 +110,7 @@ class Timetable:
             free = (number for number in range(1, OBSTACLES_MAX) if number not in self._obstacles)
             number = next(free, OBSTACLES_MAX)
             reason = reason if number < OBSTACLES_MAX else "the record is refused: see the reasons of other schedules"
-        obstacle = self._obstacles.setdefault(number, Obstacle(reason, due_ms))
+        obstacle = self._obstacles.setdefault(number, Obstacle(reason, due_ms, is_outage))
         obstacle.due_ms = min(obstacle.due_ms, due_ms)
         obstacle.count += 1
         self.put(entry._replace(time_ms=until_ms), number)
@@ -121,6 +123,13 @@ class Timetable:
     @property
     def stall(self) -> str | None:
         return next(iter(self.stalls.values()), None)
+
+    def has_deliverable(self, until_ms: int) -> bool:
+        """Whether a record that is due by `until_ms` is still to be written, and the topic has not refused it."""
+        if not self or WHOLE_TOPIC in self.stalls:
+            return False
+        is_postponed = any(one.is_outage and one.due_ms <= until_ms for one in self._obstacles.values())
+        return is_postponed or next(self.entries_after()).time_ms <= until_ms
 
     def overdue(self, before_ms: int) -> Overdue | None:
         """Describe the schedules that were due before `before_ms`, or return None if there are none."""

@@ -9,24 +9,28 @@ import math
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from zoneinfo import ZoneInfoNotFoundError
 
 from cronsim import CronSim, CronSimError
 
-from archive.schedules import TIME_MS_MAX, Timing
+from archive.schedules import TIME_MS_MAX, Schedule, Timing
+from broker.schedules.cron_lines import CRON_CHARACTERS_MAX, FIELDS
+from broker.schedules.time_zones import load_zone
 from wire.errors import ErrorCode, RefusedError
 
 ID_CHARACTERS_MAX: Final = 200
-CRON_CHARACTERS_MAX: Final = 500
 EVERY_MS_MIN: Final = 1_000
 AHEAD_DAYS_MAX: Final = 3_660
 AHEAD_MS_MAX: Final = AHEAD_DAYS_MAX * 86_400_000
 COUNTED_MAX: Final = 1_000
 """The most missed times of a cron line that are counted, because each of them has to be computed."""
+JUST_NOW_MS: Final = range(-500, 5_000)
+"""The ages of an interval's start that mean "now". A request takes time, and the client's clock may be a bit ahead."""
+SHOWN_TIMES: Final = 3
 _SEARCH_YEARS_MAX: Final = 50
-_CRON_FIELDS: Final = 5
 _CRON_FORM: Final = "give minute, hour, day of the month, month and day of the week, such as '0 3 * * *'"
 
 
@@ -78,6 +82,33 @@ def first_time(timing: Timing, now_ms: int) -> int:
     return now_ms + (timing.at_ms - now_ms) % timing.every_ms  # a start in the past only sets the rhythm
 
 
+def declared_time(timing: Timing, pending: Schedule | None, now_ms: int) -> int:
+    """Return the next time of a schedule that is declared at `now_ms`. `pending` is the schedule that it replaces.
+
+    Every process of an application declares its repeating schedules at every start, often with the present time as the
+    start. Only the first of these declarations may fire at once, and the others must not move the next time back.
+    """
+    if pending is not None and timing.repeats and pending.timing == timing:
+        return pending.due_ms
+    if timing.every_ms is None or timing.at_ms is None or now_ms - timing.at_ms not in JUST_NOW_MS:
+        return first_time(timing, now_ms)
+    present_ms = max(timing.at_ms, now_ms - (now_ms - timing.at_ms) % timing.every_ms)
+    if pending is None:
+        return present_ms
+    next_ms = present_ms + timing.every_ms
+    return min(pending.due_ms, next_ms) if pending.timing.every_ms == timing.every_ms else next_ms
+
+
+def next_times(timing: Timing, due_ms: int) -> list[int]:
+    """Return `due_ms` and the times after it, up to `SHOWN_TIMES` in all, so that a user can check a declaration."""
+    if timing.every_ms is not None:
+        return [due_ms + number * timing.every_ms for number in range(SHOWN_TIMES)]
+    if timing.cron is not None:
+        with suppress(RefusedError):  # another node may have accepted a time zone that this node does not know
+            return [due_ms, *islice(_cron_times(timing, due_ms), SHOWN_TIMES - 1)]
+    return [due_ms]
+
+
 def occurrence(timing: Timing, due_ms: int, now_ms: int) -> Occurrence:
     """Return the latest time up to `now_ms` of a schedule whose first unwritten time is `due_ms`.
 
@@ -106,7 +137,7 @@ def _cron_times(timing: Timing, after_ms: int) -> Iterator[int]:
     fields = line.split()
     if len(line) > CRON_CHARACTERS_MAX:
         raise _refusal(f"a cron line has at most {CRON_CHARACTERS_MAX} characters, not {len(line)}")
-    if len(fields) != _CRON_FIELDS:
+    if len(fields) != len(FIELDS):
         raise _refusal(f"the cron line {line!r} does not have five fields: {_CRON_FORM}")
     start = dt.datetime.fromtimestamp(after_ms // 1000, _zone(timing.timezone))
     follows_real_time = fields[0].startswith("*") or fields[1].startswith("*")
@@ -161,7 +192,7 @@ def _zone(name: str | None) -> dt.tzinfo:
         return dt.UTC
     try:
         if name != "localtime":  # some systems have this file, and it differs from node to node
-            return ZoneInfo(name)
+            return load_zone(name)
     except (ZoneInfoNotFoundError, ValueError, TypeError, OSError, RecursionError):
         pass
     raise _refusal(f"the timezone {name[:64]!r} is not known: give a name such as 'UTC' or 'Europe/Berlin'")

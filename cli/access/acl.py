@@ -19,6 +19,7 @@ from cli.access.acl_words import (
 )
 from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient
+from cli.client.schedule_owners import warn_of_stranded_schedules
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -137,6 +138,8 @@ def grant(
     client = HttpClient.of(invocation)
     client.api.batch_create_acls({"data": wanted})
     _print(invocation, wanted)
+    if deny:
+        warn_of_stranded_schedules(client)
     if topics and not groups and not deny and "read" in operations.split(","):
         invocation.notice(f"To read in a consumer group: kraft acl grant {subject} read -g GROUP")
     notice_control(invocation, client)
@@ -189,6 +192,7 @@ def revoke(
         raise Failure(f"there is no such ACL: kraft acl list {subject}", ExitCode.NOT_FOUND)
     _print(invocation, removed, prefix="Removed: ")
     _notice_remaining(invocation, client, removed)
+    warn_of_stranded_schedules(client)
 
 
 def _delete(client: HttpClient, acl: NewAcl) -> list[NewAcl]:

@@ -7,6 +7,7 @@ import click
 
 from cli.access.acl_words import Resource, wanted_text
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.schedule_owners import warn_of_stranded_schedules
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import Column, Columns, count, print_document, table_lines
@@ -50,14 +51,20 @@ def enforce(*, control: Control | None, force: bool) -> None:
     invocation = current()
     client = HttpClient.of(invocation)
     found = client.api.get_access_control()
-    if control == "on" and found["control"] == "report" and found["refusals"]:
-        question = f"{count(len(found['refusals']), 'right')} that clients used lately would be missing. Switch on?"
-        if invocation.may_ask:
-            invocation.confirm(question)
+    # The schedules are looked at before the switch, after which this user may not see them any more.
+    strands_schedules = control == "on" and warn_of_stranded_schedules(client, even_if_open=True)
+    if control == "on" and found["control"] != "on" and invocation.may_ask:
+        if found["control"] == "report" and found["refusals"]:
+            missing = count(len(found["refusals"]), "right")
+            invocation.confirm(f"{missing} that clients used lately would be missing. Switch on?")
+        elif strands_schedules:
+            invocation.confirm("Switch on?")
     if control is not None:
         found = _set(client, control, force=force)
     document = {"control": found["control"], "acls_count": found["acls_count"], "refusals": found["refusals"]}
     print_document(invocation, document, _lines(found))
+    if control in (None, "report"):
+        warn_of_stranded_schedules(client)
 
 
 def _set(client: HttpClient, control: Control, *, force: bool) -> AccessControlData:

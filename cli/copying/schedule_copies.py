@@ -10,6 +10,7 @@ from archive.checkpoints import Checkpoint, schedule_pages_of, with_schedule_pag
 from archive.schedule_pages import decode_export
 from archive.schedules import SchedulePage
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.schedule_owners import warn_of_stranded_schedules
 from cli.copying.workers import ATTEMPT_S, in_threads
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
@@ -76,6 +77,8 @@ async def restore_schedules(client: HttpClient, checkpoint: Checkpoint, prefix: 
             refused.append((names[page.topic_id], page.count, failure.message))
 
     await in_threads(client, schedule_pages_of(checkpoint), send)
+    if schedule_pages_of(checkpoint):
+        warn_of_stranded_schedules(client)
     reasons = {name: message for name, _, message in sorted(refused)}
     return [
         printable(f"{count(sum(one[1] for one in refused if one[0] == name), 'schedule')} of topic {name}: {message}")

@@ -147,11 +147,13 @@ class EphemeralCluster:
             raise
 
     def move_time(self, ms: int) -> None:
-        """Move the nodes' wall clocks ahead by `ms`, and let retention delete the records that are too old then."""
+        """Move the nodes' wall clocks ahead by `ms`, and wait for the retention and the schedules that are due."""
         if ms < 0:
             raise Failure(f"ms={ms}: time moves only ahead; mend sets it back", ExitCode.USAGE)
         self._ahead_ms += ms
-        self._send_time(self._ready())
+        self._send_time(members := self._ready())
+        # This is a second order, because a leader whose clock has not moved yet may refuse a record from the future.
+        self._ask(members, {"do": "deliver", "brokers": [member.node_id for member in members]})
 
     def mend(self) -> None:
         """Undo every fault, and wait until all nodes are ready. Raise Failure if a node had ended by itself."""

@@ -9,8 +9,8 @@ import datetime as dt
 import re
 from typing import Final, NamedTuple
 
-_DURATION: Final = re.compile(r"-(?P<number>\d{1,9}(?:\.\d{1,3})?)(?P<unit>ms|s|m|h|d)")
-_UNIT_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+from broker.configuration.units import without_unit
+
 _SECONDS_MAX: Final = 100_000_000_000  # a larger number is milliseconds: as seconds it would be the year 5138
 
 
@@ -94,9 +94,9 @@ def _parse_time(text: str, now_ms: int) -> Point | None:
     if text.isdecimal() and len(text) <= 18:
         number = int(text)
         return Point("timestamp", number if number >= _SECONDS_MAX else number * 1000)
-    if match := _DURATION.fullmatch(text):
-        return Point("timestamp", now_ms - int(float(match["number"]) * _UNIT_MS[match["unit"]]))
     try:
+        if text.startswith("-") and text[-1].islower():
+            return Point("timestamp", now_ms - int(without_unit(".ms", text[1:])))
         moment = dt.datetime.fromisoformat(text)
     except ValueError:
         return None

@@ -1109,6 +1109,11 @@ class Routes:
         )
 
     @route
+    def list_schedule_owners(self, *, after: str | None = None) -> Call[api_types.ScheduleOwnerList]:
+        """Count the pending schedules by owner and topic, and say whether each owner may write them."""
+        return build("GET /v3/clusters/-/schedule-owners", {"after": after})
+
+    @route
     def list_schedules(
         self, topic: str, *, limit: int | None = None, after: str | None = None
     ) -> Call[api_types.ScheduleList]:
@@ -1719,6 +1724,14 @@ class Routes:
         The last step of `kraft restore --take-over`. From then on this cluster writes and deletes there.
         """
         return build("POST /v3/clusters/-/remote-storage:take-over", body=body, is_repeatable=False)
+
+    @route
+    def transfer_schedules(self, body: api_types.ScheduleTransfer) -> Call[api_types.TransferredSchedules]:
+        """Give the pending schedules of one user to another user.
+
+        The schedules keep their times and records, and the address by which ACLs for one host judge them.
+        """
+        return build("POST /v3/clusters/-/schedules:transfer", body=body)
 
     @route
     def trim_partition(self, topic: str, partition: int, body: api_types.Trim) -> Call[api_types.TrimmedPartition]:

@@ -11,9 +11,9 @@ import warnings
 from typing import Final
 
 from kraft_log.core.lane import Row
-from kraft_log.records import Message, Record, to_bytes, to_document, to_headers
+from kraft_log.records import Message, Record, ScheduledMessage, to_bytes, to_document, to_headers
 
-MAY_WRAP_VALUES: Final = (Message, Record, list, tuple)
+MAY_WRAP_VALUES: Final = (Message, Record, ScheduledMessage, list, tuple)
 """The types that `to_row` must look into. An object of any other type is a record's value as it is."""
 
 
@@ -31,6 +31,8 @@ def to_row(message: Message, *, schema: bool) -> tuple[Row, int | None]:
     elif isinstance(value, Record):
         # The record's partition is not kept, because it belongs to the topic from which the record was read.
         row, partition = Row(value.value, value.key, value.all_headers, _known_time(value.timestamp)), None
+    elif isinstance(value, ScheduledMessage) or (value and isinstance(value[0], ScheduledMessage)):
+        raise TypeError("a ScheduledMessage would lose its time here: pass it to schedule_many, in a list")
     elif value and isinstance(value[0], Message | Record):
         raise TypeError(f"a {type(value).__name__} of messages would be written as one record: pass it to send_many")
     else:
@@ -73,12 +75,12 @@ def _to_key(key: object) -> bytes | None:
             f"a key of the type {type(key).__name__} is written as JSON, with quotes, so it is not the same key as its "
             "text and goes to another partition. Write key=str(key) for a new topic. For a topic that already has such "
             "keys, write key=msgspec.json.encode(key), which keeps their partitions.",
-            stacklevel=_application_level(),
+            stacklevel=application_level(),
         )
     return content
 
 
-def _application_level() -> int:
+def application_level() -> int:
     """Return the `stacklevel` at which a warning of the calling function names the application's own line."""
     frame, level = sys._getframe(1), 1  # noqa: SLF001 - inspect does the same, and is slow to import
     while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("kraft_log."):

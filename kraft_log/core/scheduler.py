@@ -8,10 +8,12 @@ from __future__ import annotations
 import datetime as dt
 import math
 import os
+import warnings
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from kraft_log.core.rows import application_level
 from kraft_log.core.session import CALLS
 from kraft_log.core.writers import to_entry
 from kraft_log.errors import KraftError, OutcomeUnknown, Progress
@@ -134,27 +136,44 @@ def _encode(message: ScheduledMessage, *, schema: bool) -> bytes:
     record = Message(message.value, message.key, message.headers, message.partition)
     entry: dict[str, Any] = dict(to_entry("", record, schema=schema))
     del entry["topic_name"]
+    entry.pop("timestamp", None)  # a record that was read has one, but a scheduled record gets the time of its delivery
     for name in ("delay_s", "every_s"):
-        if (seconds := getattr(message, name)) is not None:
+        if (seconds := _seconds(getattr(message, name))) is not None:
             if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not math.isfinite(seconds):
-                raise ValueError(f"{name} must be a number of seconds, not {seconds!r}")
+                raise ValueError(f"{name} must be a number of seconds or a timedelta, not {seconds!r}")
             entry[name] = float(seconds)
     if (at := message.at) is not None:
         if not isinstance(at, dt.datetime) or at.utcoffset() is None:
             raise ValueError(f"at must be a datetime with a time zone, such as datetime(..., tzinfo=UTC), not {at!r}")
         entry["at"] = at.astimezone(dt.UTC).isoformat()
-    texts = {"id": message.id, "cron": message.cron, "timezone": message.timezone}
+    texts = {"id": message.id, "cron": message.cron, "timezone": _zone_name(message.timezone)}
     return msgspec.json.encode(entry | {name: text for name, text in texts.items() if text is not None})
 
 
+def _seconds(duration: float | dt.timedelta | None) -> float | None:
+    return duration.total_seconds() if isinstance(duration, dt.timedelta) else duration
+
+
+def _zone_name(zone: str | dt.tzinfo | None) -> str | None:
+    """Return the name by which a node finds the zone's rules. A fixed offset has none, and would ignore summer time."""
+    if zone is None or isinstance(zone, str):
+        return zone
+    name = "UTC" if zone == dt.UTC else getattr(zone, "key", None)
+    if not isinstance(name, str):
+        raise ValueError(f"timezone must be a name such as 'Europe/Berlin', or a ZoneInfo, not {zone!r}")  # noqa: TRY004 - it may be a tzinfo
+    return name
+
+
 def _stored(topic: str, message: ScheduledMessage, receipt: Mapping[str, Any]) -> Schedule:
+    for warning in receipt.get("warnings", ()):
+        warnings.warn(warning, stacklevel=application_level())
     return Schedule(
         topic=topic,
         id=receipt["id"],
         due=dt.datetime.fromisoformat(receipt["due"]),
-        every_s=message.every_s,
-        cron=message.cron,
-        timezone=message.timezone,
+        every_s=_seconds(message.every_s),
+        cron=receipt.get("cron", message.cron),
+        timezone=_zone_name(message.timezone),
         is_replacement=receipt["is_replacement"],
         missed_count=receipt["missed_count"],
     )

@@ -24,7 +24,13 @@ async def test_schedules_are_found_cancelled_and_made(tab, tmp_path, monkeypatch
 
         await tab.get_by_role("link", name="carts").click()
         await expect(tab.get_by_role("row", name="daily")).to_contain_text("0 3 * * * Europe/Berlin")
-        await tab.get_by_text(NAME).click()
+        await expect(tab.get_by_role("row", name="daily")).to_contain_text(":00:00 UTC")
+        await tab.get_by_role("link", name="Topic", exact=True).click()
+        await tab.get_by_role("link", name="2 pending schedules").click()
+        for wanted in ("missing", NAME):
+            await tab.get_by_label("Find by id").fill(wanted)
+            await tab.get_by_label("Find by id").press("Enter")
+        await expect(tab.get_by_text("has no pending schedule 'missing'")).to_be_visible()
         await expect(tab.get_by_role("dialog")).to_contain_text("2 items are waiting")
         await tab.get_by_role("button", name="Cancel the schedule…").click()
         await tab.get_by_role("button", name="Cancel it").click()

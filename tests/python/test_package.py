@@ -51,6 +51,15 @@ def test_the_blocking_client_imports_nothing_slow():
     assert not {"aiohttp", "asyncio", "pydantic", "kraft_log.api_types"}.intersection(modules)
 
 
+def test_the_package_can_be_read_without_aiohttp():
+    program = (
+        "import asyncio, pydoc, sys; sys.modules['aiohttp'] = None; from kraft_log import *;"
+        "print(pydoc.render_doc('kraft_log')); asyncio.run(AsyncClient('127.0.0.1:1').send('t', 'v'))"
+    )
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert ("AsyncConsumer" in ended.stdout, "pip install aiohttp" in ended.stderr) == (True, True)
+
+
 def error(status, **fields):
     return Answer(status, {}, json.dumps({"error_code": status, "message": "no", **fields}).encode())
 

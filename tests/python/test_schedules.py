@@ -1,6 +1,7 @@
 """Both clients schedule, list and cancel records, also when answers are lost (D4)."""
 
 import datetime as dt
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -55,8 +56,30 @@ def test_a_repeating_schedule_can_be_declared_at_every_start(kraft, topic):
 
 @pytest.mark.parametrize(
     "timing",
-    [{"at": dt.datetime(2030, 1, 1)}, {"delay_s": float("nan")}, {"delay_s": dt.timedelta(hours=1)}],  # noqa: DTZ001 - the mistake
+    [{"at": dt.datetime(2030, 1, 1)}, {"delay_s": float("nan")}, {"timezone": dt.timezone.max}],  # noqa: DTZ001 - the mistake
 )
 def test_an_unclear_time_is_refused_before_any_request(connect, timing):
     with pytest.raises(ValueError, match="must be a"):
         connect("127.0.0.1:1").schedule("t", "v", **timing)
+
+
+def test_a_record_that_was_read_is_scheduled_again_with_a_timedelta(kraft, topic):
+    kraft.send(topic, "remind", key="alice", headers={"trace": "7"})
+    kraft.schedule(topic, *kraft.read(topic), delay_s=dt.timedelta(milliseconds=1))
+    wait_until(lambda: not list(kraft.schedules(topic)))
+    assert [(b"alice", "remind", b"7")] * 2 == [(one.key, one.text, one.headers["trace"]) for one in kraft.read(topic)]
+
+
+def test_a_scheduled_message_is_never_written_at_once(kraft, topic):
+    message = ScheduledMessage("remind", delay_s=3600)
+    for write, value in ((kraft.send, message), (kraft.send, [message]), (kraft.send_many, [message])):
+        with pytest.raises(TypeError, match="schedule_many"):
+            write(topic, value)
+    assert [] == list(kraft.read(topic))
+
+
+def test_a_line_from_celery_is_stored_in_the_standard_form_with_a_warning(kraft, topic):
+    with pytest.warns(UserWarning, match="MON#1"):
+        made = kraft.schedule(topic, "v", id="a", cron="0 23-1 1-7 * MON", timezone=ZoneInfo("Asia/Tokyo"))
+    assert ("0 23,0-1 1-7 * MON", "Asia/Tokyo") == (made.cron, made.timezone)
+    assert [made] == list(kraft.schedules(topic))

@@ -10,7 +10,7 @@ from tests.schedules.sites import HOUR_S
 async def test_a_schedule_is_created_listed_described_and_cancelled(site, kraft):
     assert "No schedules yet" in (await kraft(site, "schedule", "list")).err
     made = await kraft(
-        site, "schedule", "create", "t", "remind", "--id", "c", "--delay", "150m", "-k", "k", "-H", "a=b"
+        site, "schedule", "create", "t", "remind", "--id", "c", "--delay", "2h30m", "-k", "k", "-H", "a=b"
     )
     assert made.out.startswith("Scheduled c in t. It is due at 20")
     assert made.out.endswith("Z (in 2h).\n")
@@ -31,6 +31,8 @@ async def test_a_schedule_is_created_listed_described_and_cancelled(site, kraft)
     [
         ((), "Say when"),
         (("--delay", "10"), "with a unit"),
+        (("--delay", "30m1h"), "with a unit"),
+        (("--delay", "1h,30m"), "with a unit"),
         (("--at", "2030-01-04T09:00"), "has no time zone"),
         (("--every", "1h"), "needs --id"),
         (("--delay", "1h", "--at", "2030-01-04T09:00Z"), "use one of them"),
@@ -52,3 +54,36 @@ async def test_produce_schedules_its_records_and_names_the_line_that_is_refused(
     site.move_time(HOUR_S + 1)
     assert ["1", "2", "3", "now"] == await site.delivered()
     assert "v" == (await site.records())[-1]["headers"]["h"]
+
+
+async def test_a_cron_line_shows_its_next_three_times_and_its_warning(site, kraft):
+    made = await kraft(site, "schedule", "create", "t", "v", "--id", "c", "--cron", "*/90 * * * *")
+    described = await kraft(site, "schedule", "describe", "t", "c")
+    assert (3, 3, True) == (made.out.count(":00:00Z"), described.out.count(":00:00Z"), "--every 5400s" in made.err)
+
+
+async def test_schedules_that_lose_their_right_are_named_and_get_a_new_owner(site, kraft, monkeypatch):
+    monkeypatch.setattr("api.http.schedules.owners.PARTS_MAX", 2)
+    await site.create("u")
+    await site.schedule("other", "u", id="other", delay_s=2 * HOUR_S)
+    for name in "abcde":
+        await site.schedule(name, id=name, delay_s=HOUR_S)
+    await kraft(site, "acl", "grant", "ANONYMOUS", "alter,describe", "--cluster")
+    await kraft(site, "acl", "grant", "ANONYMOUS", "read", "t", "u")
+    assert "" == (await kraft(site, "acl", "enforce")).err
+    for mode in ("report", "on"):
+        assert "5 schedules of ANONYMOUS in t" in (await kraft(site, "acl", "enforce", mode)).err
+
+    await kraft(site, "user", "create", "shop", "--random")
+    await kraft(site, "acl", "grant", "shop", "write", "t")
+    times = {row["id"]: row["due"] for row in await site.pending()}
+    moved = await kraft(site, "schedule", "transfer", "ANONYMOUS", "--to", "shop", "--topic", "t")
+    assert "Gave 5 schedules of ANONYMOUS to shop.\n" == moved.out
+    assert ["  1 schedule of ANONYMOUS in u: other"] == moved.err.splitlines()[1:-1]
+    assert times == {row["id"]: row["due"] for row in await site.pending()}
+
+    assert "5 schedules of shop in t" in (await kraft(site, "acl", "revoke", "shop", "write", "t")).err
+    await kraft(site, "acl", "grant", "shop", "write", "t")
+    assert "5 schedules of shop in t" in (await kraft(site, "user", "delete", "shop")).err
+    site.move_time(HOUR_S + 1)
+    assert [*"abcde"] == await site.delivered()

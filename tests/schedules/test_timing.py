@@ -1,12 +1,24 @@
 """The times of schedules: intervals, cron lines, summer time, outages, and what is refused (D1)."""
 
 import datetime as dt
+import shutil
+import zoneinfo
 from zoneinfo import ZoneInfo
 
 import pytest
+import tzdata
 
-from archive.schedules import Timing
-from broker.schedules.timing import AHEAD_MS_MAX, COUNTED_MAX, check_id, check_timing, first_time, occurrence
+from archive.schedules import Schedule, Timing
+from broker.schedules.time_zones import load_zone
+from broker.schedules.timing import (
+    AHEAD_MS_MAX,
+    COUNTED_MAX,
+    check_id,
+    check_timing,
+    declared_time,
+    first_time,
+    occurrence,
+)
 from wire.errors import RefusedError
 
 
@@ -130,3 +142,34 @@ def test_a_useless_timing_is_refused_with_advice(timing, words):
 def test_an_id_that_no_url_or_list_could_show_is_refused(schedule_id):
     with pytest.raises(RefusedError):
         check_id(schedule_id)
+
+
+@pytest.mark.parametrize(
+    ("at_ms", "pending_every_ms", "due_ms"),
+    [
+        (49_990, None, 49_990),
+        (50_001, None, 50_001),
+        (45_001, None, 45_001),
+        (45_000, None, 105_000),
+        (49_990, 60_000, 70_000),
+        (50_001, 60_000, 70_000),
+        (49_990, 30_000, 109_990),
+        (80_000, 60_000, 80_000),
+    ],
+)
+def test_an_interval_that_begins_now_fires_only_for_a_new_id_and_postpones_nothing(at_ms, pending_every_ms, due_ms):
+    before = Timing(every_ms=pending_every_ms, at_ms=10_000)
+    pending = pending_every_ms and Schedule(schedule_id="a", due_ms=70_000, timing=before, owner=("", ""))
+    assert due_ms == declared_time(Timing(every_ms=60_000, at_ms=at_ms), pending, 50_000)
+
+
+@pytest.mark.parametrize(("version", "hours"), [("2016a", 3), ("unknown", 3), ("2999a", 2)])
+def test_the_newer_rules_of_a_time_zone_count(tmp_path, version, hours):
+    shutil.copy(f"{tzdata.__path__[0]}/zoneinfo/Etc/GMT-2", tmp_path / "Turkey")
+    (tmp_path / "tzdata.zi").write_text(f"# version {version}\n")
+    zoneinfo.reset_tzpath([tmp_path])
+    try:
+        assert dt.timedelta(hours=hours) == dt.datetime(2027, 1, 1, tzinfo=load_zone.__wrapped__("Turkey")).utcoffset()
+    finally:
+        zoneinfo.reset_tzpath()
+        ZoneInfo.clear_cache(only_keys=["Turkey"])

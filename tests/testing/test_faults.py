@@ -15,7 +15,7 @@ import pytest
 
 from api.kafka.registry import VERSIONS
 from kraft_bundle.testing import ClusterError, cluster
-from kraft_log import testing
+from kraft_log import Client, ScheduledMessage, testing
 from tests.api.kafka.messages import fetch, fetched, produce, produced, values
 from tests.api.kafka.named_requests import NAME, requests
 from tests.api.kafka.raw_client import RawClient
@@ -117,6 +117,18 @@ def test_records_leave_when_their_retention_is_over(kraft_cluster):
     assert 416 == read(node, topic)[0]
     kraft_cluster.mend()
     assert 1 == write(node, topic)[1]["offset"]
+
+
+@pytest.mark.kraft(nodes=3)
+def test_due_schedules_are_written_when_the_time_has_moved(kraft_cluster):
+    topic = kraft_cluster.create_topic()
+    with Client(kraft_cluster.http_servers) as kraft:
+        kraft.schedule_many(topic, [ScheduledMessage("v", delay_s=hours * 3600) for hours in (1, 2, 9) * 20])
+        kraft_cluster.move_time(timedelta(minutes=61))
+        assert 20 == len(list(kraft.read(topic)))
+        kraft_cluster.kill(2)
+        kraft_cluster.move_time(timedelta(hours=1))
+        assert 40 == len(list(kraft.read(topic)))
 
 
 async def connect(kraft_cluster):

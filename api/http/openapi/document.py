@@ -40,7 +40,7 @@ TAGS: Final = {
     "Schema Registry": r"/(subjects|schemas|compatibility|config|mode|contexts|associations|v1|v3/.*/schemas:)",
     "Configs (v3)": r"/v3/.*configs",
     "Share Group (v3)": r"/v3/.*/share-groups",
-    "Schedule (v3)": r"/v3/.*/schedules",
+    "Schedule (v3)": r"/v3/.*/schedule",
     "Records (v3)": r"/v3/.*/(records|webhook|batches|producers|schemas)",
     "Consumer Group (v3)": r"/v3/.*/consumer-(groups|lags)",
     "Transaction (v3)": r"/v3/.*transactions",

@@ -2,12 +2,22 @@
 
 from typing import Final
 
-from api.http.access.needs import ALTER_TOPIC, DESCRIBE_TOPIC, READ_TOPIC, SEE_TOPICS, WRITE_TOPIC, Place, topic
+from api.http.access.needs import (
+    ALTER_CLUSTER,
+    ALTER_TOPIC,
+    DESCRIBE_CLUSTER,
+    DESCRIBE_TOPIC,
+    READ_TOPIC,
+    SEE_TOPICS,
+    WRITE_TOPIC,
+    Place,
+    topic,
+)
 from api.http.access.quotas import READS, WRITES
 from api.http.protocol.media import OCTET_STREAM, STORE_FILE
 from api.http.routing.path_templates import CLUSTER, TOPIC
 from api.http.routing.route import Route, SecondCopy
-from api.http.schedules import changes, views
+from api.http.schedules import changes, owners, views
 from metadata.access.acls import Operation
 
 SCHEDULES: Final = TOPIC + "/schedules"
@@ -19,7 +29,7 @@ _ERRORS: Final = {
 
 
 def routes() -> list[Route]:
-    return [*_changes(), *_views(), *_copies()]
+    return [*_changes(), *_views(), *_owners(), *_copies()]
 
 
 def _changes() -> list[Route]:
@@ -103,6 +113,34 @@ def _views() -> list[Route]:
             name="countKraftSchedules",
             summary="Count the pending and the overdue schedules of each topic that has any.",
             answers={200: views.ScheduleCountList},
+        ),
+    ]
+
+
+def _owners() -> list[Route]:
+    return [
+        Route(
+            "GET",
+            CLUSTER + "/schedule-owners",
+            owners.list_owners,
+            needs=(*DESCRIBE_CLUSTER, *SEE_TOPICS),
+            name="listKraftScheduleOwners",
+            summary="Count the pending schedules by owner and topic, and say whether each owner may write them.",
+            query=owners.OwnerQuery,
+            answers={200: owners.ScheduleOwnerList},
+        ),
+        Route(
+            "POST",
+            CLUSTER + "/schedules:transfer",
+            owners.transfer_schedules,
+            needs=ALTER_CLUSTER,
+            name="transferKraftSchedules",
+            summary="Give the pending schedules of one user to another user.",
+            about="The schedules keep their times and records, and the address by which ACLs for one host judge them.",
+            body=owners.ScheduleTransfer,
+            example={"owner": "User:ANONYMOUS", "new_owner": "User:shop"},
+            answers={200: owners.TransferredSchedules},
+            second_copy=SecondCopy.HARMLESS,
         ),
     ]
 

@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.rights import client_rights
 from api.http.protocol import json_guard
@@ -27,7 +27,10 @@ from api.http.routing.paths import check_partition, find_topic, path_text
 from api.http.writes.records_v3 import STORED, Headers, ProduceRequestData, SchemaData, header_fields
 from api.http.writes.schema_encoding import encode_records
 from archive.schedules import TIME_MS_MAX, Schedule, Timing
+from broker.schedules.calls import Stored
+from broker.schedules.cron_lines import standard_line, warnings_for
 from broker.schedules.records import digest_of
+from broker.schedules.timing import next_times
 from broker.steps import collect, in_thread_if
 from metadata.image import Topic
 
@@ -58,7 +61,7 @@ class NewSchedule(Struct, forbid_unknown_fields=True, omit_defaults=True, kw_onl
     every_s: float | None = None
     """The seconds between the times of a repeating schedule, at least 1."""
     cron: str | None = None
-    """The times of a repeating schedule as minute, hour, day of the month, month and day of the week."""
+    """The times of a repeating schedule as minute, hour, day of the month, month and day of the week, or `@daily`."""
     timezone: str | None = None
     """The time zone of `cron`, such as `Europe/Berlin`. It may be left out if the line names only minutes."""
     partition_id: PartitionField | None = None
@@ -93,6 +96,12 @@ class ScheduleReceipt(Answer):
     """Whether the topic had a pending schedule with this id, which will not write its record any more."""
     missed_count: int
     """How many times a repeating schedule has left out, if it was declared again unchanged. Otherwise 0."""
+    next_times: list[str] | UnsetType = UNSET
+    """The next three times of a repeating schedule, beginning with `due`."""
+    cron: str | UnsetType = UNSET
+    """The cron line in the form in which it is stored."""
+    warnings: list[str] | UnsetType = UNSET
+    """Says where the cron line probably does not mean what you want, and what to write instead."""
 
 
 class ScheduleReceipts(Answer):
@@ -164,14 +173,20 @@ async def _store(
 
     schedules = await collect(schedule_of(index, entry) for index, entry in enumerate(entries))
     stored = await node.coordinators.schedules.client.store(topic, schedules, digest)
-    return await collect(
-        ScheduleReceipt(
-            id=schedule.schedule_id,
-            due=date_time(state.due_ms) or "",
-            is_replacement=state.is_replacement,
-            missed_count=state.missed_count,
-        )
-        for schedule, state in zip(schedules, stored, strict=True)
+    return await collect(_receipt_of(schedule, state) for schedule, state in zip(schedules, stored, strict=True))
+
+
+def _receipt_of(schedule: Schedule, state: Stored) -> ScheduleReceipt:
+    timing = schedule.timing
+    times = [date_time(time_ms) or "" for time_ms in next_times(timing, state.due_ms)]
+    return ScheduleReceipt(
+        id=schedule.schedule_id,
+        due=times[0],
+        is_replacement=state.is_replacement,
+        missed_count=state.missed_count,
+        next_times=times if timing.repeats else UNSET,
+        cron=timing.cron or UNSET,
+        warnings=warnings_for(timing.cron) if timing.cron else UNSET,
     )
 
 
@@ -198,7 +213,7 @@ def _timing_of(entry: NewSchedule) -> Timing:
         delay_ms=None if entry.delay_s is None else _bounded(entry.delay_s * 1000),
         at_ms=at_ms,
         every_ms=None if entry.every_s is None else _bounded(round(entry.every_s * 1000, 3)),
-        cron=entry.cron,
+        cron=entry.cron and standard_line(entry.cron),
         timezone=entry.timezone,
     )
 

@@ -25,6 +25,7 @@ from api.http.routing.resources import Links, next_path
 from archive.schedule_pages import encode_export, unpack_schedules
 from broker.schedules.calls import Pending
 from broker.schedules.client import ScheduleClient
+from broker.schedules.timing import next_times
 from broker.steps import collect, in_thread_if
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.image import Topic
@@ -47,7 +48,7 @@ class ScheduleData(Resource, tag="KraftSchedule"):
     partition_id: int | None
     """The partition that the client has named, or null if the partition is chosen when the record is due."""
     owner: str
-    """The principal that has made the schedule. It needs WRITE on the topic at each delivery."""
+    """The principal that has made the schedule, or has been given it. Each delivery needs its right to write."""
     size_bytes: int
     """The size of the record's key, value and headers."""
     missed_count: int
@@ -59,6 +60,8 @@ class ScheduleData(Resource, tag="KraftSchedule"):
 class ScheduleWithRecord(ScheduleData, tag="KraftScheduleWithRecord"):
     """A pending schedule with its record."""
 
+    next_times: list[str]
+    """The next times, beginning with `due`. A repeating schedule has three."""
     key: FetchedData | None
     value: FetchedData | None
     headers: list[FetchedHeader]
@@ -102,7 +105,7 @@ class RestoredSchedules(Answer):
     """How many schedules were added. The others have ids that the topic already uses."""
 
 
-def _client(request: web.Request) -> ScheduleClient:
+def client_of(request: web.Request) -> ScheduleClient:
     context = context_of(request)
     check_cluster(context, request)
     return context.node.coordinators.schedules.client
@@ -110,7 +113,7 @@ def _client(request: web.Request) -> ScheduleClient:
 
 async def get_schedule(request: web.Request) -> web.Response:
     topic, schedule_id = await find_topic(context_of(request), request), path_text(request, "schedule_id")
-    if (pending := await _client(request).get(topic, schedule_id)) is None:
+    if (pending := await client_of(request).get(topic, schedule_id)) is None:
         message = f"topic {topic.name!r} has no pending schedule {schedule_id!r}: it may be delivered or cancelled"
         raise ApiError(404, NOT_FOUND, message)
     schedule = pending.schedule
@@ -118,6 +121,7 @@ async def get_schedule(request: web.Request) -> web.Response:
     return json_reply(
         ScheduleWithRecord(
             **_fields_of(Links(request), topic, pending),
+            next_times=[date_time(time_ms) or "" for time_ms in next_times(schedule.timing, schedule.due_ms)],
             key=None if schedule.key is None else as_auto(schedule.key, 0),
             value=None if schedule.value is None else as_auto(schedule.value, 0),
             headers=[FetchedHeader(*header) for header in schedule.headers],
@@ -131,7 +135,7 @@ async def list_schedules(request: web.Request) -> web.StreamResponse:
         after = bytes.fromhex(query.after)
     except ValueError:
         raise bad_request("after is not a position in a list of schedules: follow the link `metadata.next`") from None
-    found = await _client(request).list_page(topic, after, query.limit + 1)
+    found = await client_of(request).list_page(topic, after, query.limit + 1)
     links, path, page = Links(request), f"/topics/{topic.name}/schedules", found[: query.limit]
     following = next_path(path, request, page[-1].position.hex()) if len(found) > query.limit else None
     data = (ScheduleData(**_fields_of(links, topic, pending)) for pending in page)
@@ -158,7 +162,7 @@ def _fields_of(links: Links, topic: Topic, pending: Pending) -> dict[str, Any]:
 
 
 async def count_schedules(request: web.Request) -> web.StreamResponse:
-    summaries = await _client(request).summaries()
+    summaries = await client_of(request).summaries()
     topics, rights = context_of(request).node.image.topics, client_rights()
     rows = await collect(
         TopicScheduleCounts(
@@ -176,7 +180,7 @@ async def count_schedules(request: web.Request) -> web.StreamResponse:
 
 async def export_schedules(request: web.Request) -> web.Response:
     query = query_of(request, ExportQuery)
-    part = await _client(request).export(query.shard, query.offset)
+    part = await client_of(request).export(query.shard, query.offset)
     topics, rights = context_of(request).node.image.topics, client_rights()
     pages = [
         page
@@ -200,4 +204,4 @@ async def restore_schedules(request: web.Request) -> web.Response:
     # A schedule writes with its owner's rights, so only an administrator may name another owner.
     if not rights.may(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME):
         schedules = [replace(one, owner=(rights.identity.principal, rights.identity.host)) for one in schedules]
-    return json_reply(RestoredSchedules(restored_count=await _client(request).restore(topic, schedules)))
+    return json_reply(RestoredSchedules(restored_count=await client_of(request).restore(topic, schedules)))

@@ -72,7 +72,7 @@ class World:
         if route.path.endswith("/topics/-/rates"):  # which has only topics that are being written or read
             answer = await self.api("POST", f"{C}/topics/{NAMES.topic}/records", json={}, headers=ROOT, node=2)
             assert 200 == answer.status, answer
-        if route.path.endswith(("}/schedules", "/schedules:export")):  # which have only topics with schedules
+        if route.path.endswith(("}/schedules", "/schedules:export", "-owners")):  # only topics with schedules
             later = {"id": "later", "delay_s": 3_600}
             await self.api("POST", f"{C}/topics/{NAMES.topic}/schedules", json=later, headers=ROOT, node=2)
         if route.path.startswith(("/subjects", "/schemas")):

@@ -56,6 +56,14 @@ export function time(ms) {
   return new Date(ms + offsetMs(ms)).toISOString().replace("T", " ").replace("Z", "");
 }
 
+/** `2026-12-22 19:25:21 UTC+01:00`, for a time that stands where nothing else names the zone. */
+export function zonedTime(ms) {
+  if (ms === null || ms === undefined || ms === -1 || Math.abs(ms) > TIME_MAX) return time(ms);
+  const aheadMs = offsetMs(ms);
+  const offset = aheadMs ? `${aheadMs < 0 ? "-" : "+"}${new Date(Math.abs(aheadMs)).toISOString().slice(11, 16)}` : "";
+  return `${time(ms).slice(0, -4)} UTC${offset}`;
+}
+
 /** The time of a `datetime-local` field, which is in the user's zone. */
 export function timeOfInput(text) {
   const asUtc = Date.parse(`${text}Z`);

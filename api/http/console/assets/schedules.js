@@ -4,7 +4,7 @@ import { pageAddress, topicAddress } from "./addresses.js";
 import { confirmDeed, openForm } from "./dialog.js";
 import { badge, element, emptyState, field, pageHead, show, trail } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
-import { bytes, count, counted, duration, time } from "./format.js";
+import { bytes, count, counted, duration, zonedTime } from "./format.js";
 import { announce, notice } from "./notices.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
@@ -68,6 +68,7 @@ function openAll(root, route) {
 }
 
 function openTopic(root, topic) {
+  let listed = [];
   const problem = element("div");
   const troubles = element("div", { class: "troubles" });
   const total = element("small", { role: "status" });
@@ -78,7 +79,7 @@ function openTopic(root, topic) {
     columns: [
       { title: "Id", cell: (row) => row.id },
       { title: "Due", cell: (row) => (row.obstacle ? badge(distance(row.due), "bad") : distance(row.due)), width: "130px" },
-      { title: "Time", cell: (row) => time(Date.parse(row.due)), isWide: true, width: "220px" },
+      { title: "Time", cell: (row) => zonedTime(Date.parse(row.due)), isWide: true, width: "260px" },
       { title: "Repeats", cell: repetition, isWide: true },
       { title: "Size", cell: (row) => bytes(row.size_bytes), isNumber: true, isWide: true, width: "90px" },
     ],
@@ -89,12 +90,24 @@ function openTopic(root, topic) {
     const obstacles = [...new Set(data.map((row) => row.obstacle).filter(Boolean))].slice(0, OBSTACLES_SHOWN);
     show(total, metadata.next ? `the next ${count(data.length)}` : counted(data.length, "schedule"));
     show(troubles, obstacles.map((obstacle) => notice("bad", withCode(`Overdue: ${obstacle}`))));
-    table.setRows(data);
+    table.setRows((listed = data));
   }
 
+  // The list has only the next schedules, so the node looks the id up.
+  async function find(event) {
+    event.preventDefault();
+    try {
+      const row = listed.find(({ id }) => id === wanted.value) ?? (await call("getKraftSchedule", { topic, schedule_id: wanted.value }));
+      openSchedule(topic, row, loading.now);
+    } catch (error) {
+      announce(error.message, "warning");
+    }
+  }
+
+  const wanted = element("input", { type: "search", placeholder: "Find by id", "aria-label": "Find by id", required: true });
   const create = element("button", { class: "primary", onclick: () => openCreation(topic, loading.now) }, "Schedule a record…");
   const records = element("a", { class: "button", href: topicAddress(topic) }, "Topic");
-  show(root, pageHead(trail(title, addressOf(null), topic), total, records, create), problem, troubles, table.root);
+  show(root, pageHead(trail(title, addressOf(null), topic), total, element("form", { onsubmit: find }, wanted), records, create), problem, troubles, table.root);
   const loading = keepLoaded(problem, load, EVERY_MS);
   return loading.end;
 }
@@ -110,14 +123,15 @@ async function openSchedule(topic, row, onChange) {
   const name = { topic, schedule_id: row.id };
   const record = element("div", { class: "pane" });
   call("getKraftSchedule", name).then(
-    ({ key, value }) => show(
+    ({ key, value, next_times }) => show(
       record,
+      field(next_times.length > 1 ? "Next times" : "Time", element("pre", {}, next_times.map((due) => zonedTime(Date.parse(due))).join("\n"))),
       key && field("Key", element("pre", { class: "wrapped" }, contentOf(key))),
       field("Value", element("pre", { class: "wrapped" }, contentOf(value))),
     ),
     (error) => show(record, notice("warning", error.message)),
   );
-  const facts = tiles([["Due", distance(row.due), time(Date.parse(row.due))], ["Repeats", repetition(row)], ["Missed", count(row.missed_count)], ["Owner", row.owner]]);
+  const facts = tiles([["Due", distance(row.due), zonedTime(Date.parse(row.due))], ["Repeats", repetition(row)], ["Missed", count(row.missed_count)], ["Owner", row.owner]]);
   const fields = [facts, row.obstacle && notice("bad", withCode(row.obstacle)), record];
   if (!(await openForm({ title: row.id, fields, action: "Cancel the schedule…", dismissal: "Close", submit: () => {}, isDangerous: true, isWide: true }))) return;
   async function submit() {

@@ -6,7 +6,7 @@
 import { pageAddress, topicAddress } from "./addresses.js";
 import { element, pageHead, show, tabs, trail } from "./elements.js";
 import { copyBadge, keepLoaded, mirroredCluster, tiles } from "./figures.js";
-import { bytes, count, rate } from "./format.js";
+import { bytes, count, counted, rate } from "./format.js";
 import { announce, notice } from "./notices.js";
 import { call } from "./request.js";
 import { createTopicSettings } from "./settings.js";
@@ -30,6 +30,7 @@ const TABS = new Map([
 export function openTopic(root, route, topic) {
   const problem = element("div");
   const trouble = element("span");
+  const scheduled = element("small");
   const readOnly = element("div");
   const figures = element("div", { class: "is-small" });
   const place = element("div", { class: "tab" });
@@ -50,6 +51,15 @@ export function openTopic(root, route, topic) {
     shownSource = about.mirror_source;
     showFigures(data, isKnown ? now.written - sum("log_start_offset") : null, isKnown ? sum("size_bytes") : null, perSecond);
     partitions.set(data);
+    showSchedules(signal);
+  }
+
+  /** The page does not wait for this, because it must also work while a coordinator of schedules is missing. */
+  async function showSchedules(signal) {
+    const answer = await call("countKraftSchedules", {}, { signal }).catch(() => null);
+    const own = answer?.data.find((row) => row.topic_name === topic);
+    const text = own && `${counted(own.pending_count, "pending schedule")}${own.overdue_count ? `, ${count(own.overdue_count)} overdue` : ""}`;
+    if (answer && (text ?? "") !== scheduled.textContent) show(scheduled, own && element("a", { href: pageAddress("schedules", { topic }) }, text));
   }
 
   function showFigures(data, offsets, size, perSecond) {
@@ -77,7 +87,7 @@ export function openTopic(root, route, topic) {
 
   const chosen = TABS.has(route.query.get("show")) ? route.query.get("show") : "messages";
   const head = pageHead(trail("Topics", pageAddress("topics"), topic));
-  head.firstChild.after(trouble);
+  head.firstChild.after(trouble, scheduled);
   const links = [...TABS].map(([name, [text]]) => [name, text, topicAddress(topic, name)]);
   route.setTitle(topic);
   showFigures();

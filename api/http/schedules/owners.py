@@ -1,0 +1,152 @@
+"""The routes that count the pending schedules of each owner, and give schedules a new owner.
+
+Coordinators keep no owners in memory. So both routes go through the coordinators' logs as a backup does, a few parts in
+each request, and their answers say where the next request goes on.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Annotated, Final
+
+import msgspec
+from aiohttp import web
+from msgspec import Meta, Struct
+
+from api.http.access.rights import client_rights
+from api.http.protocol import json_guard
+from api.http.protocol.answers import Answer, Listing
+from api.http.protocol.bodies import read_body
+from api.http.protocol.errors import bad_request
+from api.http.protocol.query import Query
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import context_of
+from api.http.routing.declared_input import query_of
+from api.http.routing.resources import Links, next_path
+from api.http.schedules.views import LONG_PAGE_BYTES, client_of
+from archive.schedule_pages import unpack_schedules
+from archive.schedules import Schedule
+from broker.access.changes import audited
+from broker.access.identity import Identity
+from broker.errors import OutcomeUnknownError
+from broker.steps import Pace, collect, in_thread_if
+from metadata.access.acls import Operation, ResourceType
+from metadata.image import CONTINUITY_METADATA_VERSION, Topic
+from metadata.topic_names import SCHEDULE_SHARDS
+from metadata.versions import check_version
+from wire.errors import RefusedError
+
+PARTS_MAX: Final = 2 * SCHEDULE_SHARDS
+"""How many parts of the logs one request reads. A cluster with few schedules needs only one request."""
+IDS_MAX: Final = 3
+
+
+class OwnedSchedules(Answer):
+    """Some pending schedules of one owner in one topic. A later page may count more of the same owner and topic."""
+
+    topic_name: str
+    owner: str
+    may_write: bool
+    """Whether the ACLs let the owner write these records. It does not depend on whether the ACLs are enforced."""
+    pending_count: int
+    ids: list[str]
+    """The ids of up to three of these schedules."""
+
+
+class ScheduleOwnerList(Listing, tag="KraftScheduleOwnerList"):
+    data: list[OwnedSchedules]
+
+
+class OwnerQuery(Query):
+    after: str = ""
+    """Where the page begins, as the link `metadata.next` of the previous page has it."""
+
+
+class ScheduleTransfer(Struct, forbid_unknown_fields=True):
+    owner: str
+    """The principal whose schedules are meant, such as `User:ANONYMOUS`."""
+    new_owner: Annotated[str, Meta(max_length=1_024)]
+    """The principal with whose rights the records are written from now on, such as `User:shop`."""
+    topic_name: str | None = None
+    """Transfer only the schedules of this topic."""
+    after: str = ""
+    """Where to go on, as the previous answer has it."""
+
+
+class TransferredSchedules(Answer):
+    transferred_count: int
+    after: str | None
+    """Null if all schedules were looked at. Otherwise send the request again, with this value."""
+
+
+_transfer_decoder: Final = msgspec.json.Decoder(ScheduleTransfer)
+
+
+async def list_owners(request: web.Request) -> web.StreamResponse:
+    authorizer, rights = context_of(request).node.authorizer, client_rights()
+    ids: defaultdict[tuple[str, str, bool], list[str]] = defaultdict(list)
+
+    async def count(topic: Topic, schedules: list[Schedule]) -> None:
+        if rights.may_see(ResourceType.TOPIC, topic.name):
+            may_write = {
+                owner: authorizer.decide(Identity(*owner), Operation.WRITE, ResourceType.TOPIC, topic.name).is_allowed
+                for owner in {schedule.owner for schedule in schedules}
+            }
+            for schedule in schedules:
+                ids[topic.name, schedule.owner[0], may_write[schedule.owner]].append(schedule.schedule_id)
+
+    after, path = await _visit_schedules(request, query_of(request, OwnerQuery).after, count), "/schedule-owners"
+    rows = await collect(
+        OwnedSchedules(topic_name=name, owner=owner, may_write=may_write, pending_count=len(some), ids=some[:IDS_MAX])
+        for (name, owner, may_write), some in sorted(ids.items())
+    )
+    following = None if after is None else next_path(path, request, after)
+    return await Links(request).reply(ScheduleOwnerList, path, rows, following=following)
+
+
+async def transfer_schedules(request: web.Request) -> web.Response:
+    context, counts = context_of(request), list[int]()
+    wanted = await json_guard.decode(_transfer_decoder, await read_body(request, context.settings))
+    check_version(context.node.image, CONTINUITY_METADATA_VERSION, "a new owner for schedules")
+    for principal in (wanted.owner, wanted.new_owner):
+        if not principal.startswith("User:") or principal in ("User:", "User:*") or not principal.isprintable():
+            raise bad_request(f"{principal[:100]!r} can't own schedules: name one user, such as 'User:shop'")
+    if wanted.owner == wanted.new_owner:
+        raise bad_request("owner and new_owner are the same user: name the user who is to get the schedules")
+
+    async def transfer(topic: Topic, schedules: list[Schedule]) -> None:
+        owned = [schedule for schedule in schedules if schedule.owner[0] == wanted.owner]
+        if owned and wanted.topic_name in (None, topic.name):
+            change = {"topic": topic.name, "count": len(owned), "owner": wanted.owner, "new_owner": wanted.new_owner}
+            with audited({"change": "transfer schedules", **change}):
+                counts.append(await client_of(request).transfer(topic, owned, wanted.owner, wanted.new_owner))
+
+    try:
+        after = await _visit_schedules(request, wanted.after, transfer)
+    except RefusedError as refused:
+        if any(counts):  # a refusal would say that nothing has changed (S15)
+            raise OutcomeUnknownError(refused.code, f"only some schedules are transferred: {refused.message}") from None
+        raise
+    return json_reply(TransferredSchedules(transferred_count=sum(counts), after=after))
+
+
+async def _visit_schedules(
+    request: web.Request, after: str, visit: Callable[[Topic, list[Schedule]], Awaitable[None]]
+) -> str | None:
+    """Pass the next pending schedules to `visit`. Return the position after them, or None if they were the last."""
+    match = re.fullmatch(r"([0-9])-([0-9]{1,18})", after or "0-0")
+    if match is None or int(match[1]) >= SCHEDULE_SHARDS:
+        raise bad_request("after is not a position among the schedules: take it from the previous answer")
+    client, shard, offset, pace = client_of(request), int(match[1]), int(match[2]), Pace()
+    for _ in range(PARTS_MAX):
+        part = await client.export(shard, offset)
+        for page in part.pages:
+            if (topic := context_of(request).node.image.topics.get(page.topic_id)) is not None:
+                is_long = len(page.packed) > LONG_PAGE_BYTES
+                await visit(topic, await in_thread_if(is_long, partial(unpack_schedules, page.packed)))
+            await pace.pause_if_due()
+        if part.following is None:
+            return None
+        shard, offset = part.following
+    return f"{shard}-{offset}"
