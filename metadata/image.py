@@ -256,6 +256,8 @@ class Loss(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     partitions_count: bounds.CountField
     example: bounds.RequestedNameField
     """The name of one affected partition. It is empty if the affected topics did not exist yet."""
+    partitions: Mapping[UUID, tuple[bounds.CountField, ...]] | UnsetType = UNSET
+    """The partitions that are counted, by topic id, so that none counts twice. Left out before metadata version 7."""
 
 
 class Image(Struct, frozen=True, kw_only=True):

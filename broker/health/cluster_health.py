@@ -122,6 +122,7 @@ def health_of(
         *full_disk_reasons(full_disks),
         *slow_disk_reasons(speeds, image),
         *survey.reasons(troubles, full={disk.broker_id for disk in full_disks}, slow=speeds.passed_over()),
+        *early_end_reasons(survey),
         *store_reasons(stores, can_take_over=_can_take_over(image, [*survey.leaderless, *survey.under_min_in_sync])),
         *disk_reasons,
         *overdue_schedule_reasons(troubles),
@@ -284,6 +285,26 @@ class PartitionSurvey:
         }
         hints = ", ".join(f"brokers {sorted(brokers)} {cause}" for cause, brokers in causes.items() if brokers)
         return f": {hints}" if hints else ""
+
+
+def early_end_reasons(survey: PartitionSurvey) -> Iterator[Finding]:
+    """Yield a reason if partitions that were cut, as by a recovery, may hide committed records from their readers.
+
+    The new leader of such a partition may not know how far its log was committed, and it can't commit anything while
+    it has too few replicas. The image does not say whether it had enough in between, so the text names that condition.
+    """
+    image, leaderless = survey.image, set(survey.leaderless)
+    cut = [
+        (name, index)
+        for name, index in survey.under_min_in_sync
+        if (name, index) not in leaderless and image.topics[image.topic_ids[name]].cuts_of(index)
+    ]
+    if cut:
+        yield Finding(
+            Condition.READS_END_EARLY,
+            f"{_counted(cut, 'was', 'were')} recovered, so readers may reach the end early: the last acknowledged "
+            "records appear only once enough replicas have been in sync again",
+        )
 
 
 def _counted(partitions: list[NamedPartition], verb_of_one: str, verb_of_many: str) -> str:

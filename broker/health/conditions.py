@@ -99,6 +99,11 @@ class Condition(Enum):
         "A partition is below `min.insync.replicas`.",
         "operate/troubleshooting.md#partitions-in-trouble",
     )
+    READS_END_EARLY = (
+        "warning",
+        "A recovered partition may hide its last records.",
+        "operate/lost-majority.md#recover-the-quorum",
+    )
     UNDER_REPLICATED = ("warning", "A replica is down or behind.", "operate/troubleshooting.md#partitions-in-trouble")
 
     # Transactions, groups, queues, schedules and webhooks.

@@ -230,6 +230,8 @@ def loss_notices(losses: Iterable[Loss]) -> Iterator[Finding]:
     for loss in losses:
         count = loss.partitions_count
         named = f"{count:,} {'partition' if count == 1 else 'partitions'}"
+        if count > max(1, sum(map(len, (loss.partitions or {}).values()))):
+            named = f"up to {named}"  # before metadata version 7, a partition has counted once for each of its losses
         if loss.example:
             named = loss.example if count == 1 else f"{named}, such as {loss.example},"
         yield Finding(

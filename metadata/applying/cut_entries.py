@@ -13,13 +13,13 @@ from collections.abc import Collection, Mapping
 from typing import Final
 from uuid import UUID
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from metadata.answers import Done
 from metadata.applying.apply_result import ApplyResult
 from metadata.commands import ForgetLosses
 from metadata.delta import NOTHING
-from metadata.image import SAFEGUARDS_METADATA_VERSION, Image, Loss, LossCause, Topic
+from metadata.image import CONTINUITY_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION, Image, Loss, LossCause, Topic
 from metadata.integers import MAX_INT32
 
 CUTS_KEPT: Final = 8
@@ -53,19 +53,27 @@ def with_forks(topic: Topic, fork_offsets: Mapping[int, int]) -> Topic:
 
 def with_loss(image: Image, index: int, cause: LossCause, partitions: Mapping[UUID, Collection[int]]) -> Image:
     """Return the image with a note that the entry at `index` may have given up records of these partitions (H1)."""
-    count = sum(map(len, partitions.values()))
-    if not count or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+    if not any(partitions.values()) or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
         return image
     names = [
         f"{image.topics[topic_id].name}-{min(indexes)}"
         for topic_id, indexes in partitions.items()
         if indexes and topic_id in image.topics
     ]
-    for earlier in image.losses:
-        if earlier.cause == cause:
-            count = min(count + earlier.partitions_count, MAX_INT32)
+    earlier = next((loss for loss in image.losses if loss.cause == cause), None)
+    count, counted = (0, {}) if earlier is None else (earlier.partitions_count, dict(earlier.partitions or {}))
+    for topic_id, indexes in partitions.items():
+        known = counted.get(topic_id, ())
+        if added := sorted(set(indexes).difference(known)):
+            count, counted[topic_id] = min(count + len(added), MAX_INT32), (*known, *added)
     example = min(names, key=lambda name: (name.startswith("__"), name), default="")  # an internal topic comes last
-    loss = Loss(cause=cause, index=index, partitions_count=count, example=example)
+    loss = Loss(
+        cause=cause,
+        index=index,
+        partitions_count=count,
+        example=example,
+        partitions=counted if image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION else UNSET,
+    )
     return structs.replace(image, losses=(*(other for other in image.losses if other.cause != cause), loss))
 
 

@@ -1,14 +1,21 @@
 """The metadata notes every event after which a log may be shorter, and no other (G4)."""
 
 import pytest
+from msgspec import UNSET
 
-from broker.health.cluster_health import PartitionSurvey, health_of
-from broker.health.trouble_reasons import NodeView
+from broker.health.cluster_health import PartitionSurvey, early_end_reasons, health_of
+from broker.health.trouble_reasons import NodeView, loss_notices
 from metadata.answers import Refused
+from metadata.applying.cut_entries import with_loss
 from metadata.codec import encode_snapshot
 from metadata.commands import ForgetLosses, Recover, RecoveredTopic, SetMetadataVersion
 from metadata.deciding.keeper import LOSS_NOTICE_MS, RedundancyKeeper
-from metadata.image import OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
+from metadata.image import (
+    CONTINUITY_METADATA_VERSION,
+    OPERATIONS_METADATA_VERSION,
+    PROGRESS_METADATA_VERSION,
+    SAFEGUARDS_METADATA_VERSION,
+)
 from metadata.remote.remote_changes import AdoptPartitions
 from metadata.remote.remote_state import StoredPartition
 from metadata.requests import ChangeRemoteRequest, ElectLeadersRequest, LostReplicasRequest
@@ -72,7 +79,7 @@ def test_g4_a_cut_is_noted_with_a_new_leader_epoch_once_all_nodes_can_read_that(
     ("event", "words"),
     [
         (elect_uncleanly, "of pay-0 may be lost: an unclean election"),
-        (recover, "of 2 partitions, such as pay-0, may be lost: a recovery"),
+        (recover, "of up to 2 partitions, such as pay-0, may be lost: a recovery"),
         (take_over, "of pay-0 may be lost: a take-over"),
         (restore_a_folder, "of pay-0 may be lost: a leader's log was shorter"),
     ],
@@ -97,6 +104,38 @@ def test_h1_a_cut_has_a_notice_for_a_day_although_no_node_has_set_anything_aside
     assert [notice] == notices(), "a command that was decided before the loss does not end its notice"
     world.propose(command)
     assert [] == notices()
+
+
+@pytest.mark.parametrize(
+    ("version", "first", "both"),
+    [(PROGRESS_METADATA_VERSION, "up to 15 partitions", "up to 17"), (CONTINUITY_METADATA_VERSION, "pay-0", "2 part")],
+)
+def test_h1_a_partition_with_many_losses_counts_once(version, first, both):
+    world = world_at(version)
+    elect_uncleanly(world)
+    world.restore()
+    image, topic_id = world.image, world.image.topic_ids["pay"]
+    for index in range(14):
+        image = with_loss(image, index, "unclean election", {topic_id: [0]})
+    assert f"records of {first}" in next(loss_notices(image.losses)).text
+    image = with_loss(image, 15, "unclean election", {topic_id: [0, 1]})
+    assert f"records of {both}" in next(loss_notices(image.losses)).text
+    assert (version == PROGRESS_METADATA_VERSION) == (image.losses[0].partitions is UNSET), "older nodes refuse it"
+
+
+def test_a_recovered_partition_with_too_few_replicas_may_end_early():
+    world = world_at(CONTINUITY_METADATA_VERSION)
+
+    def reasons() -> str:
+        survey = PartitionSurvey(world.image, {"min.insync.replicas": "2"})
+        survey.finish()
+        return " ".join(reason.text for reason in early_end_reasons(survey))
+
+    world.in_sync("pay", 1)
+    assert "" == reasons(), "a leader that has only lost its follower knows what is committed"
+    recover(world)
+    world.start(2, incarnation=2)
+    assert "(pay-0) was recovered, so readers may reach the end early" in reasons()
 
 
 def test_g4_neither_a_failover_nor_the_shorter_log_of_a_follower_is_a_cut():
