@@ -138,6 +138,13 @@ class Checkpoint(Struct, frozen=True, kw_only=True):
     quorum_id: UUID | None = None
     history: History | None = None
     """None if the node or the command was of a release before 0.4.0."""
+    metadata_version: int = 0
+    """The cluster's metadata version, or 0 if the node or the command was of a release before 0.5.0."""
+    writer_version: int = 0
+    """The latest metadata version that the checkpoint's writer knew, or 0 before release 0.5.0.
+
+    A writer silently drops the state that it does not know, so this number says what the checkpoint can have.
+    """
     abandoned_numbers: tuple[int, ...] = ()
     """The earlier checkpoints that have records which the cluster has lost, although its metadata continues theirs.
 

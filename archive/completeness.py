@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from archive.checkpoints import Checkpoint, Gap, GapCause, TopicCopy
 from archive.group_offsets import GroupOffset
+from metadata.image import LATEST_METADATA_VERSION, PROGRESS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
 from metadata.remote.topic_rules import TAKE_OVER_MARK
 
 _PASSING_CAUSES: Final = frozenset({GapCause.UNANSWERED, GapCause.TRANSACTION})
@@ -23,6 +24,9 @@ results. Nor is a topic whose copying is switched off, because its operator does
 stand still for that.
 """
 _NAME_CHARACTERS_MAX: Final = 100
+UPGRADE_ADVICE: Final = "upgrade Kraft where the backups are made"
+_STATE_BY_VERSION: Final = {PROGRESS_METADATA_VERSION: "the cluster's schedules and formation"}
+"""What a metadata version has added to checkpoints, for each version that has added anything."""
 
 
 def with_gaps(topic: TopicCopy, gaps: Iterable[Gap]) -> TopicCopy:
@@ -51,8 +55,34 @@ def is_half_restored(topic: TopicCopy) -> bool:
 
 
 def is_complete(checkpoint: Checkpoint) -> bool:
-    has_earlier_state = checkpoint.has_earlier_groups or checkpoint.earlier_schedules_reason
-    return not has_earlier_state and not any(topic.stale_partitions for topic in checkpoint.topics)
+    lacks_state = checkpoint.has_earlier_groups or checkpoint.earlier_schedules_reason or has_older_writer(checkpoint)
+    return not lacks_state and not any(topic.stale_partitions for topic in checkpoint.topics)
+
+
+# ---- writers that are older than the cluster
+
+
+def has_older_writer(checkpoint: Checkpoint) -> bool:
+    """Whether the checkpoint's writer has noticed that the cluster may have state which it does not know."""
+    return checkpoint.writer_version < checkpoint.metadata_version
+
+
+def state_unknown_to_writer(checkpoint: Checkpoint, state: Checkpoint) -> list[str]:
+    """Name the kinds of state that a cluster keeps, and that the checkpoint's writer did not know.
+
+    `state` is the cluster's present state. Unlike `has_older_writer`, this also finds writers before release 0.5.0.
+    """
+    known_version = checkpoint.writer_version or _version_by_fields(checkpoint)
+    versions = range(known_version + 1, (state.metadata_version or _version_by_fields(state)) + 1)
+    names = [name for version, name in _STATE_BY_VERSION.items() if version in versions]
+    if versions and versions[-1] > LATEST_METADATA_VERSION:
+        names.append(f"whatever is new up to metadata version {versions[-1]}")
+    return names
+
+
+def _version_by_fields(checkpoint: Checkpoint) -> int:
+    """Return the latest version that a writer before release 0.5.0 knew. Only release 0.4.0 has written a history."""
+    return SAFEGUARDS_METADATA_VERSION if checkpoint.history is None else PROGRESS_METADATA_VERSION
 
 
 # ---- the groups
@@ -162,6 +192,12 @@ def lack_lines(checkpoint: Checkpoint) -> list[str]:
         lines.insert(min(1, len(lines)), groups)  # near the top, because a long list is cut
     if reason := checkpoint.earlier_schedules_reason:
         lines.insert(min(1, len(lines)), f"the pending schedules are those of an earlier checkpoint: {reason}")
+    if has_older_writer(checkpoint):
+        lines.insert(
+            0,
+            f"it may lack newer kinds of state, because `kraft backup` was older than the cluster (metadata version "
+            f"{checkpoint.writer_version} against {checkpoint.metadata_version}): {UPGRADE_ADVICE}",
+        )
     return lines
 
 

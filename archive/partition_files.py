@@ -90,6 +90,11 @@ class PartitionFiles:
             if sizes[key] < entry.head_bytes + entry.size_bytes:
                 raise cut_file(self.store, key, entry.head_bytes + entry.size_bytes)
 
+    async def check_not_archived(self, manifest: Manifest, offset: int) -> None:
+        """Raise ArchivedFileError if an object from `offset` on is archived. It reads one byte of each object."""
+        async for entry in self.objects_from(manifest, offset):
+            await self.store.read(self.prefix + entry.name, 0, 1)
+
     def _check_head(self, entry: Entry, head: ObjectHead) -> None:
         found = head.base_offset, head.end_offset, head.size_bytes
         self._check(entry.name, head, fits=found == (entry.base_offset, entry.end_offset, entry.size_bytes))

@@ -13,11 +13,11 @@ import contextlib
 import random
 from collections.abc import AsyncIterator
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from archive.s3_failures import S3RequestError, is_panic
 from archive.s3_settings import CHECKSUM, choose_settings, hide_unused_variables
-from archive.store import DeniedError, MissingFileError, StoreError, cut_file, missing_file
+from archive.store import ArchivedFileError, DeniedError, MissingFileError, StoreError, cut_file, missing_file
 from runtime.background.backoff import Backoff
 
 if TYPE_CHECKING:
@@ -44,6 +44,14 @@ MEASURED_BYTES_MIN: Final = 1 << 20
 """The smallest upload that is used to measure the speed. A smaller upload mostly measures the server's delay."""
 MARGIN: Final = 10
 """The factor by which an upload may be slower than the last measured upload before it times out."""
+CONDITION_TEST: Final = "conditional-write-test"
+"""The key of a small file that shows whether the server supports conditional writes."""
+_CONDITION_TEST_TEXT: Final = b"Kraft tries to create this file again, to see whether the server refuses that.\n"
+
+
+class ListedFile(NamedTuple):
+    key: str
+    size_bytes: int
 
 
 class UploadWatch:
@@ -153,6 +161,31 @@ class S3Store:
         # A retry finds the key taken if an earlier attempt stored the file and its answer was lost.
         return is_created or await self.read(key) == data
 
+    async def honours_conditions(self) -> bool:
+        """Return whether the server refuses to create a file that exists. If it does not, `create` overwrites files.
+
+        Raises StoreError if the server refuses conditional writes altogether. The test's file stays in the store, so
+        that simultaneous tests do not disturb each other, and a later test is one request that stores nothing.
+        """
+        key, text = CONDITION_TEST, _CONDITION_TEST_TEXT
+
+        async def is_created() -> bool:
+            return await self._request("write", key, lambda: self._write(key, text, "create"))
+
+        try:
+            if not await is_created():
+                return True
+        except StoreError:
+            await self.put(key, text)  # if this fails too, the condition is not the cause
+        try:
+            return not await is_created()
+        except StoreError as error:
+            await self.put(key, text)
+            raise type(error)(
+                f"the server refuses conditional writes (If-None-Match), which a backup needs: upgrade the server, or "
+                f"back up to another URL ({error})"
+            ) from None
+
     async def _write(self, key: str, data: Buffer, mode: str) -> bool:
         """Make one attempt to write a file.
 
@@ -211,6 +244,15 @@ class S3Store:
 
     async def sizes(self, prefix: str) -> dict[str, int]:
         return {file["path"]: file["size"] async for files in self._listing(prefix) for file in files}
+
+    async def oldest_first(self, prefix: str) -> Sequence[ListedFile]:
+        """Return the files beneath `prefix` in the order in which they were written."""
+        dated = [
+            (file["last_modified"], ListedFile(file["path"], file["size"]))
+            async for files in self._listing(prefix)
+            for file in files
+        ]
+        return [file for _, file in sorted(dated)]
 
     async def _listing(self, prefix: str) -> AsyncIterator[Sequence[Any]]:
         stream = last_key = None
@@ -285,5 +327,7 @@ class S3Store:
             return missing_file(self, key)
         if failure.code == "InvalidRange" and end is not None:
             return cut_file(self, key, end)
+        if failure.code == "InvalidObjectState":
+            return ArchivedFileError(f"{key} in {self.url} can't be read, because the bucket has archived it")
         kind = DeniedError if failure.code == "AccessDenied" else StoreError
         return kind(f"cannot {verb} {key} in {self.url}: {failure}")

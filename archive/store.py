@@ -26,6 +26,10 @@ class CutFileError(DamagedFileError):
     """A file ends too early. Unlike other damage, this shows in a listing of the files with their sizes."""
 
 
+class ArchivedFileError(StoreError):
+    """A bucket lists the file, but refuses to deliver it until an operator has fetched it from an archive class."""
+
+
 class NewerFormatError(StoreError):
     """A later version of Kraft wrote the file."""
 

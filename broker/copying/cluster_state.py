@@ -21,7 +21,7 @@ from broker.groups.all_offsets import OffsetsByGroup
 from broker.steps import collect
 from metadata.access.access_state import AccessControl
 from metadata.broker_settings import CLUSTER_WIDE
-from metadata.image import Image, Topic
+from metadata.image import LATEST_METADATA_VERSION, Image, Topic
 from metadata.topic_configs import MIRROR_SOURCE, in_force
 from metadata.topic_names import is_internal
 
@@ -55,6 +55,8 @@ async def cluster_state(
         cluster_id=image.cluster_id,
         quorum_id=image.quorum_id,
         history=history_of(image),
+        metadata_version=image.cluster_metadata_version,
+        writer_version=LATEST_METADATA_VERSION,
         topics=tuple(await collect(_topic_copy(topic, topic_defaults) for topic in topics)),
         groups=dict(await collect(groups)),
         settings=image.broker_configs.get(CLUSTER_WIDE, {}),

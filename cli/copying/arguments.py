@@ -9,7 +9,16 @@ from typing import Any, Final, NamedTuple, TypeVar
 import click
 
 from archive import opening
-from archive.store import DamagedFileError, DeniedError, MissingFileError, NewerFormatError, Patience, Store, StoreError
+from archive.store import (
+    ArchivedFileError,
+    DamagedFileError,
+    DeniedError,
+    MissingFileError,
+    NewerFormatError,
+    Patience,
+    Store,
+    StoreError,
+)
 from archive.store_url import FolderUrl, S3Url, parse_store_url
 from broker.configuration.units import without_unit
 from cli.terminal.failure import ExitCode, Failure
@@ -79,6 +88,9 @@ def run_with_store(work: Coroutine[Any, Any, T]) -> T:
         return asyncio.run(work)
     except (DamagedFileError, MissingFileError, NewerFormatError) as error:
         raise Failure(str(error)) from None
+    except ArchivedFileError as error:
+        advice = "fetch the backup's archived files back with the provider's tool, such as `aws s3api restore-object`"
+        raise Failure(f"{error}: {advice}", ExitCode.UNAVAILABLE) from None
     except DeniedError as error:
         raise Failure(str(error), ExitCode.DENIED) from None
     except StoreError as error:

@@ -6,8 +6,9 @@ from typing import Any, Final
 import click
 from msgspec.structs import replace
 
+from archive.archived_files import find_archived_file
 from archive.checkpoints import GapCause, checkpoint_key
-from archive.completeness import is_complete, lack_lines
+from archive.completeness import UPGRADE_ADVICE, has_older_writer, is_complete, lack_lines, state_unknown_to_writer
 from archive.store_url import FolderUrl, S3Url
 from cli.client.http_client import HttpClient
 from cli.copying.arguments import duration_ms, open_store, run_with_store, store_url, topic_pattern
@@ -60,13 +61,14 @@ def _keep(text: str) -> Keep:
     *("--check-age", "age_ms_max"),
     type=duration_ms,
     metavar="AGE",
-    help="Make no backup, but check that the newest complete checkpoint is at most AGE old, such as 26h. This needs "
-    "no cluster.",
+    help="Make no backup, but check that the newest complete checkpoint is at most AGE old, such as 26h, and that "
+    "the bucket has not archived its files. This needs no cluster.",
 )
 @click.option(
     *("--check-cluster", "checks_cluster"),
     is_flag=True,
-    help="With --check-age, also ask the running cluster, and check that the checkpoint is a backup of that cluster.",
+    help="With --check-age, also ask the running cluster, and check that the checkpoint is a backup of that cluster, "
+    "by a release that knows all its kinds of state.",
 )
 @click.option(
     *("--take-over", "takes_over"),
@@ -167,6 +169,8 @@ async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | 
 async def _show_deletion(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep) -> None:
     invocation, store = current(), open_store(url)
     state, _ = await prepare(HttpClient.of(invocation), store, choices)
+    if has_older_writer(state):
+        raise Failure(f"this command is older than the cluster, so --keep would delete nothing: {UPGRADE_ADVICE}")
     deletion = await plan_deletion(store, state, keep)
     lines = _deletion_lines(deletion, choices, is_done=False)
     if not deletion.checkpoints:
@@ -211,6 +215,19 @@ async def _check_age(
     if checks_cluster:
         state = read_cluster_state(HttpClient.of(current()), is_whole=False)  # which needs no right
         state = replace(state, pattern=None if pattern is None else pattern.pattern)
-    checkpoint, age_ms = await check_age(open_store(url), pattern, age_ms_max, state)
+    store = open_store(url)
+    checkpoint, age_ms = await check_age(store, pattern, age_ms_max, state)
+    if state is not None and (unknown := state_unknown_to_writer(checkpoint, state)):
+        raise Failure(
+            f"checkpoint {checkpoint.number} was written by an older release than the cluster's, and lacks "
+            f"{', and '.join(unknown)}: {UPGRADE_ADVICE}, and back up again"
+        )
+    if (archived := await find_archived_file(store, checkpoint.topics)) is not None:
+        # A cluster does not upload the files of its own store again, because its disks may no longer have the records.
+        mend = "back up again" if checkpoint.token is None else "move the files back to a class that can be read"
+        raise Failure(
+            f"checkpoint {checkpoint.number} can't be restored: {archived}. Exempt this URL from the bucket's "
+            f"lifecycle rule, and {mend}"
+        )
     text = f"Checkpoint {checkpoint.number} is complete, and {duration(age_ms)} old."
     print_document(current(), checkpoint_facts(checkpoint) | {"age_ms": age_ms}, [text])

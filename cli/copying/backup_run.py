@@ -15,8 +15,10 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 from uuid import UUID
 
+import click
 from msgspec.structs import replace
 
+from archive.archived_files import find_archived_file
 from archive.checkpoints import (
     Checkpoint,
     Gap,
@@ -35,6 +37,7 @@ from archive.folder_store import FolderStore
 from archive.histories import continues
 from archive.names import Writer
 from archive.partition_files import PartitionFiles
+from archive.s3_store import S3Store
 from archive.store import DamagedFileError, MissingFileError, Store, StoreError
 from cli.client.cluster_partitions import list_topics
 from cli.client.http_client import HttpClient, RequestFailure
@@ -47,6 +50,7 @@ from cli.copying.schedule_copies import with_schedules
 from cli.copying.schema_restore import with_schemas
 from cli.copying.workers import CopyProgress, run_requests
 from cli.terminal.failure import ExitCode, Failure
+from metadata.image import LATEST_METADATA_VERSION
 from wire.identifiers import uuid_to_text
 
 WRITER: Final = Writer(UUID(int=0), secrets.randbits)
@@ -75,7 +79,8 @@ async def prepare(client: HttpClient, store: Store, choices: BackupChoices) -> t
 
     Raises Failure if the backup must not be made.
     """
-    state, earlier = replace(_read_state(client, choices.pattern), number=1), EarlierBackups()
+    state = replace(_read_state(client, choices.pattern), number=1, writer_version=LATEST_METADATA_VERSION)
+    earlier = EarlierBackups()
     if not isinstance(store, FolderStore) or await store.exists():
         numbers = await checkpoint_numbers(store)
         state = replace(state, number=max(numbers, default=0) + 1)
@@ -96,7 +101,8 @@ async def copy_cluster(client: HttpClient, store: Store, choices: BackupChoices,
     state, earlier = await prepare(client, store, choices)
     if isinstance(store, FolderStore):
         store.make_folder()
-    run = _Run(store, await _with_newest_schedules(client, store, state), earlier)
+    has_archived_files = isinstance(store, S3Store) and await _examine_bucket(store, earlier)
+    run = _Run(store, await _with_newest_schedules(client, store, state), earlier, may_be_archived=has_archived_files)
     await run.copy_records(client, wait_s)
     checkpoint = run.checkpoint(_transactional_ids(client) if run.waiting_jobs() else {})
     if gone_ids := {key[0] for key, failure in run.failures.items() if failure.exit_code is ExitCode.NOT_FOUND}:
@@ -117,6 +123,23 @@ async def copy_cluster(client: HttpClient, store: Store, choices: BackupChoices,
         if (topic.topic_id, index) in run.failures
     ]
     return BackupResult(checkpoint, earlier.bases, run.progress.size_bytes, failures)
+
+
+async def _examine_bucket(store: S3Store, earlier: EarlierBackups) -> bool:
+    """Warn of what the bucket does to backups, even with --quiet. Return whether it has archived a needed file."""
+    if not await store.honours_conditions():
+        click.echo(
+            f"kraft: the server of {store.url} ignores conditional writes, so simultaneous backups to this URL "
+            "overwrite each other's checkpoints: run only one at a time",
+            err=True,
+        )
+    if (archived := await find_archived_file(store, earlier.copies.values())) is not None:
+        click.echo(
+            f"kraft: {archived}. Partitions with such files are copied again. Exempt this URL from the bucket's "
+            "lifecycle rule, because new checkpoints use old files",
+            err=True,
+        )
+    return archived is not None
 
 
 async def publish(store: Store, result: BackupResult) -> None:
@@ -211,7 +234,7 @@ def _matching_names(client: HttpClient, pattern: re.Pattern[str]) -> set[str]:
 class _Run:
     """Copies the records of all partitions for one backup, and saves its progress every few seconds."""
 
-    def __init__(self, store: Store, state: Checkpoint, earlier: EarlierBackups) -> None:
+    def __init__(self, store: Store, state: Checkpoint, earlier: EarlierBackups, *, may_be_archived: bool) -> None:
         self._store = store
         self._state = state
         self._earlier_numbers = earlier.own_numbers
@@ -220,7 +243,9 @@ class _Run:
             copies = dict(enumerate(earlier.copies.get(topic.topic_id, topic).partitions))
             for index in range(len(topic.partitions)):
                 files, name = PartitionFiles(store, topic.topic_id, index), f"{topic.name}-{index}"
-                self._partitions[topic.topic_id, index] = PartitionBackup(files, WRITER, copies.get(index), name=name)
+                self._partitions[topic.topic_id, index] = PartitionBackup(
+                    files, WRITER, copies.get(index), name=name, may_be_archived=may_be_archived
+                )
         self._jobs = [(topic, index) for topic in state.topics for index in range(len(topic.partitions))]
         self.failures: dict[tuple[UUID, int], Failure] = {}
         """The error of each partition whose copy could not be brought up to date, by topic id and partition."""

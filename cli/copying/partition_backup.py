@@ -1,8 +1,8 @@
 """Brings the backup of one partition up to date, by appending objects to the last copy or by beginning a new copy.
 
-A copy is continued only if all its files exist, the log still has its last batch, and compaction has removed no record
-after that batch. A removed record may have been the tombstone for a key in the copy. So a manifest always describes one
-history without gaps (R2).
+A copy is continued only if all its files can be read, the log still has its last batch, and compaction has removed no
+record after that batch. A removed record may have been the tombstone for a key in the copy. So a manifest always
+describes one history without gaps (R2).
 
 The *draft* is the manifest that is being built. It becomes the partition's copy when it is saved to the store.
 """
@@ -10,11 +10,13 @@ The *draft* is the manifest that is being built. It becomes the partition's copy
 import asyncio
 from typing import Final
 
+from msgspec.structs import replace
+
 from archive.checkpoints import Gap, GapCause, PartitionCopy
 from archive.manifests import Manifest
 from archive.names import Writer
 from archive.partition_files import PartitionFiles
-from archive.store import DamagedFileError, MissingFileError
+from archive.store import ArchivedFileError, DamagedFileError, MissingFileError
 from broker.copying.next_object import LastBatch, NextObject
 from cli.copying.partition_routes import PartitionReader
 from cli.copying.workers import CopyProgress
@@ -35,7 +37,16 @@ class UnsettledError(Failure):
 class PartitionBackup:
     """Copies one partition during one backup. `earlier` is the copy that a previous backup has left, if any."""
 
-    def __init__(self, files: PartitionFiles, writer: Writer, earlier: PartitionCopy | None, *, name: str) -> None:
+    def __init__(
+        self,
+        files: PartitionFiles,
+        writer: Writer,
+        earlier: PartitionCopy | None,
+        *,
+        name: str,
+        may_be_archived: bool = False,
+    ) -> None:
+        """With `may_be_archived`, every object of the earlier copy is tried before that copy is continued."""
         self.name = name
         self.copy = earlier or PartitionCopy()
         """The latest copy whose files are all in the store. A checkpoint can use it even after `run` has failed."""
@@ -47,6 +58,9 @@ class PartitionBackup:
         """The CRC of the draft's last batch, or None before the first object of a new copy."""
         self._is_continued = False
         """Whether the draft has records of an earlier backup."""
+        self._may_be_archived = may_be_archived
+        self._is_archived = False
+        """Whether the bucket has archived a file of the copy that the draft continues."""
         self._setbacks = 0
         self._wanted_offset = 0
         """The offset that a complete copy must reach: the high watermark in the leader's first answer (R5)."""
@@ -80,11 +94,11 @@ class PartitionBackup:
             while goal is None or draft.end_offset < goal:
                 last = None if self._last_crc is None else LastBatch(draft.last_leader_epoch, self._last_crc)
                 found = await reader.read_object(draft.end_offset, last)
-                if found is None or self._may_lack_tombstones(draft, found):
+                if found is None or self._is_archived or self._may_lack_tombstones(draft, found):
                     self._count_setback("compaction or a new leader changes its records")
                     is_refused |= found is None and self._is_continued and draft.end_offset == self.copy.end_offset
                     draft = self._files.empty_manifest(number=draft.number, offset=0)
-                    goal, self._last_crc, self._is_continued = None, None, False
+                    goal, self._last_crc, self._is_continued, self._is_archived = None, None, False, False
                     # A draft that replaces an existing copy is saved only at the end, so that a failure leaves the old
                     # copy in place.
                     replaces_copy = self.copy.manifest is not None
@@ -124,6 +138,14 @@ class PartitionBackup:
             try:
                 manifest = await files.read_manifest(copy.manifest)
                 await files.check_sizes(manifest, copy.start_offset)
+                if self._may_be_archived:
+                    await files.check_not_archived(manifest, copy.start_offset)
+            except ArchivedFileError:
+                # Archived records are not lost. So before `run` begins a new copy, it must still ask whether the log
+                # continues this one, or else `--keep` could delete records that only this copy has (R8).
+                self._last_crc, self._is_continued, self._is_archived = copy.last_crc, True, True
+                draft = files.empty_manifest(number=1, offset=copy.end_offset)
+                return replace(draft, last_leader_epoch=copy.last_leader_epoch)
             except (DamagedFileError, MissingFileError) as error:
                 progress.notice(f"{error}; copying {self.name} again.")
                 self.copy = PartitionCopy()

@@ -9,6 +9,8 @@ at the same time. A killed command would leave a lock behind, so the order of th
 - A later backup may continue the copies of an old checkpoint. `backup_run.publish` explains why that is noticed.
 - No file is deleted unless every checkpoint of the last listing could still be read.
 
+The second step needs a store that honours conditional writes. A backup warns if its store does not.
+
 Invariant (R8): a checkpoint is deleted only if a later complete checkpoint continues it. So the last checkpoint of
 another cluster stays, and so does the last checkpoint of a history that this cluster has left.
 """
@@ -136,7 +138,7 @@ class Pruning:
                 unneeded = self._sizes.keys() - await self._checked_files_of(newest)
                 plan = await plan_deletion(self._store, newest, self._keep)
                 self._done.spared = plan.spared
-                # The oldest go first, because a bucket with Object Lock refuses to delete only the younger files.
+                # The oldest go first, because a store that protects files for a time refuses only the younger ones.
                 for number in plan.checkpoints:
                     await self._store.delete([checkpoint_key(number)])
                     self._done.checkpoints.append(number)

@@ -3,9 +3,14 @@
 import contextlib
 import re
 
+import pytest
 from aiohttp import web
 
+from archive import s3_settings, s3_store
+from tests.archive.stores import KEYS
+
 PAGE_KEYS = 1000
+VARIABLES = [variable for variables in s3_settings._VARIABLES.values() for variable in variables]
 
 
 def refusal(status, code, message="no"):
@@ -15,6 +20,8 @@ def refusal(status, code, message="no"):
 class BucketServer:
     def __init__(self):
         self.files = {}
+        self.archived = set()
+        self.ignores_conditions = False
         self.requests = []
         self.answers = []
         """For the next requests, one each: an answer, None for the usual one, or a coroutine function for either."""
@@ -37,7 +44,7 @@ class BucketServer:
     async def usual_answer(self, request):
         key, body = request.path.removeprefix("/bucket/"), await request.read()
         if request.method == "PUT":
-            if "If-None-Match" in request.headers and key in self.files:
+            if "If-None-Match" in request.headers and key in self.files and not self.ignores_conditions:
                 return refusal(412, "PreconditionFailed")
             self.files[key] = body
             return web.Response(headers={"ETag": '"1"'})
@@ -48,14 +55,26 @@ class BucketServer:
             return web.Response(text=f"<DeleteResult>{rows}</DeleteResult>")
         if "list-type" in request.query:
             return self.listing(request.query)
-        return web.Response(body=self.files[key]) if key in self.files else refusal(404, "NoSuchKey")
+        return self.content(key, request)
+
+    def content(self, key, request):
+        if key not in self.files:
+            return refusal(404, "NoSuchKey")
+        if key in self.archived:
+            return refusal(403, "InvalidObjectState")
+        if "Range" not in request.headers:
+            return web.Response(body=self.files[key])
+        start, part = request.http_range.start, self.files[key][request.http_range]
+        headers = {"Content-Range": f"bytes {start}-{start + len(part) - 1}/{len(self.files[key])}"}
+        return web.Response(status=206, body=part, headers=headers)
 
     def listing(self, query):
         after = query.get("continuation-token") or query.get("start-after", "")
         keys = sorted(key for key in self.files if key.startswith(query["prefix"]) and key > after)
+        order = {key: position for position, key in enumerate(self.files)}
         rows = "".join(
             f"<Contents><Key>{key}</Key><Size>{len(self.files[key])}</Size>"
-            "<LastModified>2025-01-01T00:00:00Z</LastModified></Contents>"
+            f"<LastModified>2025-01-01T00:00:00.{order[key]:06}Z</LastModified></Contents>"
             for key in keys[:PAGE_KEYS]
         )
         more = f"<NextContinuationToken>{keys[PAGE_KEYS - 1]}</NextContinuationToken>" if keys[PAGE_KEYS:] else ""
@@ -75,3 +94,14 @@ async def running_bucket():
         yield server
     finally:
         await runner.cleanup()
+
+
+@pytest.fixture
+async def bucket(monkeypatch):
+    monkeypatch.setattr(s3_store, "PAUSE_FIRST_S", 0.001)
+    for variable in VARIABLES:
+        monkeypatch.delenv(variable, raising=False)
+    for variable, value in KEYS.items():
+        monkeypatch.setenv(variable, value)
+    async with running_bucket() as server:
+        yield server

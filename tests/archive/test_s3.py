@@ -13,22 +13,11 @@ from archive.opening import open_store
 from archive.s3_settings import choose_settings
 from archive.store import DeniedError, Patience, StoreError
 from archive.store_url import parse_store_url
-from tests.archive.bucket_server import refusal, running_bucket
+from tests.archive.bucket_server import VARIABLES, bucket, refusal, running_bucket
 from tests.archive.stores import KEYS
 
-VARIABLES = [variable for variables in s3_settings._VARIABLES.values() for variable in variables]
+__all__ = ["bucket"]
 CHECKSUM = "x-amz-checksum-sha256"
-
-
-@pytest.fixture
-async def bucket(monkeypatch):
-    monkeypatch.setattr(s3_store, "PAUSE_FIRST_S", 0.001)
-    for variable in VARIABLES:
-        monkeypatch.delenv(variable, raising=False)
-    for variable, value in KEYS.items():
-        monkeypatch.setenv(variable, value)
-    async with running_bucket() as server:
-        yield server
 
 
 def store_at(url, limit_s=30, **more):
