@@ -19,6 +19,13 @@ def page_of(topic_id: UUID, schedules: list[Raw]) -> SchedulePage:
     return SchedulePage(topic_id, len(schedules), compress(Compression.ZSTD, msgpack.encode(schedules), level=1))
 
 
+def halves_of(page: SchedulePage) -> tuple[SchedulePage, SchedulePage]:
+    plain = decompress(Compression.ZSTD, page.packed, decompressed_bytes_max=PAGE_BYTES_MAX)
+    schedules = msgpack.decode(plain, type=list[Raw])
+    middle = len(schedules) // 2
+    return page_of(page.topic_id, schedules[:middle]), page_of(page.topic_id, schedules[middle:])
+
+
 def unpack_schedules(packed: bytes) -> list[Schedule]:
     """Return the schedules of a page. Raises RefusedError, UnicodeError or msgspec's DecodeError if it is invalid."""
     plain = decompress(Compression.ZSTD, packed, decompressed_bytes_max=PAGE_BYTES_MAX)

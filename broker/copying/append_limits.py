@@ -12,7 +12,7 @@ OFFSET_SPAN_MAX: Final = 2**31 - 1
 """The most offsets that one append may span. It goes into one segment, whose index has 31 bits for an offset."""
 
 
-def append_runs(batches: Iterable[RecordBatch]) -> Iterator[list[RecordBatch]]:
+def append_runs(batches: Iterable[RecordBatch], bytes_max: int | None = None) -> Iterator[list[RecordBatch]]:
     """Split the batches into consecutive lists, each of which is within the limits of one append."""
     run: list[RecordBatch] = []
     size_bytes = 0
@@ -20,7 +20,7 @@ def append_runs(batches: Iterable[RecordBatch]) -> Iterator[list[RecordBatch]]:
         size_bytes += batch.size_bytes
         if run and (
             len(run) == BATCHES_MAX
-            or size_bytes > BYTES_MAX
+            or size_bytes > (bytes_max or BYTES_MAX)
             or batch.next_offset - run[0].base_offset > OFFSET_SPAN_MAX
         ):
             yield run

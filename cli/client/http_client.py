@@ -131,6 +131,8 @@ class HttpClient:
         self.cluster = cluster or ClusterCheck(servers, lambda notice: click.echo(f"kraft: {notice}", err=True))
         self.timeout_s = timeout_s
         self.user_agent: str | None = None
+        self.append_bytes_max: int | None = None
+        """The size to which a restore or a mirror keeps its appends, once a proxy has refused a larger one."""
         self.api = Api(lambda call, options: self.ask(call, **options))
         # A long poll raises OutputClosed if the reader of stdout leaves meanwhile.
         self._runtime = BlockingRuntime(lambda socket, left_s: check_reader(socket=socket, timeout_s=left_s))

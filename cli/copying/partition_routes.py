@@ -7,12 +7,16 @@ import asyncio
 from typing import TYPE_CHECKING, Final, Protocol
 
 from archive.objects import decode_object
+from broker.copying.append_limits import append_runs
 from broker.copying.next_object import LastBatch, NextObject
 from broker.errors import ExpectedOffsetError
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.smaller_requests import is_too_large_for_proxy
 from cli.copying.workers import ATTEMPT_S
+from cli.terminal.failure import Failure
 from kraft_log.core.calls import Answer, Call
 from kraft_log.core.session import CALLS
+from wire.record_batch import RecordBatch, iterate_batches
 
 if TYPE_CHECKING:
     from kraft_log.api_types import CopyReceipt
@@ -93,7 +97,27 @@ class PartitionRoutes:
         return self._client.api.list_partition_offsets(*self._place)["latest_offset"]
 
     async def append(self, expected_offset: int, batches: bytearray) -> int:
-        answer = await self._write(expected_offset, None, batches)
+        """Append the batches, in several requests if a proxy refuses them as too large."""
+        if (bytes_max := self._client.append_bytes_max) is None or len(batches) <= bytes_max:
+            return await self._append_at_once(expected_offset, batches)
+        for run in append_runs(iterate_batches(batches), bytes_max):
+            part = bytearray().join(batch.buffer for batch in run)
+            # The limit may have fallen again meanwhile. A single batch can't be divided, so it is tried at any size.
+            expected_offset = await (self.append if len(run) > 1 else self._append_at_once)(expected_offset, part)
+        return expected_offset
+
+    async def _append_at_once(self, expected_offset: int, batches: bytearray) -> int:
+        try:
+            answer = await self._write(expected_offset, None, batches)
+        except RequestFailure as failure:
+            if not is_too_large_for_proxy(failure):
+                raise
+            if (first := RecordBatch(batches, 0)).size_bytes == len(batches):
+                topic, partition = self._place
+                batch = f"the batch at offset {first.base_offset} of {topic}-{partition}"
+                raise Failure(f"{batch} can't be divided, and {failure.message}") from None
+            self._client.append_bytes_max = len(batches) // 2
+            return await self.append(expected_offset, batches)
         self._turn_to_leader(answer)
         receipt: CopyReceipt = answer.document()
         return receipt["log_end_offset"]

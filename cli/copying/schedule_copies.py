@@ -7,10 +7,11 @@ among the schedules, among the records, or among both, and a restore loses none 
 from typing import Final
 
 from archive.checkpoints import Checkpoint, schedule_pages_of, with_schedule_pages
-from archive.schedule_pages import decode_export
+from archive.schedule_pages import decode_export, halves_of
 from archive.schedules import SchedulePage
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.schedule_owners import warn_of_stranded_schedules
+from cli.client.smaller_requests import is_too_large_for_proxy
 from cli.copying.workers import ATTEMPT_S, in_threads
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
@@ -72,9 +73,13 @@ async def restore_schedules(client: HttpClient, checkpoint: Checkpoint, prefix: 
         try:
             own.api.using(patient=True).restore_schedules(names[page.topic_id], page.packed)
         except RequestFailure as failure:
-            if failure.status not in _REFUSALS:
+            if is_too_large_for_proxy(failure) and page.count > 1:
+                for half in halves_of(page):
+                    send(own, half)
+            elif failure.status in _REFUSALS:
+                refused.append((names[page.topic_id], page.count, failure.message))
+            else:
                 raise
-            refused.append((names[page.topic_id], page.count, failure.message))
 
     await in_threads(client, schedule_pages_of(checkpoint), send)
     if schedule_pages_of(checkpoint):

@@ -17,6 +17,7 @@ from archive.checkpoints import GROUP_SETTINGS, SCHEDULES, SCHEMAS, AccessCopy, 
 from archive.group_offsets import GroupOffset
 from broker.steps import runs
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.smaller_requests import ask_in_parts
 from cli.copying.checkpoint_texts import lines_text, names_text
 from cli.copying.group_requests import (
     commit_call,
@@ -217,7 +218,7 @@ async def restore_groups(client: HttpClient, checkpoint: Checkpoint) -> dict[str
         problems: list[str] = []
         with _noting_refusal(problems, f"the offsets of group {group_text(group_id)}"):
             for call in (*_commits(group_id, kept), *_queue_restores(group_id, kept)):
-                own.ask(call, patient=True)
+                ask_in_parts(own, call, patient=True)
         if problems:
             refused[group_id] = problems[0]
 

@@ -150,7 +150,7 @@ def _plan(store: Store, checkpoint: Checkpoint, newest_number: int) -> NewestChe
 
 
 def _adopt(client: HttpClient, adoption: Adoption) -> AdoptionData:
-    return _send(client, CALLS.adopt_stored_topics(adoption)._replace(is_repeatable=True))
+    return _send(client, CALLS.adopt_stored_topics(adoption))
 
 
 def _validate(client: HttpClient, adoption: Adoption) -> tuple[bool, list[str]]:

@@ -253,7 +253,16 @@ class TopicRestore:
         return progress.warnings
 
     def _create(self, client: HttpClient, topic: _Topic) -> None:
-        topic.topic_id = client.api.create_topic(self._creation(topic))["topic_id"]
+        try:
+            created = client.api.using(repeatable=True).create_topic(self._creation(topic))
+        except RequestFailure as failure:
+            if not failure.document.get("topic_exists"):
+                raise
+            # An earlier copy of this request may have created it. The topic then has the mark of this restore.
+            created = client.api.get_topic(topic.name)
+            if created.get("mirror_source") != topic.source:
+                raise
+        topic.topic_id = created["topic_id"]
 
     def open(self) -> None:
         """Make the restored topics writable, by deleting their `mirror.source`.

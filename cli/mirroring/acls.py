@@ -32,7 +32,7 @@ class AclCopier:
         new = sorted(acls - self._copied, key=lambda acl: (acl.entry.permission is Permission.ALLOW, acl))
         # The ACLs that deny come first, so that the cluster never allows more than the source does.
         for some in runs(new, ENTRIES_AT_ONCE):
-            await self._target.change(CALLS.batch_create_acls({"data": [acl_document(acl) for acl in some]}))
+            await self._target.change_in_parts(CALLS.batch_create_acls({"data": [acl_document(acl) for acl in some]}))
         if new:
             await self._advise(acls, new)
         self._copied = acls

@@ -344,7 +344,7 @@ class GroupCopier:
                 "here is moved forward again, and no difference is named: upgrade all nodes, then run "
                 "`kraft cluster upgrade`"
             )
-            await self._target.change(_only_forward_call(group, offsets))
+            await self._target.change_in_parts(_only_forward_call(group, offsets))
             return {}
         rows: list[OffsetCopy] = [
             {
@@ -357,8 +357,8 @@ class GroupCopier:
             for key, copy in offsets
         ]
         document: GroupOffsetsCopy = {"group_id": group.group_id, "is_share": group.is_share, "offsets": rows}
-        answer = await self._target.change(CALLS.copy_group_offsets(document))
-        return {key_of(row): row for row in answer["kept"]}
+        answers = await self._target.change_in_parts(CALLS.copy_group_offsets(document))
+        return {key_of(row): row for answer in answers for row in answer["kept"]}
 
     def _name_differences(self, group: SourceGroup, kept: Mapping[Key, KeptOffset], guesses: Mapping[Key, int]) -> None:
         for are_own in (True, False):

@@ -13,6 +13,7 @@ from cli.client.bootstrap import Server
 from cli.client.cluster_partitions import endpoint_text, list_brokers
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
+from cli.client.smaller_requests import ask_in_parts
 from cli.cluster import read_version
 from cli.copying.partition_routes import SingleAttempts
 from cli.terminal.invocation import Invocation
@@ -102,6 +103,10 @@ class Target:
         A temporary refusal is raised at once, because the mirror's next round tries again.
         """
         return await self.call(lambda client: client.ask(call, repeatable=True, retry=False))
+
+    async def change_in_parts(self, call: Call[T]) -> list[T]:
+        """Do as `change` does, for a call whose list of entries may be divided if a proxy finds it too large."""
+        return await self.call(lambda client: ask_in_parts(client, call, repeatable=True, retry=False))
 
 
 class TargetPartition:

@@ -15,10 +15,11 @@ import msgspec
 from msgspec import Struct, structs
 
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.smaller_requests import ask_in_parts, is_too_large_for_proxy
 from cli.terminal.failure import Failure
 from kraft_log.core.calls import Call
 from kraft_log.core.session import CALLS
-from schemas.copies import RegistryCopy, parts_of
+from schemas.copies import RegistryCopy, parts_of, single_versions
 from schemas.errors import RegistryError
 from schemas.foreign_settings import unapplied_settings
 from schemas.model import (
@@ -318,4 +319,19 @@ def import_copy(client: HttpClient, copy: RegistryCopy) -> int:
 
 def _send_parts(client: HttpClient, copy: RegistryCopy, *, validate_only: bool | None) -> int:
     call = CALLS.import_schemas({}, validate_only=validate_only)
-    return sum(client.ask(call._replace(body=msgspec.json.encode(part)))["added_versions"] for part in parts_of(copy))
+
+    def send(part: RegistryCopy) -> int:
+        whole = call._replace(body=msgspec.json.encode(part))
+        # Versions need their schemas in the same request, while settings and retired ids can be divided anywhere.
+        answers = [client.ask(whole)] if part.versions else ask_in_parts(client, whole)
+        return sum(answer["added_versions"] for answer in answers)
+
+    added_count = 0
+    for part in parts_of(copy):
+        try:
+            added_count += send(part)
+        except RequestFailure as failure:
+            if not is_too_large_for_proxy(failure) or not part.versions:
+                raise
+            added_count += sum(send(single) for _, single in single_versions(part))
+    return added_count
