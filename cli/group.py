@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from cli.client.absolute_changes import reset_offsets
 from cli.client.cluster_partitions import OfPartition, name_of, without_links
 from cli.client.completion import complete_groups, complete_topics
 from cli.client.configs import change_or_show
@@ -363,10 +364,7 @@ def seek(
     request: GroupOffsetReset = {"dry_run": dry_run}
     request |= {"shift": shift} if to_text is None else _parse_target(to_text)
     request |= _parse_topics(client, topics_text)
-    # A shift must not be retried after a lost answer, because it would move the offsets twice.
-    api = client.api.using(repeatable=shift is None)
-    answer = (api.reset_share_group_offsets if is_queue else api.reset_consumer_group_offsets)(name, request)
-    rows = [without_links(offset) for offset in answer["data"]]
+    rows = [without_links(offset) for offset in reset_offsets(client, name, request, is_queue=is_queue)]
     if rows or invocation.is_machine_readable:
         print_rows(invocation, _SEEK_COLUMNS, rows)
     if not rows:

@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 
 import click
 
+from cli.client.absolute_changes import delete_topic
 from cli.client.cluster_partitions import internal_option, without_links
 from cli.client.cluster_partitions import list_topics as topics_of
 from cli.client.completion import complete_topics
@@ -140,7 +141,7 @@ def delete(*, names: tuple[str, ...], if_exists: bool) -> None:
     invocation, client = _start()
     if invocation.may_ask:
         _confirm_deletion(invocation, client, names, if_exists=if_exists)
-    delete_each("topic", names, client.api.delete_topic, field="topic_name", if_exists=if_exists)
+    delete_each("topic", names, lambda name: delete_topic(client, name), field="topic_name", if_exists=if_exists)
 
 
 def _confirm_deletion(invocation: Invocation, client: HttpClient, names: Sequence[str], *, if_exists: bool) -> None:

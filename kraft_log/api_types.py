@@ -2684,8 +2684,15 @@ class RecoveryData(TypedDict):
     """The first of the topics that the metadata does not have. Their folders are set aside."""
 
 
+class NewOffset(TypedDict):
+    topic_name: str
+    partition_id: int
+    offset: int
+    """The next offset to read."""
+
+
 class GroupOffsetReset(TypedDict):
-    """Says which partitions to reset, and to where. Give exactly one of `to`, `offset`, `timestamp` and `shift`.
+    """Says what to reset, and to where. Give exactly one of `to`, `offset`, `timestamp`, `shift` and `offsets`.
 
     Without `topics` or `partitions`, all partitions with a committed offset are reset.
     """
@@ -2699,6 +2706,8 @@ class GroupOffsetReset(TypedDict):
     """Reset to the first record at or after this time, given in milliseconds since 1970 or as a date."""
     shift: NotRequired[int | None]
     """Move each committed offset forward by this many offsets, or back if the number is negative."""
+    offsets: NotRequired[Sequence[NewOffset] | None]
+    """The partitions, each with its own new offset. With the offsets from a dry run, a reset is safe to repeat."""
     dry_run: NotRequired[bool]
     """If true, the answer shows the new offsets, but nothing is changed."""
 
@@ -2810,6 +2819,8 @@ class RetryRequest(TypedDict):
     """Discard the letters instead of retrying them. They stay in their topic, but no longer count or can be retried."""
     cursor: NotRequired[str | None]
     """The `cursor` of the previous answer, to continue with the remaining letters."""
+    dry_run: NotRequired[bool]
+    """Change nothing, and answer with a `cursor` for all letters that wait now. A request with it is safe to repeat."""
 
 
 class RetryResponse(TypedDict):

@@ -318,6 +318,15 @@ class ReviewLetters(BrokerCall[list[LetterFate]], frozen=True, array_like=True):
     """Whether an operator has named each of these letters. Only then can a letter without a valid seal be accepted."""
 
 
+class DiscardLettersOnce(BrokerCall[int], frozen=True, array_like=True):
+    """Like `DiscardLetters`, but a second copy discards nothing (P4). It needs metadata version 7."""
+
+    group_id: str
+    partition: SharedPartition
+    letters_total: int
+    """How many letters the queue had ever had when the operator asked. Nothing happens once so many are cleared."""
+
+
 class DiscardLetters(BrokerCall[int], frozen=True, array_like=True):
     """Ask a partition's leader to discard all dead letters of that partition's jobs. The answer is their number."""
 

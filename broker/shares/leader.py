@@ -22,6 +22,7 @@ from broker.shares.calls import (
     AppendDeadLetters,
     AwaitJobs,
     DiscardLetters,
+    DiscardLettersOnce,
     DropShares,
     GiveBackJobs,
     InspectedShare,
@@ -264,8 +265,9 @@ class ShareLeader:
     async def review_letters(self, call: ReviewLetters) -> list[LetterFate]:
         return await review_letters(await self._open_queue(call.group_id, call.partition), call)
 
-    async def discard_letters(self, call: DiscardLetters) -> int:
-        return await discard_all(await self._open_queue(call.group_id, call.partition))
+    async def discard_letters(self, call: DiscardLetters | DiscardLettersOnce) -> int:
+        letters_total = call.letters_total if isinstance(call, DiscardLettersOnce) else None
+        return await discard_all(await self._open_queue(call.group_id, call.partition), letters_total)
 
     async def _open_queue(self, group_id: str, partition: SharedPartition) -> Queue:
         queue = self.queue(group_id, partition)

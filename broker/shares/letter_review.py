@@ -28,11 +28,16 @@ async def review_letters(queue: Queue, call: ReviewLetters) -> list[LetterFate]:
     return fates
 
 
-async def discard_all(queue: Queue) -> int:
-    """Discard all waiting letters of the queue, even letters that have left their topic, and return their number."""
-    count, queue.core.dead_count = queue.core.dead_count, 0
-    queue.letters.remove_all()
-    queue.letters.cleared_count += count
+async def discard_all(queue: Queue, letters_total: int | None) -> int:
+    """Discard all waiting letters of the queue, even letters that have left their topic, and return their number.
+
+    If `letters_total` letters are cleared already, those that wait are newer than the request, and stay.
+    """
+    count = 0
+    if letters_total is None or queue.letters.cleared_count < letters_total:
+        count, queue.core.dead_count = queue.core.dead_count, 0
+        queue.letters.remove_all()
+        queue.letters.cleared_count += count
     await _wait_until_stored(queue)
     return count
 

@@ -46,6 +46,7 @@ class Shares:
         serve(calls.ReadDeadLetters, lambda call: self.leader.read_dead_letters(call))  # noqa: PLW0108 - as above
         serve(calls.ReviewLetters, lambda call: self.leader.review_letters(call))  # noqa: PLW0108 - as above
         serve(calls.DiscardLetters, lambda call: self.leader.discard_letters(call))  # noqa: PLW0108 - as above
+        serve(calls.DiscardLettersOnce, lambda call: self.leader.discard_letters(call))  # noqa: PLW0108 - as above
 
     @property
     def leader(self) -> "ShareLeader":

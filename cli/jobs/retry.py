@@ -6,6 +6,7 @@ from typing import Final
 
 import click
 
+from cli.client.absolute_changes import cursor_of_all_letters
 from cli.client.completion import complete_groups
 from cli.client.http_client import HttpClient
 from cli.local.data_directory import ADMIN
@@ -73,6 +74,8 @@ def retry(*, name: str, letters: tuple[str, ...], dry_run: bool, discard: bool) 
     if discard and not chosen:
         invocation.confirm(f"Discard all dead letters of {printable(name)}? They can't be tried again after that.")
     request: RetryRequest = {"discard": discard, "letters": chosen or None}
+    if not chosen:
+        request["cursor"] = cursor_of_all_letters(client, name, discard=discard)
     cleared_count, kept, last = _send_all(client, name, request)
     _print_letters(invocation, kept)
     done = f"{'Discarded' if discard else 'Trying again'}: {count(cleared_count, 'dead letter')}."
@@ -110,8 +113,10 @@ def _send_all(client: HttpClient, group: str, request: RetryRequest) -> tuple[in
     Return how many letters were retried or discarded, the letters that had to be kept, and the last answer.
     """
     cleared_count, kept, progress_s = 0, [], time.monotonic()
+    is_absolute = bool(request["letters"] or request["cursor"])
     while True:
-        answer = client.ask(CALLS.retry_share_group_dead_letters(group, request)._replace(wait_s=ANSWER_S))
+        call = CALLS.retry_share_group_dead_letters(group, request)
+        answer = client.ask(call._replace(wait_s=ANSWER_S), repeatable=is_absolute)
         cleared_count += answer["cleared_count"]
         kept += answer["kept"]
         if answer["cleared_count"] or not answer["waits_for_space"]:

@@ -83,7 +83,7 @@ class Routes:
 
         The first step of `kraft restore --take-over`. It changes nothing in the store.
         """
-        return build("POST /v3/clusters/-/remote-storage:adopt", body=body, is_repeatable=False)
+        return build("POST /v3/clusters/-/remote-storage:adopt", body=body)
 
     @route
     def assign_consumer_instance(self, group: str, instance: str, body: api_types.InstancePartitions) -> Call[None]:
@@ -430,9 +430,9 @@ class Routes:
         )
 
     @route
-    def delete_topic(self, topic: str) -> Call[None]:
+    def delete_topic(self, topic: str, *, topic_id: str | None = None) -> Call[None]:
         """Delete a topic with its records."""
-        return build(f"DELETE /v3/clusters/-/topics/{segment(topic)}", is_repeatable=False)
+        return build(f"DELETE /v3/clusters/-/topics/{segment(topic)}", {"topic_id": topic_id}, is_repeatable=False)
 
     @route
     def delete_topic_config(self, topic: str, config: str) -> Call[None]:
@@ -1723,7 +1723,7 @@ class Routes:
 
         The last step of `kraft restore --take-over`. From then on this cluster writes and deletes there.
         """
-        return build("POST /v3/clusters/-/remote-storage:take-over", body=body, is_repeatable=False)
+        return build("POST /v3/clusters/-/remote-storage:take-over", body=body)
 
     @route
     def transfer_schedules(self, body: api_types.ScheduleTransfer) -> Call[api_types.TransferredSchedules]:

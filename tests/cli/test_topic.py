@@ -132,6 +132,7 @@ def test_settings_are_shown_and_changed(kraft, cluster):
 @pytest.mark.parametrize("kind", ["topic", "group"])
 def test_a_deletion_with_an_unknown_outcome_says_so(kraft, cluster, kind):
     unknown = {"error_code": 50003, "message": "no answer from the controller", "outcome": "unknown"}
+    cluster.add_topic("a", 1)
     cluster.rules.append(lambda method, _: (503, unknown) if method == "DELETE" else None)
     ended = kraft("--timeout", "1", kind, "delete", "a")
     assert 5 == ended.code

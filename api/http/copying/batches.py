@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from api.http.protocol.answers import Answer
 from api.http.protocol.bodies import read_body
-from api.http.protocol.errors import OTHER_HISTORY, RETRIABLE, TOPIC_NOT_FOUND, ApiError, StaleRouteError, bad_request
+from api.http.protocol.errors import OTHER_HISTORY, RETRIABLE, ApiError, StaleRouteError, bad_request
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import RECORD_BATCH, STORE_FILE, content_type, media_type_error
 from api.http.protocol.node_headers import TOPIC_ID
@@ -23,7 +23,14 @@ from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.routing.forwarding import GRACE_S, RelayedRequest
 from api.http.routing.leading import Target, WriteKind, at_leader
-from api.http.routing.paths import ABOUT_LEADER, find_partition, find_topic, is_forwarded, leader_headers
+from api.http.routing.paths import (
+    ABOUT_LEADER,
+    check_topic_id,
+    find_partition,
+    find_topic,
+    is_forwarded,
+    leader_headers,
+)
 from broker.copying.copied_batches import OFFSET_MAX, WAIT_MS, append_batches, end_log_at
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
@@ -96,8 +103,7 @@ async def _find_target(request: web.Request, query: PartitionQuery) -> Target:
     partition = find_partition(request, topic)
     check_not_internal(topic.name, "copy", topic.topic_id)
     check_version(context.node.image, OPERATIONS_METADATA_VERSION, "a copy of a partition")
-    if query.topic_id not in (None, uuid_to_text(topic.topic_id)):
-        raise ApiError(404, TOPIC_NOT_FOUND, f"topic {topic.name!r} has another id: it was deleted and created again")
+    check_topic_id(topic, query.topic_id)
     return Target(context, topic, partition, may_forward=not is_forwarded(request))
 
 

@@ -20,7 +20,7 @@ from api.http.access.rights import client_rights
 from api.http.groups.consumer_groups import find_group
 from api.http.groups.group_resources import group_path
 from api.http.protocol.answers import Listing, Resource
-from api.http.protocol.errors import ApiError, bad_request, topic_not_found
+from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, StaleRouteError, bad_request, topic_not_found
 from api.http.protocol.fields import PartitionField, TimestampField, timestamp_ms
 from api.http.protocol.group_errors import (
     OTHER_PROTOCOL,
@@ -43,10 +43,10 @@ from broker.groups.share.state import SharedPartition
 from broker.now_or_later import result_of
 from broker.steps import Pace, collect, gather, sort
 from metadata.access.acls import ResourceType
-from metadata.image import Topic
+from metadata.image import CONTINUITY_METADATA_VERSION, Topic
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
-from metadata.versions import check_groups
+from metadata.versions import check_groups, check_version
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_GENERATION, NO_MEMBER
 
@@ -83,8 +83,13 @@ class GroupOffsetDeletion(Struct, forbid_unknown_fields=True, omit_defaults=True
     partitions: Annotated[list[GroupPartition], Meta(min_length=1, max_length=OFFSETS_MAX)]
 
 
+class NewOffset(GroupPartition):
+    offset: OffsetField
+    """The next offset to read."""
+
+
 class GroupOffsetReset(Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
-    """Says which partitions to reset, and to where. Give exactly one of `to`, `offset`, `timestamp` and `shift`.
+    """Says what to reset, and to where. Give exactly one of `to`, `offset`, `timestamp`, `shift` and `offsets`.
 
     Without `topics` or `partitions`, all partitions with a committed offset are reset.
     """
@@ -98,6 +103,8 @@ class GroupOffsetReset(Struct, forbid_unknown_fields=True, omit_defaults=True, k
     """Reset to the first record at or after this time, given in milliseconds since 1970 or as a date."""
     shift: ShiftField | None = None
     """Move each committed offset forward by this many offsets, or back if the number is negative."""
+    offsets: Annotated[list[NewOffset], Meta(max_length=OFFSETS_MAX)] | None = None
+    """The partitions, each with its own new offset. With the offsets from a dry run, a reset is safe to repeat."""
     dry_run: bool = False
     """If true, the answer shows the new offsets, but nothing is changed."""
 
@@ -312,6 +319,8 @@ async def reset_offsets(received: GroupRequest, *, is_share: bool = False) -> we
     """
     wanted = await parse_json_body(received.request, GroupOffsetReset, received.body)
     _check_one_way(wanted)
+    if wanted.offsets is not None:
+        check_version(received.context.node.image, CONTINUITY_METADATA_VERSION, "a reset with `offsets`")
     group = received.context.node.groups.group(received.group_id)
     is_share = is_share or (group is not None and group.type is GroupType.SHARE)
     committed = {} if group is None else await _share_offsets(received) if is_share else dict(group.offsets)
@@ -320,10 +329,11 @@ async def reset_offsets(received: GroupRequest, *, is_share: bool = False) -> we
         # The commit checks this too, but checking here saves asking the leaders.
         raise group_not_empty(received.group_id, len(group.members))
     moves = await _moves(received.context, wanted, targets, committed)
-    if moves and not wanted.dry_run and is_share:
-        await _reset_share_group(received, moves)
+    if wanted.dry_run and wanted.shift is not None:
+        # The client may set these offsets next, so a replaced coordinator must not compute them (S23).
+        await confirm_coordinator(received)
     elif moves and not wanted.dry_run:
-        await commit(received, {one: CommittedOffset(offset) for one, offset in moves.items()})
+        await _set_offsets(received, moves, is_share=is_share)
     links = Links(received.request)
 
     def resource(one: TopicPartition, new: int) -> ResetOffsetData:
@@ -334,6 +344,17 @@ async def reset_offsets(received: GroupRequest, *, is_share: bool = False) -> we
     answer = links.list_of(ResetOffsetDataList, _path(received.group_id), ())
     answer.dry_run = wanted.dry_run
     return await list_reply(received.request, answer, starmap(resource, moves.items()))
+
+
+async def _set_offsets(received: GroupRequest, moves: Mapping[TopicPartition, int], *, is_share: bool) -> None:
+    try:
+        if is_share:
+            await _reset_share_group(received, moves)
+        else:
+            await commit(received, {one: CommittedOffset(offset) for one, offset in moves.items()})
+    except StaleRouteError as error:
+        # The next coordinator may find this write in its log, so the reset must not be computed again there (P4).
+        raise ApiError(503, RETRIABLE, error.message, outcome=Outcome.UNKNOWN) from None
 
 
 async def _share_offsets(received: GroupRequest) -> dict[TopicPartition, CommittedOffset]:
@@ -354,9 +375,13 @@ async def _reset_share_group(received: GroupRequest, moves: Mapping[TopicPartiti
 
 def _check_one_way(wanted: GroupOffsetReset) -> None:
     """Raise 400 unless the reset has exactly one destination, and at most one of `topics` and `partitions`."""
-    ways = (wanted.to, wanted.offset, wanted.timestamp, wanted.shift)
+    ways = (wanted.to, wanted.offset, wanted.timestamp, wanted.shift, wanted.offsets)
     if sum(way is not None for way in ways) != 1:
-        raise bad_request('say where to, once: "to" ("earliest" or "latest"), "offset", "timestamp" or "shift"')
+        raise bad_request(
+            'say where to, once: "to" ("earliest" or "latest"), "offset", "timestamp", "shift" or "offsets"'
+        )
+    if wanted.offsets is not None and (wanted.topics is not None or wanted.partitions is not None):
+        raise bad_request("offsets names its partitions itself: leave out topics and partitions")
     if wanted.topics is not None and wanted.partitions is not None:
         raise bad_request(
             "topics and partitions exclude each other: give one, or none for all that the group committed"
@@ -368,7 +393,10 @@ async def _targets(
 ) -> list[TopicPartition]:
     """Return the partitions to reset, sorted: those that the body names, or else all with a committed offset."""
     context = received.context
-    if wanted.partitions is not None:
+    if wanted.offsets is not None:
+        rows = ((one.topic_name, one.partition_id, CommittedOffset(one.offset)) for one in wanted.offsets)
+        found = list(await check_offsets(received, rows))
+    elif wanted.partitions is not None:
         found = await collect(
             find_topic_partition(context, one.topic_name, one.partition_id) for one in wanted.partitions
         )
@@ -399,6 +427,7 @@ async def _moves(
     """Return the new offset of each partition, within its log. A shift skips partitions without a committed offset."""
     moment = None if wanted.timestamp is None else timestamp_ms(wanted.timestamp, 0)
     slots = asyncio.Semaphore(AT_ONCE)
+    given = {(one.topic_name, one.partition_id): one.offset for one in wanted.offsets or ()}
 
     async def move(one: TopicPartition) -> int:
         async with slots:
@@ -412,8 +441,7 @@ async def _moves(
         if wanted.shift is not None:
             place = committed[one].offset + wanted.shift
         else:
-            assert wanted.offset is not None, "the decoder's check: one of the four is given"
-            place = wanted.offset
+            place = given[one] if wanted.offset is None else wanted.offset
         return int(max(earliest, min(latest, place)))
 
     moving = [one for one in targets if wanted.shift is None or one in committed]

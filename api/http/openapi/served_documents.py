@@ -17,7 +17,9 @@ from api.http.console.console_files import ASSETS
 from api.http.openapi.document import Logins, make_document
 from api.http.protocol.kept_reply import KEPT, KeptReply, keep, reply_from
 from api.http.protocol.media import JSON
+from api.http.protocol.replies import json_reply
 from api.http.routing.context import context_of
+from api.http.routing.public_url import public_prefix
 from api.http.routing.route import Route, routes_of
 from metadata.access.access_state import AccessControl
 
@@ -34,20 +36,26 @@ JAVASCRIPT: Final = "text/javascript; charset=utf-8"
 async def get_document(request: web.Request) -> web.Response:
     logins = _logins(context_of(request))
     routes = routes_of(request.app)
-    return await _reply(request, logins, lambda: keep(msgspec.json.encode(make_document(routes, logins)), JSON))
+    kept = await _kept(request, logins, lambda: keep(msgspec.json.encode(make_document(routes, logins)), JSON))
+    if prefix := public_prefix(request):
+        # This form is not cached, because any client can choose a prefix.
+        parts = msgspec.json.decode(kept.body, type=dict[str, msgspec.Raw])
+        return json_reply({**parts, "servers": [{"url": prefix}]})
+    return reply_from(kept, request)
 
 
 async def get_operations(request: web.Request) -> web.Response:
     routes = routes_of(request.app)
-    return await _reply(request, get_operations, lambda: keep(operations(routes).encode(), JAVASCRIPT))
+    kept = await _kept(request, get_operations, lambda: keep(operations(routes).encode(), JAVASCRIPT))
+    return reply_from(kept, request)
 
 
-async def _reply(request: web.Request, key: Hashable, make: Callable[[], KeptReply]) -> web.Response:
-    """Answer with the document that is cached under `key`, and build it first with `make` if it is missing."""
+async def _kept(request: web.Request, key: Hashable, make: Callable[[], KeptReply]) -> KeptReply:
+    """Return the document that is cached under `key`, and build it first with `make` if it is missing."""
     documents = request.app[KEPT]
     if key not in documents:
         documents[key] = await asyncio.get_running_loop().run_in_executor(None, make)
-    return reply_from(documents[key], request)
+    return documents[key]
 
 
 def _logins(context: Context) -> Logins:

@@ -82,6 +82,7 @@ def _topics() -> list[Route]:
             name="deleteKafkaTopic",
             second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Delete a topic with its records.",
+            query=topics.TopicDeletionQuery,
             answers={204: None},
         ),
     ]

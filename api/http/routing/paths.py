@@ -15,6 +15,7 @@ from urllib.parse import unquote
 from api.http.protocol.errors import (
     NOT_FOUND,
     RETRIABLE,
+    TOPIC_NOT_FOUND,
     ApiError,
     StaleRouteError,
     bad_request,
@@ -25,7 +26,7 @@ from api.http.protocol.node_headers import FORWARDED, TOPIC_ID
 from api.http.protocol.query import parse_integer
 from api.http.routing.forwarding import url_host
 from metadata.topic_names import check_name
-from wire.identifiers import uuid_from_text
+from wire.identifiers import uuid_from_text, uuid_to_text
 from wire.text import AS_JAVA
 
 if TYPE_CHECKING:
@@ -101,6 +102,12 @@ async def topic_by_name_soon(context: Context, name: str) -> Topic:
         await asyncio.sleep(WAIT_S)
         topic = context.node.image.topic(name)
     return topic
+
+
+def check_topic_id(topic: Topic, wanted: str | None) -> None:
+    """Raise ApiError (404) if the client has named an id, and the topic has another one (S17)."""
+    if wanted not in (None, uuid_to_text(topic.topic_id)):
+        raise ApiError(404, TOPIC_NOT_FOUND, f"topic {topic.name!r} has another id: it was deleted and created again")
 
 
 def _topic_id(text: str) -> UUID:

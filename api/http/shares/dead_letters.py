@@ -6,9 +6,8 @@ clears no letter twice.
 """
 
 import asyncio
-import re
 from bisect import bisect_left
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final
 
 from aiohttp import web
 from msgspec import Meta, Struct
@@ -17,13 +16,14 @@ from api.http.access.rights import client_rights
 from api.http.groups.group_offsets import OffsetField
 from api.http.groups.queue_counts import counts_of, visible_views
 from api.http.protocol.answers import Answer
-from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, bad_request
+from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, StaleRouteError, bad_request
 from api.http.protocol.fields import PartitionField
 from api.http.protocol.group_errors import NO_DEAD_LETTERS, NO_SUCH_LETTER, share_errors, share_group_not_found
 from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply
 from api.http.routing.coordinating import WAIT_FIRST_S, WAIT_MAX_S, GroupRequest, at_coordinator
 from api.http.routing.declared_input import parse_json_body, query_of
+from api.http.shares.letter_cursors import LetterCursor, limit_key, parse_cursor
 from broker.access.changes import Fields, log_change
 from broker.calls.messages import Answer as CallAnswer
 from broker.calls.messages import BrokerCall
@@ -34,6 +34,7 @@ from broker.shares.calls import (
     OPEN_WAIT_S,
     SAVE_WAIT_S,
     DiscardLetters,
+    DiscardLettersOnce,
     FoundLetter,
     LetterAction,
     LetterClaim,
@@ -45,7 +46,8 @@ from broker.shares.calls import (
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Operation, ResourceType
 from metadata.group_configs import DEAD_LETTER_TOPIC, SHARE_LOCKS_MAX
-from metadata.image import SAFEGUARDS_METADATA_VERSION
+from metadata.image import CONTINUITY_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
+from metadata.integers import MAX_INT64
 from metadata.versions import check_version
 from runtime.background.backoff import Backoff
 from wire.errors import RefusedError
@@ -54,7 +56,6 @@ LETTERS_MAX: Final = 1_000
 WORK_S: Final = 3.0
 """How long one request works on letters. Then it answers with a cursor, with which the client continues."""
 CALL_S: Final = OPEN_WAIT_S + SAVE_WAIT_S + 1.0
-_CURSOR: Final = re.compile(r"(\d{1,9})-(\d{1,18})-(\d{1,18})?", re.ASCII)
 _PROBLEMS: Final = {
     LetterFate.GONE: "its record is gone: retention, compaction or a lost replica has removed it",
     LetterFate.UNKNOWN: "the group does not know it: its topic or group was deleted, or a client wrote it",
@@ -110,6 +111,8 @@ class RetryRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """Discard the letters instead of retrying them. They stay in their topic, but no longer count or can be retried."""
     cursor: str | None = None
     """The `cursor` of the previous answer, to continue with the remaining letters."""
+    dry_run: bool = False
+    """Change nothing, and answer with a `cursor` for all letters that wait now. A request with it is safe to repeat."""
 
 
 class RetryResponse(Answer):
@@ -130,35 +133,12 @@ class RetryResponse(Answer):
     """How many dead letters of the group still wait."""
 
 
-class _Cursor(NamedTuple):
-    """The place in the topic of dead letters at which the next request continues."""
-
-    partition: int = 0
-    offset: int = 0
-    end_offset: int | None = None
-    """The end of the partition at the time when its reading began, or None before that.
-
-    Later letters are not read, because a job that fails again would otherwise be retried without end.
-    """
-
-    def text(self) -> str:
-        return f"{self.partition}-{self.offset}-{'' if self.end_offset is None else self.end_offset}"
-
-
-def _parse_cursor(text: str | None) -> _Cursor:
-    if text is None:
-        return _Cursor()
-    if (match := _CURSOR.fullmatch(text)) is None:
-        raise bad_request("the cursor must be that of the previous answer")
-    return _Cursor(int(match[1]), int(match[2]), None if match[3] is None else int(match[3]))
-
-
 async def get_dead_letters(request: web.Request) -> web.StreamResponse:
     return await at_coordinator(request, _list, wait_s=CALL_S, not_found=share_group_not_found)
 
 
 async def _list(received: GroupRequest) -> web.StreamResponse:
-    cursor = _parse_cursor(query_of(received.request, DeadLetterQuery).cursor)
+    cursor = parse_cursor(query_of(received.request, DeadLetterQuery).cursor)
     review = _Review(received, LetterAction.LOOK)
     following = await review.review_all(cursor)
     is_filtered = received.context.node.authorizer.control is AccessControl.ON
@@ -173,23 +153,30 @@ async def post_retry(request: web.Request) -> web.StreamResponse:
 
 async def _retry(received: GroupRequest) -> web.StreamResponse:
     wanted = await parse_json_body(received.request, RetryRequest, received.body)
-    if wanted.letters is not None and wanted.cursor is not None:
-        raise bad_request("give either letters or a cursor")
-    cursor, following, outcome = _parse_cursor(wanted.cursor), None, "unknown"
+    if (wanted.letters is not None) + (wanted.cursor is not None) + wanted.dry_run > 1:
+        raise bad_request("give only one of letters, cursor and dry_run")
+    cursor, following, outcome = parse_cursor(wanted.cursor, is_of_discard=wanted.discard), None, "unknown"
     review = _Review(received, LetterAction.DISCARD if wanted.discard else LetterAction.RETRY)
     try:
         if wanted.letters is not None:
             await review.review_chosen(wanted.letters)
         else:
             client_rights().check(ResourceType.TOPIC, [name for name, _ in review.partitions], are_named=False)
-            following = await (review.discard_all() if wanted.discard else review.review_all(cursor))
+            if wanted.dry_run:
+                following = (await review.cursor_of_all()).text()
+            else:
+                following = await (review.discard_all(cursor) if wanted.discard else review.review_all(cursor))
         outcome = "done"
     finally:
         if review.has_begun:
             change = "discard dead letters" if wanted.discard else "retry dead letters"
             fields: Fields = {"change": change, "name": received.group_id, "count": review.cleared_count}
             log_change(fields, outcome)
-    views = await visible_views(received.context, received.group_id)
+    try:
+        views = await visible_views(received.context, received.group_id)
+    except StaleRouteError as error:
+        # The work is done, so the next coordinator must not do it again with later letters (P4).
+        raise ApiError(503, RETRIABLE, error.message, outcome=Outcome.UNKNOWN) from None
     answer = RetryResponse(
         topic_name=review.topic_name,
         cleared_count=review.cleared_count,
@@ -226,7 +213,7 @@ class _Review:
         """Whether a leader has been asked to change something. From then on, a failure has an unknown outcome."""
         self._shows_reasons = client_rights().may(Operation.READ, ResourceType.TOPIC, self.topic_name)
 
-    async def review_all(self, cursor: _Cursor) -> str | None:
+    async def review_all(self, cursor: LetterCursor) -> str | None:
         """Apply the action to the letters from `cursor` on, until a limit of time, count or space is reached.
 
         Return the cursor for the next request, or None if all letters are done.
@@ -236,7 +223,9 @@ class _Review:
         while cursor.partition < len(partitions):
             if self.waits_for_space or len(self.kept) >= LETTERS_MAX or loop.time() > deadline_s:
                 return cursor.text()
-            page = await self._read(partitions[cursor.partition], cursor.offset, cursor.end_offset)
+            partition = partitions[cursor.partition]
+            end_offset = cursor.end_offset if cursor.limits is None else cursor.limits.get(limit_key(partition), 0)
+            page = await self._read(partition, cursor.offset, end_offset)
             letters = [letter for letter in page.letters if self._may_show(letter)]
             next_offset = page.next_offset
             for letter, fate in zip(letters, await self._judge(letters, is_chosen=False), strict=True):
@@ -244,10 +233,10 @@ class _Review:
                     next_offset, self.waits_for_space = letter.offset, True
                     break
                 self._keep(letter, fate)
-            is_at_end = next_offset >= page.end_offset
-            cursor = (
-                _Cursor(cursor.partition + 1) if is_at_end else _Cursor(cursor.partition, next_offset, page.end_offset)
-            )
+            if next_offset >= page.end_offset:
+                cursor = LetterCursor(cursor.partition + 1, limits=cursor.limits)
+            else:
+                cursor = cursor._replace(offset=next_offset, end_offset=page.end_offset)
         return None
 
     async def review_chosen(self, chosen: list[ChosenLetter]) -> None:
@@ -272,10 +261,28 @@ class _Review:
         for letter, fate in zip(letters, await self._judge(letters, is_chosen=True), strict=True):
             self._keep(letter, fate)
 
-    async def discard_all(self) -> None:
+    async def cursor_of_all(self) -> LetterCursor:
+        """Return a cursor that limits the action to the letters that wait now (P4)."""
+        check_version(self._context.node.image, CONTINUITY_METADATA_VERSION, "a dry run for dead letters")
+        if self._action is LetterAction.DISCARD:
+            views = await visible_views(self._context, self._group_id)
+            counts = {limit_key(view.partition): view.progress or view.state for view in views}
+            totals = {key: one.cleared_count + one.dead_count for key, one in counts.items() if one.dead_count}
+            return LetterCursor(limits=totals, is_of_discard=True)
+        pages = {limit_key(one): await self._read(one, MAX_INT64, None) for one in self._letter_partitions()}
+        return LetterCursor(limits={key: page.end_offset for key, page in pages.items()})
+
+    async def discard_all(self, cursor: LetterCursor) -> None:
+        has_limits = self._context.node.image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION
+        if has_limits and cursor.limits is None:
+            cursor = await self.cursor_of_all()
         for partition in self.partitions.values():
             self.has_begun = True
-            self.cleared_count += await self._ask(partition, DiscardLetters(self._group_id, partition))
+            if not has_limits or cursor.limits is None:
+                unlimited = DiscardLetters(self._group_id, partition)
+                self.cleared_count += await self._ask(partition, unlimited, is_repeatable=False)
+            elif total := cursor.limits.get(limit_key(partition)):
+                self.cleared_count += await self._ask(partition, DiscardLettersOnce(self._group_id, partition, total))
 
     def _letter_partitions(self) -> list[SharedPartition]:
         if (topic := self._context.node.image.topic(self.topic_name)) is None:
@@ -323,7 +330,9 @@ class _Review:
             )
             self.kept.append(kept)
 
-    async def _ask(self, partition: SharedPartition, call: BrokerCall[CallAnswer]) -> CallAnswer:
+    async def _ask(
+        self, partition: SharedPartition, call: BrokerCall[CallAnswer], *, is_repeatable: bool = True
+    ) -> CallAnswer:
         """Send a call to the partition's leader and return its answer.
 
         A failed call is retried for up to `leader_wait_s`, at the new leader if the leader has changed. After that this
@@ -341,6 +350,8 @@ class _Review:
                         return await node.shares.context.ask_leader(leader.broker_id, call, CALL_S)
                     except (RefusedError, OutcomeUnknownError) as error:
                         message = error.message
+                    if not is_repeatable:  # a leader that refuses may have stored the change all the same
+                        raise ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN)
             if topic is None or self._context.is_draining or loop.time() + backoff.next_s > give_up_s:
                 failure = ApiError(503, RETRIABLE, message)
                 if self.has_begun:

@@ -1,6 +1,7 @@
 """`POST .../partitions/{p}/records:trim`: deletes the oldest records of a partition in all replicas (KIP-107).
 
-Any node forwards the request to the leader. Repeating it does no harm, because the start of a log only moves forward.
+Any node forwards the request to the leader. Repeating a trim up to an offset does no harm, because the start of a log
+only moves forward. So a node turns "all records" into an offset before it forwards the request (P4).
 """
 
 from typing import Annotated, Final
@@ -10,8 +11,10 @@ from aiohttp import web
 from msgspec import Meta, Struct
 
 from api.http.protocol.answers import Answer
+from api.http.protocol.errors import ApiError, Outcome
 from api.http.protocol.node_headers import TOPIC_ID
 from api.http.protocol.replies import json_reply
+from api.http.reads.isolation import READ_UNCOMMITTED, forwarded_isolation
 from api.http.routing.context import context_of
 from api.http.routing.declared_input import json_body_of
 from api.http.routing.forwarding import RelayedRequest
@@ -62,12 +65,21 @@ async def post_trim(request: web.Request) -> web.Response:
         return trimmed, leader
 
     async def remotely(leader: Broker) -> tuple[TrimmedPartition | msgspec.Raw, Broker]:
+        nonlocal before_offset
+        is_relative = before_offset == UP_TO_HIGH_WATERMARK
+        offset = await _ask_for_end(target, leader) if is_relative else before_offset
         path = f"/v3/clusters/{node.cluster_id}/topics/{topic.name}/partitions/{partition}/records:trim"
         headers = {"Content-Type": "application/json", TOPIC_ID: uuid_to_text(topic.topic_id)}
         relayed = RelayedRequest(
-            "POST", path, headers, msgspec.json.encode(wanted), timeout_s + GRACE_S, is_repeatable=True
+            "POST", path, headers, msgspec.json.encode(Trim(offset)), timeout_s + GRACE_S, is_repeatable=True
         )
-        answer = await context.forwarder.relay(leader, relayed)
+        try:
+            answer = await context.forwarder.relay(leader, relayed)
+        except ApiError as error:
+            # After a clear refusal the next leader is asked for the end again, because it may have more records (S23).
+            if error.outcome is Outcome.UNKNOWN:
+                before_offset = offset
+            raise
         return msgspec.Raw(answer.body), leader
 
     target = Target(context, topic, partition, may_forward=not is_forwarded(request))
@@ -75,3 +87,17 @@ async def post_trim(request: web.Request) -> web.Response:
         target, locally=locally, remotely=remotely, wait_s=context.settings.admin_timeout_s
     )
     return json_reply(result, headers=leader_headers(context, leader))
+
+
+async def _ask_for_end(target: Target, leader: Broker) -> int:
+    """Return the leader's high watermark. The node asks as itself, so that a trim needs no further right."""
+    context, topic, partition, _ = target
+    answer = await context.forwarder.get(
+        leader,
+        f"/topics/{topic.name}/partitions/{partition}/offset",
+        query=forwarded_isolation(context.node.image, READ_UNCOMMITTED),
+        topic_id=topic.topic_id,
+        timeout_s=context.settings.fetch_timeout_s,
+        as_node=True,
+    )
+    return int(msgspec.json.decode(answer.body)["latest_offset"])

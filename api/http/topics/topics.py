@@ -14,7 +14,7 @@ from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply, no_content
 from api.http.routing.context import context_of
 from api.http.routing.declared_input import json_body_of, query_of
-from api.http.routing.paths import check_cluster, find_topic
+from api.http.routing.paths import check_cluster, check_topic_id, find_topic
 from api.http.routing.resources import Links
 from broker.controller.partition_admin import ordered_assignments
 from broker.steps import keep
@@ -62,6 +62,11 @@ class NewTopic(Struct, forbid_unknown_fields=True):
 
 class GrownTopic(Struct, forbid_unknown_fields=True):
     partitions_count: Int32Field
+
+
+class TopicDeletionQuery(Query):
+    topic_id: str | None = None
+    """Delete the topic only if it has this id. A late or repeated request then spares a new topic of the same name."""
 
 
 class TopicQuery(Query):
@@ -195,6 +200,7 @@ async def grow_topic(request: web.Request) -> web.Response:
 async def delete_topic(request: web.Request) -> web.Response:
     context = context_of(request)
     topic = await find_topic(context, request)
+    check_topic_id(topic, query_of(request, TopicDeletionQuery).topic_id)
     with changing_partitions(len(topic.partitions)):
         await context.admin(DeleteTopicRequest(name=topic.name, topic_id=topic.topic_id))
     return no_content()

@@ -4,7 +4,7 @@ import { openForm } from "./dialog.js";
 import { element, field, select, show } from "./elements.js";
 import { count, timeOfInput, timeZone } from "./format.js";
 import { announce, notice } from "./notices.js";
-import { call } from "./request.js";
+import { call, orElse } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
 
@@ -82,10 +82,13 @@ export async function resetOffsets(group, topics) {
     isWide: true,
     isDangerous: true,
     fields: [element("div", { class: "columns" }, field("Topic", topic), field("Read again from", target), valueField), place],
-    submit: () => {
+    submit: async () => {
       const body = wanted();
       if (body === null) throw new Error("Say where to.");
-      return call("resetKafkaConsumerGroupOffsets", { group }, { body });
+      const reset = (sent) => call("resetKafkaConsumerGroupOffsets", { group }, { body: sent, isRead: sent.dry_run });
+      const { data } = await reset({ ...body, dry_run: true });
+      const offsets = data.map(({ topic_name, partition_id, new_offset }) => ({ topic_name, partition_id, offset: new_offset }));
+      return reset({ offsets }).catch(orElse(() => reset(body)));
     },
   });
   if (isDone) announce("The offsets are reset.");

@@ -5,7 +5,7 @@ import { confirmDeed } from "./dialog.js";
 import { element, pane, show } from "./elements.js";
 import { count, counted, duration } from "./format.js";
 import { announce, errorNotice, notice } from "./notices.js";
-import { call } from "./request.js";
+import { call, orElse } from "./request.js";
 import { plainTable } from "./table.js";
 
 const LETTERS_SHOWN = 200;
@@ -80,6 +80,7 @@ export function createDeadLetters(group, onChange) {
   async function send(letters) {
     const kept = [];
     let [clearedCount, answer] = [0, { cursor: null }];
+    if (!letters) answer = await call("retryKraftShareGroupDeadLetters", { group }, { body: { dry_run: true }, isRead: true }).catch(orElse(() => answer));
     do {
       answer = await call("retryKraftShareGroupDeadLetters", { group }, { body: { letters, cursor: answer.cursor } });
       clearedCount += answer.cleared_count;

@@ -36,6 +36,9 @@ export async function call(operation, parameters = {}, { body, signal, isRead, p
   return text ? parse(text) : null;
 }
 
+/** For `catch` after a request in a form that is safe to repeat: a cluster before its upgrade refuses it, and gets `older`. */
+export const orElse = (older) => (error) => (error.status === 400 ? older() : Promise.reject(error));
+
 /** Calls `onLines` with the JSON objects of an answer that may have no end, as they come. */
 export async function stream(operation, parameters, { signal, onLines, parse }) {
   const response = await send(operation, parameters, { signal, accept: "application/x-ndjson" });
@@ -91,7 +94,9 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
     try {
       return await checked(await fetch(node + address, options));
     } catch (error) {
-      if (mayRepeat && [502, 503].includes(error.status) && performance.now() < patientUntil) {
+      const isOfProxy = error.status >= 500 && error.body.error_code === undefined;
+      if (isOfProxy && !mayRepeat) throw new RequestError(error.status, { message: `A proxy answered ${error.status}: what you sent may have happened or not. Look before you send it again.` });
+      if (mayRepeat && (isOfProxy || [502, 503].includes(error.status)) && performance.now() < patientUntil) {
         await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
         tries++;
         continue;

@@ -4,7 +4,7 @@ import { confirmDeed, openForm } from "./dialog.js";
 import { element, field, select } from "./elements.js";
 import { count } from "./format.js";
 import { announce } from "./notices.js";
-import { call } from "./request.js";
+import { call, orElse } from "./request.js";
 
 const DAY_MS = 86_400_000;
 const RETENTIONS = [
@@ -92,7 +92,11 @@ export function emptyTopic(topic) {
     submit: async () => {
       const waiting = (await call("listKafkaPartitions", { topic })).data.map((one) => one.partition_id);
       const trim = async () => {
-        while (waiting.length) await call("trimKafkaPartition", { topic, partition: waiting.pop() }, { body: { before_offset: null } });
+        while (waiting.length) {
+          const place = { topic, partition: waiting.pop() };
+          const { latest_offset } = await call("listKafkaPartitionOffsets", { ...place, isolation: "read_uncommitted" });
+          await call("trimKafkaPartition", place, { body: { before_offset: latest_offset } });
+        }
       };
       await Promise.all(Array.from({ length: TRIMS_AT_ONCE }, trim));
     },
@@ -105,6 +109,9 @@ export function deleteTopic(topic) {
     text: "The topic and all its records are deleted on every node. They cannot be restored.",
     action: "Delete topic",
     nameToType: topic,
-    submit: () => call("deleteKafkaTopic", { topic }),
+    submit: async () => {
+      const { topic_id } = await call("getKafkaTopic", { topic });
+      await call("deleteKafkaTopic", { topic, topic_id }).catch(orElse(() => call("deleteKafkaTopic", { topic })));
+    },
   });
 }
