@@ -133,6 +133,13 @@ class AcknowledgeRequest(TypedDict):
 
     A dead letter gets the job's last reason, cut to 500 characters.
     """
+    is_ordinary_failure: NotRequired[bool]
+    """Set this if the released jobs have failed without harm to their worker, as with an exception that it has
+    caught.
+
+    A job that has only failed in this way need not run alone at its last delivery. This has no effect before
+    metadata version 7.
+    """
 
 
 class AcknowledgeSuccess(TypedDict):
@@ -167,7 +174,13 @@ class AcquireRequest(TypedDict):
     lock_ms: NotRequired[int | None]
     """How long the records stay locked, from now and from each renewal. The default is the group's setting."""
     is_busy: NotRequired[bool]
-    """Set this if the worker is running other jobs. It then gets no job at its last delivery, which must run alone."""
+    """Set this if the worker is running other jobs. It then gets no job that must run alone."""
+    renews_first: NotRequired[bool]
+    """Set this if the worker begins a job only after it has renewed the job's lock.
+
+    A lock that expires without a renewal, as after a lost answer, then does not count as a delivery. This has no
+    effect before metadata version 7.
+    """
 
 
 class FetchedHeader(TypedDict):
@@ -208,7 +221,7 @@ class AcquiredRecord(TypedDict):
     delivery_count: int
     """How often the job has been delivered, including this time. It is 1 for the first delivery."""
     is_last_delivery: bool
-    """Whether the job gets no further delivery if it fails. Such a job is the only record of its answer."""
+    """Whether the job gets no further delivery if it fails."""
     receipt: str
     """The text that identifies this delivery. Send it to `records:acknowledge`."""
 
@@ -218,10 +231,12 @@ class AcquiredRecords(TypedDict):
     lock_ms: int | None
     """How long the records stay locked, or null if there are no records."""
     last_delivery_waits: bool
-    """Whether a job at its last delivery was withheld because of `is_busy`.
+    """Whether a job that must run alone was withheld because of `is_busy`.
 
     Ask again when the other jobs have ended.
     """
+    must_run_alone: bool
+    """Whether the answer's only job is at its last delivery and may crash its worker. Run no other job beside it."""
 
 
 class VoterChangeData(TypedDict):

@@ -208,6 +208,7 @@ class AsyncClient(BaseClient):
         stop: Stop | None = None,
         schema: bool = False,
         time_limit_s: float | None = None,
+        accept_late: bool = False,
     ) -> None:
         """Await `handler` for each job of a queue, in up to `concurrency` tasks. See `Client.work`.
 
@@ -215,7 +216,7 @@ class AsyncClient(BaseClient):
         cancels all handlers and gives their jobs back to the queue, which does not count as a delivery. If you set the
         event `stop` instead, the running handlers finish first.
         """
-        order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, time_limit_s)
+        order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, time_limit_s, accept_late)
         await work(self._parts.session, order, handler, stop)
 
 

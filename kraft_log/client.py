@@ -241,6 +241,7 @@ class Client(BaseClient):
         stop: Stop | None = None,
         schema: bool = False,
         time_limit_s: float | None = None,
+        accept_late: bool = False,
     ) -> None:
         """Call `handler` for each job of a queue, in up to `concurrency` threads, and renew the jobs' locks meanwhile.
 
@@ -255,11 +256,12 @@ class Client(BaseClient):
 
         A job that runs longer than `time_limit_s` counts as failed, and `job.is_overdue` becomes True. Its thread can't
         be killed either, so the job keeps its lock and its slot until the handler returns. To end jobs that hang, use
-        `AsyncClient.work` or `kraft work --call`.
+        `AsyncClient.work` or `kraft work --call`. With `accept_late`, a job is done if its handler returns, even after
+        the limit.
         """
         from kraft_log.core.worker import WorkOrder, work  # noqa: PLC0415 - inspect and logging are slow to import
 
-        order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, time_limit_s)
+        order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, time_limit_s, accept_late)
         run(work(self._parts.session, order, handler, stop))
 
 

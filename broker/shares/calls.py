@@ -163,6 +163,12 @@ class AcquiredJobs(Struct, frozen=True, array_like=True):
     batches: bytes
     lock_ms: int
     deliveries_max: int
+    may_have_neighbours: bool = False
+    """Whether the records may run beside other jobs even at their last delivery. Release 0.4.0 does not send this."""
+
+    @property
+    def must_run_alone(self) -> bool:
+        return not self.may_have_neighbours and self.spans[0][2] >= self.deliveries_max
 
 
 class Acquisition(NamedTuple):
@@ -185,8 +191,10 @@ class AcquireJobs(BrokerCall[Acquisition], frozen=True, array_like=True):
     has_records: bool
     """Whether the answer to the worker already has records from another leader."""
     is_busy: bool
-    """Whether the worker runs other jobs, and so takes no record at its last delivery."""
+    """Whether the worker runs other jobs, and so takes no record that must run alone."""
     worker: WorkerName | None = None
+    renews_first: bool = False
+    """Whether the worker renews each lock before it begins the job. It is False before metadata version 7."""
 
 
 class Settlement(NamedTuple):
@@ -222,6 +230,8 @@ class SettleJobs(BrokerCall[list[Unsettled]], frozen=True, array_like=True):
     reason: str | None = None
     """Why the released and the rejected jobs have failed."""
     worker: WorkerName | None = None
+    is_ordinary_failure: bool = False
+    """Whether the released jobs have failed without harm to their worker. It is False before metadata version 7."""
 
 
 class GiveBackJobs(BrokerCall[None], frozen=True, array_like=True):

@@ -5,7 +5,7 @@ from broker.calls.messages import Answer, BrokerCall
 from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
 from broker.node_context import NodeContext
-from metadata.image import SAFEGUARDS_METADATA_VERSION
+from metadata.image import CONTINUITY_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -27,6 +27,11 @@ class ShareContext:
     def has_version_5(self) -> bool:
         """Whether all nodes know the fields that metadata version 5 adds to states, calls and reports."""
         return self.node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION
+
+    @property
+    def has_version_7(self) -> bool:
+        """Whether all nodes know the calls and the fields that metadata version 7 adds."""
+        return self.node.image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION
 
     def settings_of_group(self, group_id: str, presets: Presets | None) -> ShareSettings:
         """Return the settings in force. The thousands of queues of a large group ask in a row, and share one result."""

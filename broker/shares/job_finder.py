@@ -3,7 +3,7 @@
 On the way it finishes the offsets that have no record for workers, and counts the jobs that have left the log (Q2).
 
 Invariants: an answer has no more records than its budget allows. A record at its last delivery is alone in its answer,
-so that a job that crashes its worker does not take other jobs with it to the dead letters.
+unless it is known to be harmless. So a job that crashes its worker takes no other jobs with it to the dead letters.
 """
 
 from typing import Final, NamedTuple
@@ -60,7 +60,7 @@ class JobFinder:
         """Lock the first available records that fit the budget; None if there are none."""
         core, end_offset = self.core, self.log.end_offset
         reads_max = self._begin(wall_ms)
-        lock = core.new_lock(member_id, lock_ms)
+        lock = core.new_lock(member_id, lock_ms, renews_first=budget.renews_first)
         spans: list[Span] = []
         parts: dict[JobBatch, list[tuple[int, int]]] = {}
         while (
@@ -72,18 +72,19 @@ class JobFinder:
             span = core.next_span()
             if span is None or span.first >= end_offset:
                 break
-            is_last = span.delivery_count + 1 >= core.limits.deliveries_max
-            found = self.find(span.first, min(span.end, span.first + (1 if is_last else budget.records)), wall_ms)
+            is_alone = span.delivery_count + 1 >= core.limits.deliveries_max and core.must_run_alone(span.first)
+            found = self.find(span.first, min(span.end, span.first + (1 if is_alone else budget.records)), wall_ms)
             if found is None:
                 continue
-            # A record at its last delivery must run alone, so it waits for an empty answer to a worker that is idle.
-            if is_last and (budget.has_records or budget.is_busy):
+            # A record that must run alone waits for an empty answer to a worker that is idle.
+            if is_alone and (budget.has_records or budget.is_busy):
                 budget.last_delivery_waits = budget.is_busy
                 break
             if (end := self._take(found, budget, lock)) > found.first:
                 _add(spans, Span(found.first, end, span.delivery_count + 1))
                 _add_part(parts, found.batch, found.first, end)
-                budget.records = 0 if is_last else budget.records
+                if is_alone:
+                    budget.records, budget.must_run_alone = 0, True
         if not spans:
             return None
         self.has_changed = True

@@ -179,7 +179,7 @@ class ShareLeader:
     async def acquire_jobs(self, call: AcquireJobs) -> Acquisition:
         queues = await self._queues_for_http(call.group_id, call.partitions, call.presets, call.worker)
         budget = Budget(call.max_records, call.max_bytes, is_plain=True, is_busy=call.is_busy)
-        budget.has_records = call.has_records
+        budget.has_records, budget.renews_first = call.has_records, call.renews_first
         taken: list[tuple[Queue, Acquired, int]] = []
         try:
             for queue in in_turn(queues):
@@ -203,7 +203,7 @@ class ShareLeader:
                 queue.deliver(one)
                 lock, spans = one.lock, list[tuple[int, int, int]](one.spans)
                 queue.http_workers.note(call.worker, queue.used_ms, (lock.epoch, lock.number))
-                limits = lock.duration_ms, queue.settings.deliveries_max
+                limits = lock.duration_ms, queue.settings.deliveries_max, not budget.must_run_alone
                 jobs.append(
                     AcquiredJobs(queue.partition, (lock.epoch, lock.number), spans, b"".join(one.batches), *limits)
                 )
@@ -227,9 +227,10 @@ class ShareLeader:
             queue = queues[partition]
             if isinstance(queue, Queue) and queue.is_open:
                 now_ms = queue.end_due_locks()
-                if verdict == Verdict.RENEW or (call.reason and verdict in (Verdict.RELEASE, Verdict.REJECT)):
+                if verdict in (Verdict.RENEW, Verdict.RELEASE, Verdict.REJECT):
                     _note_worker(queue, call, Settlement(partition, lock_id, verdict, first, end), now_ms)
-                ended.append(queue.core.settle_by_lock((first, end), lock_id, Verdict(verdict), now_ms, call.delay_ms))
+                judgement = (first, end), lock_id, Verdict(verdict), now_ms, call.delay_ms
+                ended.append(queue.core.settle_by_lock(*judgement, is_ordinary_failure=call.is_ordinary_failure))
                 # Write even if the verdict has failed. The lock may come from a later leader, and only a write shows
                 # whether this leader is fenced.
                 sequences[queue] = queue.changed()
@@ -353,16 +354,15 @@ class ShareLeader:
 
 
 def _note_worker(queue: Queue, call: SettleJobs, settlement: Settlement, now_ms: float) -> None:
-    """Note which worker renews a lock, or the reason that the worker gives for its failed jobs.
+    """Note which worker holds a lock, and the reason that the worker gives for its failed jobs.
 
     Offsets that do not have the settlement's lock any more are ignored (Q3).
     """
     for lock_id, offsets in queue.core.http_locks(settlement.first, settlement.end):
         if lock_id != settlement.lock_id:
             continue
-        if settlement.verdict == Verdict.RENEW:
-            queue.http_workers.note(call.worker, now_ms, lock_id)
-        elif call.reason:
+        queue.http_workers.note(call.worker, now_ms, lock_id)
+        if call.reason and settlement.verdict != Verdict.RENEW:
             queue.letters.note_reason(offsets, call.reason)
 
 

@@ -9,11 +9,12 @@ Invariants:
 - Q2: a record ends by an accept, or is counted as dead, dropped or expired.
 - Q3: a record has at most one lock, and only the holder of that lock changes the record.
 - Q5: a delayed record is not available before its time, and there are never more runs than unfinished records.
+- Q7: a delivery that its worker can't have begun does not count, up to `LOST_DELIVERIES_MAX` times for a record.
 """
 
 import math
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -26,6 +27,11 @@ ACQUIRED: Final = RecordState.ACQUIRED
 DELAYED: Final = RecordState.DELAYED
 REJECTED: Final = RecordState.REJECTED
 EXHAUSTED: Final = RecordState.EXHAUSTED
+LOST_DELIVERIES_MAX: Final = 10
+"""How often a record's lock may expire before its promised first renewal, until that counts as a delivery too.
+
+A limit is needed because the record itself may be the cause, as when a worker has too little memory to receive it.
+"""
 
 
 class Limits(NamedTuple):
@@ -46,6 +52,23 @@ class Lock(NamedTuple):
     member_id: str | None
     """The member of the share group that holds the lock, or None if an HTTP worker holds it."""
     duration_ms: int
+    renews_first: bool = False
+    """Whether the HTTP worker has promised to begin no job before it has renewed the job's lock."""
+
+
+class Past(NamedTuple):
+    """What this leader knows of a record's earlier deliveries. It is not stored, so the next leader knows nothing."""
+
+    ordinary_count: int = 0
+    """How many deliveries have ended in a failure that the worker has marked as ordinary."""
+    lost_count: int = 0
+    """How many deliveries were not counted, because their lock expired before its promised first renewal."""
+    last_lock: Lock | None = None
+    """The lock under which the record was given up, if it waits for its dead letter."""
+    given_up_ms: float = NEVER_MS
+
+
+NO_PAST: Final = Past()
 
 
 class Span(NamedTuple):
@@ -69,7 +92,7 @@ class JobCount(NamedTuple):
 class Run:
     """Unfinished records with consecutive offsets and the same state."""
 
-    __slots__ = ("delivery_count", "due_ms", "end", "first", "is_stored", "lock", "locked_ms", "state")
+    __slots__ = ("delivery_count", "due_ms", "end", "first", "is_stored", "lock", "locked_ms", "past", "state")
 
     def __init__(self, first: int, end: int, delivery_count: int) -> None:
         self.first = first
@@ -83,6 +106,7 @@ class Run:
         """The time at which the run's lock or delay ends, or NEVER_MS if no such time is set."""
         self.is_stored = False
         """Whether the lock is stored, and so survives a change of leader. Only renewed HTTP locks are stored."""
+        self.past = NO_PAST
 
 
 class SharePartition:
@@ -134,9 +158,9 @@ class SharePartition:
 
     # ---- giving records out
 
-    def new_lock(self, member_id: str | None, duration_ms: int) -> Lock:
+    def new_lock(self, member_id: str | None, duration_ms: int, *, renews_first: bool = False) -> Lock:
         self._lock_number += 1
-        return Lock(self.epoch, self._lock_number, member_id, duration_ms)
+        return Lock(self.epoch, self._lock_number, member_id, duration_ms, renews_first)
 
     def next_span(self) -> Span | None:
         """Return the lowest range of offsets that may be acquired, whether or not the log has them yet.
@@ -153,6 +177,15 @@ class SharePartition:
         free = self.limits.unfinished_max - self.unfinished_count
         return Span(self.next_offset, self.next_offset + free, 0) if free > 0 else None
 
+    def must_run_alone(self, offset: int) -> bool:
+        """Return whether the next delivery of this available record is its last, and may crash its worker.
+
+        A record is harmless only if it has run before, and each of its failures is known to have been ordinary.
+        """
+        run = self.run_at(offset)
+        count, ordinary_count = (0, 0) if run is None else (run.delivery_count, run.past.ordinary_count)
+        return count + 1 >= self.limits.deliveries_max and not 0 < count == ordinary_count
+
     def acquire(self, first: int, end: int, lock: Lock) -> None:
         """Lock the offsets [first, end), which must be the beginning of `next_span`, and count a delivery for them.
 
@@ -161,7 +194,7 @@ class SharePartition:
         if first == self.next_offset:
             self.next_offset = end
             last = self._runs[-1] if self._runs else None
-            if last is not None and last.end == first and last.lock is lock and last.delivery_count == 1:
+            if last and last.end == first and last.lock is lock and last.delivery_count == 1 and last.past is NO_PAST:
                 last.end = end
                 self.counts[ACQUIRED] += end - first
                 self.unfinished_count += end - first
@@ -250,7 +283,14 @@ class SharePartition:
         self._settle(held, verdict, now_ms, None)
 
     def settle_by_lock(
-        self, span: tuple[int, int], lock_id: tuple[int, int], verdict: Verdict, now_ms: float, delay_ms: int | None
+        self,
+        span: tuple[int, int],
+        lock_id: tuple[int, int],
+        verdict: Verdict,
+        now_ms: float,
+        delay_ms: int | None,
+        *,
+        is_ordinary_failure: bool = False,
     ) -> list[tuple[int, int]]:
         """Apply an HTTP worker's verdict to the offsets in `span` that have the lock `lock_id` (epoch and number).
 
@@ -277,6 +317,9 @@ class SharePartition:
                 failed.append((run.first, run.end))
         if is_renewal and at < end:
             failed.append((at, end))
+        if is_ordinary_failure and verdict is Verdict.RELEASE:
+            for run in held:
+                run.past = run.past._replace(ordinary_count=run.past.ordinary_count + 1)
         self._settle(held, verdict, now_ms, delay_ms)
         return failed
 
@@ -304,7 +347,7 @@ class SharePartition:
         elif verdict is Verdict.RELEASE:
             self._release(runs, now_ms, delay_ms)
         elif verdict is Verdict.REJECT:
-            self._give_up(runs, REJECTED)
+            self._give_up(runs, REJECTED, now_ms)
         elif verdict is Verdict.GIVE_BACK:
             self._give_back(runs)
         else:
@@ -328,12 +371,13 @@ class SharePartition:
             if delay_ms is None and delays_ms:
                 wait_ms = delays_ms[min(run.delivery_count, len(delays_ms)) - 1]
             self._set(run, DELAYED if wait_ms else AVAILABLE, now_ms + wait_ms if wait_ms else NEVER_MS)
-        self._give_up(exhausted, EXHAUSTED)
+        self._give_up(exhausted, EXHAUSTED, now_ms)
 
-    def _give_up(self, runs: list[Run], state: RecordState) -> None:
+    def _give_up(self, runs: list[Run], state: RecordState, now_ms: float) -> None:
         """Let the runs wait for their dead letters in `state`, or drop them if the group has no dead letters."""
         if self.limits.has_dead_letters:
             for run in runs:
+                run.past = Past(last_lock=run.lock, given_up_ms=now_ms)
                 self._set(run, state, NEVER_MS)
         else:
             self.dropped_count += self._remove(runs)
@@ -351,10 +395,14 @@ class SharePartition:
                 self.due_ms = min(self.due_ms, run.due_ms)
                 continue
             has_ended = True
-            if run.state is ACQUIRED:
-                unlocked.append(run)
-            else:
+            if run.lock is None:
                 self._set(run, AVAILABLE, NEVER_MS)
+            elif run.lock.renews_first and not run.is_stored and run.past.lost_count < LOST_DELIVERIES_MAX:
+                # The job has not run. Most likely the answer with the record was lost on its way to the worker.
+                run.past = run.past._replace(lost_count=run.past.lost_count + 1)
+                self._give_back([run])
+            else:
+                unlocked.append(run)
         self._release(unlocked, now_ms, 0)
         return has_ended
 
@@ -388,8 +436,7 @@ class SharePartition:
 
     def is_unfinished(self, offset: int) -> bool:
         """Return whether the record at `offset` is still unfinished. `offset` must be below `next_offset`."""
-        index = bisect_right(self._firsts, offset)
-        return index > 0 and offset < self._runs[index - 1].end
+        return self.run_at(offset) is not None
 
     def revive(self, offset: int) -> None:
         """Make a finished record available again, with a delivery count of 0."""
@@ -456,6 +503,16 @@ class SharePartition:
 
     # ---- runs
 
+    @property
+    def runs(self) -> Sequence[Run]:
+        """All unfinished records in the order of their offsets. The caller must not change them."""
+        return self._runs
+
+    def run_at(self, offset: int) -> Run | None:
+        """Return the run that has this offset, or None if the offset is finished or was never given out."""
+        index = bisect_right(self._firsts, offset)
+        return self._runs[index - 1] if index > 0 and offset < self._runs[index - 1].end else None
+
     def _add(self, first: int, end: int, delivery_count: int) -> Run:
         """Append a run of available records after all other runs, and return it."""
         run = Run(first, end, delivery_count)
@@ -498,7 +555,7 @@ class SharePartition:
         if offset < run.end:
             rest = Run(offset, run.end, run.delivery_count)
             rest.state, rest.lock, rest.due_ms, rest.is_stored = run.state, run.lock, run.due_ms, run.is_stored
-            rest.locked_ms = run.locked_ms
+            rest.locked_ms, rest.past = run.locked_ms, run.past
             run.end = offset
             self._runs.insert(index, rest)
             self._firsts.insert(index, offset)

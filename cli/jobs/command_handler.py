@@ -104,7 +104,11 @@ class CommandHandler:
         reason = f"{exit_text(code)}: {last_line}" if last_line else exit_text(code)
         fate = "given up" if code == REJECT_CODE else fate_after_failure(job)
         log.warning("%s: %s, %s", job_name(job), exit_text(code), fate)
-        return Verdict("reject", reason) if code == REJECT_CODE else Verdict("release", reason, _delay_ms(job, delay))
+        if code == REJECT_CODE:
+            return Verdict("reject", reason)
+        # A signal may mean that the job has used up the memory, which the other jobs need too.
+        is_killed = code < 0 or code - 128 in signal.valid_signals()
+        return Verdict("release", reason, _delay_ms(job, delay), is_ordinary_failure=not is_killed)
 
 
 def _delay_ms(job: Job, text: str | None) -> int | None:

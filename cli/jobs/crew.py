@@ -26,6 +26,11 @@ from kraft_log.errors import KraftError, Refused
 
 GIVING_BACK_S: Final = 3.0
 """How long the command waits after a second signal for the cluster to take back the jobs that were killed."""
+ECHO_S: Final = 1.0
+"""For how long after the first signal further signals count as the same request to stop.
+
+A service manager signals all processes of a service, and a launcher such as `uv run` then passes its own signal on.
+"""
 
 
 class _Either:
@@ -65,14 +70,15 @@ class Crew:
         self._has_advised = False
         self._failure: BaseException | None = None
         self._signals: list[int] = []
+        self._echoes_end_s = 0.0
         self._news: queue.SimpleQueue[None] = queue.SimpleQueue()
         """What wakes the main thread. Unlike an event, this queue may be used by a signal handler."""
 
-    def work(self, handler: Handler, *stops: threading.Event) -> None:
+    def work(self, handler: Handler, *stops: threading.Event, slots_count: Callable[[], int] | None = None) -> None:
         """Run a worker in the calling thread, until the queue is drained, the crew stops or one of `stops` is set."""
-        session = WorkerSession(self._access)
+        session, stop = WorkerSession(self._access), _Either(self.stop, *stops)
         with self._lock:
-            worker = Worker(session, self._order, handler, _Either(self.stop, *stops), advises=not self._has_advised)
+            worker = Worker(session, self._order, handler, stop, advises=not self._has_advised, slots_count=slots_count)
             self._workers[worker], self._has_advised = session, True
         try:
             run(worker.run())
@@ -89,6 +95,16 @@ class Crew:
         self.wake()
         return self._failure is error
 
+    @contextlib.contextmanager
+    def catching_failure(self) -> Iterator[None]:
+        """Pass an error of the calling thread on to `fail`."""
+        try:
+            yield
+        except KraftError as error:
+            self.fail(_failure_of(error))
+        except Exception as error:  # noqa: BLE001 - the main thread raises it
+            self.fail(error)
+
     def wake(self) -> None:
         """Have the main thread end the wait for jobs of each worker that must stop."""
         self._news.put(None)
@@ -102,11 +118,8 @@ class Crew:
 
         def run_task(task: Callable[[], None]) -> None:
             try:
-                task()
-            except KraftError as error:
-                self.fail(_failure_of(error))
-            except Exception as error:  # noqa: BLE001 - the main thread raises it
-                self.fail(error)
+                with self.catching_failure():
+                    task()
             finally:
                 self.stop.set()
                 ended.append(task)
@@ -130,8 +143,10 @@ class Crew:
     @contextlib.contextmanager
     def _signals_and_notices(self) -> Iterator[None]:
         def on_signal(number: int, _: object) -> None:
-            self._signals.append(number)
-            self.wake()
+            if (now_s := time.monotonic()) >= self._echoes_end_s:
+                self._echoes_end_s = now_s + ECHO_S
+                self._signals.append(number)
+                self.wake()
 
         usual = {number: signal.signal(number, on_signal) for number in (signal.SIGTERM, signal.SIGINT)}
         log.addHandler(notices := _Notices(self._invocation))
@@ -140,7 +155,8 @@ class Crew:
         finally:
             log.removeHandler(notices)
             for number, handler in usual.items():
-                signal.signal(number, handler)
+                # An idle worker stops faster than an echo arrives, which must not kill the command while it exits.
+                signal.signal(number, signal.SIG_IGN if self._signals else handler)
 
     def _attend(self) -> None:
         """Wait for news, but no longer than `WATCH_S`, and then act on the first signal and on workers that stop."""

@@ -6,6 +6,9 @@ names as Kraft's. So the file imports only `kraft_log` and msgspec. The command 
 The process holds no lock and has no connection to the cluster. Blocking functions run in threads, and coroutines on one
 event loop in the main thread. That loop starts only with the first coroutine, because under gevent blocking functions
 run in the main thread too, and Django refuses every query in a thread with a running loop.
+
+With one job at a time, blocking functions run in the main thread, while the loop stands still. Only that thread may set
+signal handlers, or use an SQLite connection that the import has opened.
 """
 
 import _thread
@@ -21,6 +24,7 @@ import subprocess
 import sys
 import threading
 import traceback
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
@@ -125,14 +129,23 @@ class _Executor(ThreadPoolExecutor):
 class _Host:
     """Runs the jobs that arrive on the socket, and sends their verdicts."""
 
-    def __init__(self, function: Callable[[Job], object], link: socket.socket, runner: asyncio.Runner) -> None:
+    def __init__(
+        self, function: Callable[[Job], object], link: socket.socket, runner: asyncio.Runner, *, uses_threads: bool
+    ) -> None:
         self._function = function
         self._is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
         self._link = link
         self._sending = threading.Lock()
         self._runner = runner
         self._loop = runner.get_loop()
-        self._needs_loop = threading.Event()
+        self._uses_threads = uses_threads
+        self._needs_loop = False
+        self._is_closed = False
+        self._main_jobs: deque[_RunningJob] = deque()
+        """The jobs whose function the main thread is to call, outside the loop."""
+        self._has_news = threading.Event()
+        """What wakes the main thread until it needs the loop. From then on, `_loop_has_news` does."""
+        self._loop_has_news = asyncio.Event()
         self._executor = _Executor()
         self._loop.set_default_executor(self._executor)
         self._threads = BlockingRuntime()
@@ -140,28 +153,41 @@ class _Host:
 
     def serve(self) -> None:
         """Run jobs until the command closes the socket."""
-        closed = self._loop.create_future()
         # The handler may have interrupted `_send`, so another thread sends. `threading` would wait for that thread.
         _handle_signals(lambda: _thread.start_new_thread(self._send, (Signalled(),)))
-        threading.Thread(target=self._read_all, args=(closed,), daemon=True).start()
+        threading.Thread(target=self._read_all, daemon=True).start()
         self._send(Ready())
-        while not self._needs_loop.wait(WAKE_S):
-            pass
-        self._runner.run(self._serve_coroutines(closed))
+        while not self._is_closed:
+            if self._main_jobs:
+                self._call(self._main_jobs.popleft())
+            elif self._needs_loop:
+                self._runner.run(self._serve_coroutines())
+            else:
+                self._has_news.wait(WAKE_S)
+                self._has_news.clear()
+        self._runner.run(self._threads.close())
 
-    async def _serve_coroutines(self, closed: asyncio.Future[None]) -> None:
-        while not closed.done():
-            await asyncio.wait([closed], timeout=WAKE_S)
-        await self._threads.close()
+    async def _serve_coroutines(self) -> None:
+        while not self._is_closed and not self._main_jobs:
+            timer = self._loop.call_later(WAKE_S, self._loop_has_news.set)
+            await self._loop_has_news.wait()
+            self._loop_has_news.clear()
+            timer.cancel()
 
-    def _read_all(self, closed: asyncio.Future[None]) -> None:
+    def _wake_main_thread(self) -> None:
+        self._has_news.set()
+        if self._needs_loop:
+            with contextlib.suppress(RuntimeError):  # the main thread has woken by itself, and closed the loop
+                self._loop.call_soon_threadsafe(self._loop_has_news.set)
+
+    def _read_all(self) -> None:
         try:
             for messages in read_messages(self._link):
                 self._start([_RunningJob(one.number, one.job) for one in messages if isinstance(one, StartJob)])
                 for message in messages:
                     if isinstance(message, InterruptJob) and (running := self._jobs.get(message.number)) is not None:
                         running.job.has_lock, running.job.is_overdue = message.has_lock, message.is_overdue
-                        if self._needs_loop.is_set():
+                        if self._needs_loop:
                             self._on_loop(self._interrupt, running)
                         else:
                             self._interrupt(running)
@@ -170,26 +196,34 @@ class _Host:
             os._exit(1)
         if self._jobs:  # the command has died, and other workers will get these jobs
             os.killpg(0, signal.SIGKILL)
-        self._on_loop(closed.set_result, None)
+        self._is_closed = True
+        self._wake_main_thread()
 
     def _on_loop(self, function: Callable[..., object], *arguments: object) -> None:
         self._loop.call_soon_threadsafe(function, *arguments)
-        if not self._needs_loop.is_set():
-            self._needs_loop.set()
+        if not self._needs_loop:
+            self._needs_loop = True
+            self._has_news.set()
 
     def _start(self, jobs: list[_RunningJob]) -> None:
         self._jobs.update((running.number, running) for running in jobs)
         if self._is_async:
             self._on_loop(self._call_on_loop, jobs)
-        else:
+        elif self._uses_threads:
             for running in jobs:
                 self._threads.spawn(self._call_in_thread(running))
+        else:
+            self._main_jobs.extend(jobs)
+            self._wake_main_thread()
 
     def _call_on_loop(self, jobs: list[_RunningJob]) -> None:
         for running in jobs:
             self._await(running, call_function(self._function, running.job))
 
     async def _call_in_thread(self, running: _RunningJob) -> None:
+        self._call(running)
+
+    def _call(self, running: _RunningJob) -> None:
         result = call_function(self._function, running.job)
         if isinstance(result, Verdict):
             self._end(running, result)
@@ -278,6 +312,9 @@ def _handle_signals(on_signal: Callable[[], object]) -> None:
         after_fork()
 
     formers = {number: signal.signal(number, handler) for number in STOP_SIGNALS}
+    for number in STOP_SIGNALS:
+        # A job in the main thread may be in a library that does not repeat an interrupted system call.
+        signal.siginterrupt(number, False)  # noqa: FBT003 - the function takes no keyword
     os.register_at_fork(before=before_fork, after_in_parent=after_fork, after_in_child=after_fork_in_child)
 
 
@@ -308,8 +345,12 @@ def _load(name: str) -> Any:
 
 
 def main() -> None:
-    """Serve the command. The arguments are the function's name, the socket's descriptor, and `quiet` or `loud`."""
+    """Serve the command.
+
+    The arguments are the function's name, the socket's descriptor, `quiet` or `loud`, and `main` or `threads`.
+    """
     name, descriptor, is_quiet = sys.argv[1], int(sys.argv[2]), sys.argv[3] == "quiet"
+    uses_threads = sys.argv[4] == "threads"
     del sys.argv[1:]
     os.set_inheritable(descriptor, False)  # noqa: FBT003 - the function takes no keyword
     sys.path.insert(0, str(Path.cwd()))
@@ -324,8 +365,9 @@ def main() -> None:
         if not log.hasHandlers():  # else the application has chosen where its log goes
             log.addHandler(handler := logging.NullHandler() if is_quiet else logging.StreamHandler())
             handler.setFormatter(logging.Formatter("kraft: %(message)s"))
-        with asyncio.Runner() as runner:
-            _Host(function, link, runner).serve()
+        # With a factory, the loop does not become the thread's current loop, which a blocking function might close.
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+            _Host(function, link, runner, uses_threads=uses_threads).serve()
 
 
 if __name__ == "__main__":

@@ -43,6 +43,10 @@ class Call(NamedTuple):
     function: str
     environment: Mapping[bytes, bytes]
     is_quiet: bool
+    slots_count: int
+    """How many jobs may run at a time, in a process and in the processes that it replaces together."""
+    jobs_max: int | None
+    """After how many jobs a process is replaced."""
 
 
 def keep_process(crew: Crew, call: Call) -> None:
@@ -51,19 +55,27 @@ def keep_process(crew: Crew, call: Call) -> None:
     Raise Failure if the first process can't import the function. If a later process can't, the cause may pass, as
     during a deployment, so that counts as a crash.
     """
+    threads: dict[FunctionProcess, threading.Thread] = {}
+    with crew.catching_failure():
+        _replace_processes(crew, call, threads)
+    for thread in threads.values():
+        thread.join()
+
+
+def _replace_processes(crew: Crew, call: Call, threads: "dict[FunctionProcess, threading.Thread]") -> None:
+    """Start one process after another. `threads` gets the thread of each process's worker."""
     pause_s, has_been_ready = 0.0, False
     while not crew.stop.wait(pause_s):
-        with contextlib.closing(FunctionProcess(crew, call)) as process:
-            if process.wait_until_ready():
-                has_been_ready, ready_s = True, time.monotonic()
-                try:
-                    crew.work(process, process.retired)
-                except UnusableHandlerError as error:
-                    raise Failure(f"--call {call.function}: {error}") from None
-                if not process.retired.is_set():
-                    return
-                if process.has_done_job or time.monotonic() > ready_s + HEALTHY_S:
-                    pause_s = 0.0
+        process = FunctionProcess(crew, call)
+        if process.wait_until_ready():
+            has_been_ready, ready_s = True, time.monotonic()
+            _work_until_retired(crew, call, process, threads)
+            if not process.retired.is_set():
+                return
+            if process.has_done_job or time.monotonic() > ready_s + HEALTHY_S:
+                pause_s = 0.0
+        else:
+            process.close()
         if crew.stop.is_set():
             return
         if process.crash is None:
@@ -80,6 +92,33 @@ def keep_process(crew: Crew, call: Call) -> None:
         log.warning("--call %s: %s; a new process starts in %g s", call.function, process.crash.problem, pause_s)
 
 
+def _work_until_retired(
+    crew: Crew, call: Call, process: "FunctionProcess", threads: "dict[FunctionProcess, threading.Thread]"
+) -> None:
+    """Start the worker of the process, and wait until it has ended or leaves slots unused."""
+    for former in [former for former, thread in threads.items() if not thread.is_alive()]:
+        del threads[former]
+    thread = threading.Thread(target=_work_with, args=(crew, call, process, [*threads]), daemon=True)
+    thread.start()
+    threads[process] = thread
+    while thread.is_alive() and not process.leaves_slots_unused:
+        thread.join(WATCH_S)
+
+
+def _work_with(crew: Crew, call: Call, process: "FunctionProcess", formers: "list[FunctionProcess]") -> None:
+    """Run the worker of one process, in the slots that the `formers` do not need, and then let the process exit."""
+
+    def slots_count() -> int:
+        count = call.slots_count - sum(former.running_count for former in formers)
+        return count if call.jobs_max is None else min(count, call.jobs_max - process.ended_count)
+
+    with crew.catching_failure(), contextlib.closing(process):
+        try:
+            crew.work(process, process.retired, slots_count=slots_count)
+        except UnusableHandlerError as error:
+            raise Failure(f"--call {call.function}: {error}") from None
+
+
 class FunctionProcess:
     """One process that calls the function, as the `Handler` of one worker."""
 
@@ -90,7 +129,12 @@ class FunctionProcess:
         self.crash: Unusable | None = None
         """Why the process has ended, if the command did not want it to end."""
         self.has_done_job = False
+        self.ended_count = 0
+        """How many jobs have ended in the process, with any verdict."""
         self._crew = crew
+        self._call = call
+        self._is_worn_out = False
+        """Whether the process was retired because of a job that hangs, or because of its number of jobs."""
         self._lock = threading.Lock()
         self._numbers = itertools.count()
         self._jobs: dict[int, tuple[Job, Callable[[Verdict], None]]] = {}
@@ -107,6 +151,7 @@ class FunctionProcess:
         with other_end:
             loudness, descriptor = "quiet" if call.is_quiet else "loud", other_end.fileno()
             arguments = [sys.executable, "-P", function_host.__file__, call.function, str(descriptor), loudness]
+            arguments.append("main" if call.slots_count == 1 else "threads")
             self._process = crew.processes.start(arguments, call.environment, pass_fds=[descriptor])
         if self._process is None:
             self._is_over.set()
@@ -120,6 +165,15 @@ class FunctionProcess:
             pass
         return self._is_ready
 
+    @property
+    def running_count(self) -> int:
+        return 0 if self._is_over.is_set() else len(self._jobs)
+
+    @property
+    def leaves_slots_unused(self) -> bool:
+        """Whether the process is only finishing some jobs, so that its replacement should start beside it."""
+        return self._is_worn_out and not self._is_ending and 0 < self.running_count < self._call.slots_count
+
     def start(self, job: Job, on_end: Callable[[Verdict], None]) -> Callable[[], object]:
         """Prepare the job for the process, and return a function that interrupts the job."""
         with self._lock:
@@ -130,6 +184,8 @@ class FunctionProcess:
             on_end(GIVE_BACK)
         else:
             self._outbox.add(StartJob(number, job))
+        if number + 1 == self._call.jobs_max:
+            self._retire(is_worn_out=True)
         return lambda: self._interrupt(number, job)
 
     def flush(self) -> None:
@@ -158,8 +214,10 @@ class FunctionProcess:
         assert self._process is not None
         return self._process.run.pid
 
-    def _retire(self) -> None:
+    def _retire(self, *, is_worn_out: bool = False) -> None:
         self.retired.set()
+        if is_worn_out:
+            self._is_worn_out = True
         self._crew.wake()
 
     # ---- the time limit
@@ -179,8 +237,8 @@ class FunctionProcess:
             if number not in self._jobs or number in self._stuck_numbers:
                 return
             self._stuck_numbers.add(number)
-        self._retire()
-        log.warning("%s goes on, so process %d is replaced when it has no other job", job_name(job), self._pid)
+        self._retire(is_worn_out=True)
+        log.warning("%s goes on, so process %d is replaced, and killed after its other jobs", job_name(job), self._pid)
         self._kill_if_only_stuck()
 
     def _kill_if_only_stuck(self) -> None:
@@ -227,6 +285,7 @@ class FunctionProcess:
         if isinstance(message, JobEnded):
             with self._lock:
                 _, on_end = self._jobs.pop(message.number)
+            self.ended_count += 1
             self.has_done_job |= message.verdict.name == "accept"
             on_end(message.verdict)
             if self._stuck_numbers:

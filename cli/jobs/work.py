@@ -73,6 +73,18 @@ class _WorkCommand(KraftCommand):
     metavar="N",
     help="With --call, use N processes, each of which runs up to -j jobs at a time.  [default: 1]",
 )
+@click.option(
+    "--max-jobs",
+    "jobs_max",
+    type=click.IntRange(1),
+    metavar="N",
+    help="With --call, replace a process after N jobs, which frees memory that they have leaked.  [default: never]",
+)
+@click.option(
+    "--accept-late",
+    is_flag=True,
+    help="With --call, a job is done if its function returns, even after the time limit.",
+)
 def work(
     *,
     topics: tuple[str, ...],
@@ -82,6 +94,8 @@ def work(
     time_limit_s: float | None,
     function: str | None,
     processes_count: int | None,
+    jobs_max: int | None,
+    accept_late: bool,
 ) -> None:
     """Run a command or a function for each record of the topics. Each record goes to one worker of the group.
 
@@ -113,16 +127,16 @@ def work(
     worker dies. If the cluster becomes unavailable, the worker waits for it without limit, or for as long as --timeout
     says.
 
-    SIGTERM or Ctrl-C lets the running jobs finish. A second signal kills them and gives them back to the queue. When a
-    command fails or is ended, all processes that it has started are ended too.
+    SIGTERM or Ctrl-C lets the running jobs finish. Another signal, at least 1 s later, kills them and gives them back
+    to the queue. When a command fails or is ended, all processes that it has started are ended too.
 
     With --call, a Python process imports the module from the working directory, and calls the function with each
     kraft_log.Job. The function may be blocking or async. If it returns, the job is done. If it raises kraft_log.Reject,
     the job becomes a dead letter. After any other exception the job runs again, and the exception's text is kept as the
-    reason. A process that crashes is replaced.
+    reason. A process that crashes is replaced. With -j 1, the function runs in the thread that has imported it.
 
-    At the time limit, an async function is cancelled. If a function still runs 3 s later, its process finishes its
-    other jobs, and is then killed and replaced.
+    At the time limit, an async function is cancelled. If a function still runs 3 s later, a new process takes the next
+    jobs. The old process finishes its other jobs, and is then killed.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, arguments = current(), click.get_current_context().meta[_COMMAND]
     if function is not None:
@@ -131,6 +145,10 @@ def work(
         raise click.UsageError("Name the command after --, as in: kraft work mails -g senders -- ./send-mail")
     elif processes_count is not None:
         raise click.UsageError("--processes needs --call. Each run of a command is a process already: use -j.")
+    elif jobs_max is not None:
+        raise click.UsageError("--max-jobs needs --call. Each run of a command is a new process already.")
+    if accept_late and (function is None or time_limit_s is None):
+        raise click.UsageError("--accept-late needs --call and --time-limit. A command is ended at its limit.")
     if not group_id:
         raise click.UsageError("-g is empty: name the group.")
     if arguments and shutil.which(arguments[0]) is None:
@@ -138,13 +156,15 @@ def work(
     client = HttpClient.of(invocation)
     add_nodes(invocation, client, brokers := list_brokers(client))
     client.close()  # it has reported a wrong address or login with advice, and the workers have their own connections
-    order = WorkOrder(topics, group_id, slots, drain, time_limit_s=time_limit_s, wait_ms=WAIT_MS)
+    order = WorkOrder(
+        topics, group_id, slots, drain, time_limit_s=time_limit_s, accept_late=accept_late, wait_ms=WAIT_MS
+    )
     access = access_of(client, brokers[0]["cluster_id"] if brokers else None, invocation.timeout_s)
     crew = Crew(invocation, access, order)
     if function is None:
         crew.run([partial(crew.work, CommandHandler(crew, arguments))])
     else:
-        call = Call(function, _function_environment(invocation, access.settings), invocation.quiet)
+        call = Call(function, _function_environment(invocation, access.settings), invocation.quiet, slots, jobs_max)
         crew.run([partial(keep_process, crew, call)] * (processes_count or 1))
 
 

@@ -34,6 +34,8 @@ class Verdict(Struct, frozen=True, array_like=True):
     delay_ms: int | None = None
     stops_worker: bool = False
     """Whether the handler is unusable, so that the worker must raise `UnusableHandlerError` with the reason."""
+    is_ordinary_failure: bool = False
+    """Whether a released job has failed in a way that can't harm the jobs beside it."""
 
 
 ACCEPT: Final = Verdict("accept")
@@ -153,9 +155,10 @@ def _verdict_after(error: BaseException, job: Job) -> Verdict:
     if isinstance(error, Retry):
         delay_s = getattr(error, "delay_s", None)  # a subclass may not have called `Retry.__init__`
         delay_ms = None if delay_s is None else round(delay_s * 1000)
-        return Verdict("release", text or "its handler asked for a retry", delay_ms)
+        return Verdict("release", text or "its handler asked for a retry", delay_ms, is_ordinary_failure=True)
     log.error("%s failed, %s", job_name(job), fate_after_failure(job), exc_info=error)
-    return Verdict("release", f"{type(error).__name__}: {text}".removesuffix(": "))
+    reason = f"{type(error).__name__}: {text}".removesuffix(": ")
+    return Verdict("release", reason, is_ordinary_failure=not isinstance(error, MemoryError))
 
 
 def job_name(job: Job) -> str:

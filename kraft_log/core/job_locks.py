@@ -2,7 +2,7 @@
 
 One request carries whatever is due for all jobs. A node's answer "try again" does not mean that a lock is lost, because
 a new leader starts the lock's time again. So a lock counts as lost only when the cluster says so, or when no node has
-answered for as long as the lock lasts.
+answered for as long as the lock lasts. The error page of a proxy is no answer of a node.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ LAST_VERDICTS_S: Final = 30.0
 ACCEPT_WAIT_S: Final = 0.05
 """The longest time for which an accept waits to share a request with the first renewals of the next jobs."""
 OLD_NODE_S: Final = 60.0
-"""For how long the worker sends no reasons after a node has refused them. That node may be upgraded meanwhile."""
+"""For how long the worker leaves out a field that a node has refused. That node may be upgraded meanwhile."""
 _RELEASE_AT_STOP: Final = Verdict("release", "the worker was stopped", 0)
 
 
@@ -98,6 +98,8 @@ class JobLocks:
         """The time at which a node last answered this worker."""
         self.can_give_back = True
         """False once the cluster has refused the verdict `give_back`, which needs metadata version 6."""
+        self.sends_hints_from_s = 0.0
+        """The time from which requests have `renews_first` and `is_ordinary_failure`, which release 0.4.0 refuses."""
         self.expects_jobs = False
         """Whether the worker replaces an accepted job at once, so that the accept may wait for `ACCEPT_WAIT_S`."""
         self._session = session
@@ -208,6 +210,8 @@ class JobLocks:
             return
         if began_s < self._sends_reasons_from_s:
             request.pop("reason", None)
+        if began_s < self.sends_hints_from_s:
+            request.pop("is_ordinary_failure", None)
         attempt_s = min(max(min(held.lock_s for held in named) / 3, 1.0), 5.0)
         call = CALLS.acknowledge_share_group_records(self._group, request)
         try:
@@ -254,6 +258,9 @@ class JobLocks:
             for held in self.held_jobs():
                 if held.started_s is None:
                     held.verdict = None  # giving it back would now cost it a delivery, so the worker may rather run it
+            return True
+        if "is_ordinary_failure" in request:
+            self.sends_hints_from_s = time.monotonic() + OLD_NODE_S
             return True
         if "reason" in request:  # a node of release 0.2.0 knows no reason
             self._sends_reasons_from_s = time.monotonic() + OLD_NODE_S
@@ -307,4 +314,6 @@ def _next_request(
         request[other.name], request["delay_ms"] = receipts["other"], other.delay_ms
         if other.reason is not None:
             request["reason"] = other.reason
+        if other.is_ordinary_failure:
+            request["is_ordinary_failure"] = True
     return request, named

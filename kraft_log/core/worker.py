@@ -5,8 +5,9 @@ A third watches the time limit and the event that stops the worker. The handler 
 
 Invariants (Q7):
 - A job starts only after its lock was renewed, because only a renewed lock survives a change of the partition's leader.
+  The cluster therefore knows that a job without a renewal has not run, and does not count that delivery.
 - A job's lock is renewed until the job has really ended, and only then does the job get a verdict.
-- A job at its last delivery runs alone, so that a job which kills the worker costs no other job its last delivery.
+- A job runs alone if the cluster asks for that, which it does at the last delivery of a job that may kill its worker.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from kraft_log.core.handlers import (
     job_name,
     log,
 )
-from kraft_log.core.job_locks import JOBS_MAX, PAUSE_S, SLOW_ANSWER_S, HeldJob, JobLocks
+from kraft_log.core.job_locks import JOBS_MAX, OLD_NODE_S, PAUSE_S, SLOW_ANSWER_S, HeldJob, JobLocks
 from kraft_log.core.reader import JsonRecord, content_of
 from kraft_log.core.runtime import Background
 from kraft_log.core.session import CALLS
@@ -55,11 +56,8 @@ WATCH_S: Final = 0.25
 Python handles a signal only in the main thread. If the kernel gives the signal to another thread, its handler therefore
 runs only when the main thread wakes.
 """
-ASK_AGAIN_S: Final = 0.5
-"""How long a busy worker stops acquiring when the next job is at its last delivery, and so must run alone.
-
-The pause doubles each time, until the worker has no running job.
-"""
+ASK_AGAIN_S: Final = 0.25
+"""How often a busy worker asks for other jobs while a job that must run alone waits. A node then answers at once."""
 NO_BACKLOG_S: Final = 1.0
 """How long a worker stops acquiring ahead after it has found no job in that way."""
 GATHER_S_MAX: Final = 0.01
@@ -85,6 +83,7 @@ class WorkOrder(Struct, frozen=True):
     drain: bool = False
     schema: bool = False
     time_limit_s: float | None = None
+    accept_late: bool = False
     wait_ms: int = WAIT_MS
     """How long a request waits for jobs. A caller that can end the request when the worker stops may raise it."""
 
@@ -108,6 +107,8 @@ class _Acquired(Struct):
     records: list[_AcquiredRecord]
     lock_ms: int | None
     last_delivery_waits: bool
+    must_run_alone: bool = True
+    """Whether a job at its last delivery must run alone. A node of release 0.4.0 does not say, because each must."""
 
 
 _decode_acquired: Final = msgspec.json.Decoder(_Acquired).decode
@@ -124,13 +125,54 @@ async def work(session: Session, order: WorkOrder, function: Callable[[Job], obj
         await runtime.close()
 
 
+class LoneJobWait:
+    """Decides when a busy worker stops acquiring, in order to become idle for a job that must run alone.
+
+    A pause is useless while a long job runs, and would only hold up the other partitions. So the worker first goes on
+    until its present jobs have ended. Then it pauses, for at most as long as it has waited so far. If that does not
+    make it idle, it begins again. The pauses grow, so a steady supply of other jobs can't starve the waiting job.
+    """
+
+    def __init__(self) -> None:
+        self.due_s = 0.0
+        """The time before which the worker asks for no jobs, unless it is idle."""
+        self._since_s = math.inf
+        self._awaited: list[HeldJob] = []
+
+    def on_answer(self, jobs: list[HeldJob], count: int, wanted_count: int, now_s: float, *, is_withheld: bool) -> None:
+        """Note that the worker has got `count` new jobs beside `jobs`, and whether the cluster has withheld a job."""
+        if not is_withheld:
+            if count < wanted_count:  # a full answer may have ended before it came to the waiting job's partition
+                self.end()
+            return
+        self._since_s = min(self._since_s, now_s)
+        if self._awaited and not any(held.is_running for held in self._awaited):
+            self._awaited, self.due_s = [], now_s + max(ASK_AGAIN_S, now_s - self._since_s)
+        else:
+            self._awaited, self.due_s = self._awaited or jobs, now_s + (0.0 if count else ASK_AGAIN_S)
+
+    def end(self) -> None:
+        """Note that the worker is idle, or that no such job waits any more."""
+        self.due_s, self._since_s, self._awaited = 0.0, math.inf, []
+
+
 class Worker:
     """Acquires jobs, has the handler run them, and decides their verdicts. It runs once."""
 
     def __init__(
-        self, session: Session, order: WorkOrder, handler: Handler, stop: Stop | None, *, advises: bool = True
+        self,
+        session: Session,
+        order: WorkOrder,
+        handler: Handler,
+        stop: Stop | None,
+        *,
+        advises: bool = True,
+        slots_count: Callable[[], int] | None = None,
     ) -> None:
-        """With `advises`, the worker warns at its start of group settings that may surprise the user."""
+        """With `advises`, the worker warns at its start of group settings that may surprise the user.
+
+        `slots_count` returns how many jobs may run now, if that can be less than the order's `concurrency`.
+        """
         self._session = session
         self._order = order
         self._topics = list(dict.fromkeys(order.topics))
@@ -138,6 +180,7 @@ class Worker:
         self._handler = handler
         self._stop = stop
         self._advises = advises
+        self._slots_count = slots_count or (lambda: order.concurrency)
         self._locks = JobLocks(session, order.group, start_jobs=self._start_jobs, on_failure=self._fail)
         self._is_stopping = False
         self._is_cancelled = False
@@ -219,7 +262,7 @@ class Worker:
         and one request then accepts the old job and renews the lock of the new job. So the renewal before the start
         costs no request of its own.
         """
-        locks, must_be_alone, pause_s, due_s, ahead_from_s = self._locks, False, ASK_AGAIN_S, 0.0, 0.0
+        locks, must_be_alone, lone_job, ahead_from_s = self._locks, False, LoneJobWait(), 0.0
         while True:
             await self._gather_short_jobs()
             locks.slot_freed.clear()
@@ -227,22 +270,24 @@ class Worker:
                 return
             jobs, is_ahead = locks.held_jobs(), locks.expects_jobs
             taken_count = sum(not is_ahead or held.verdict is not ACCEPT or held.is_troubled for held in jobs)
-            free_count = min(self._order.concurrency - taken_count, 2 * self._order.concurrency - len(jobs))
+            free_count = min(self._slots_count() - taken_count, 2 * self._order.concurrency - len(jobs))
             if not jobs:
-                must_be_alone, pause_s, due_s = False, ASK_AGAIN_S, 0.0
-            elif must_be_alone or free_count <= 0 or time.monotonic() < due_s:
+                must_be_alone = False
+                lone_job.end()
+            if must_be_alone or free_count <= 0 or time.monotonic() < lone_job.due_s:
                 await locks.slot_freed.wait(WATCH_S)
                 continue
             # The first request may create the group. It does not wait, so that advice on the settings comes at once.
             acquired = await self._acquire(free_count, is_busy=bool(jobs), waits=not (is_ahead or self._advises))
             records, now_s = [] if acquired is None else acquired.records, time.monotonic()
-            must_be_alone = any(record.is_last_delivery for record in records)
-            if acquired is not None and acquired.last_delivery_waits:
-                pause_s, due_s = 2 * pause_s, now_s + pause_s
+            if acquired is not None:
+                must_be_alone = acquired.must_run_alone and any(record.is_last_delivery for record in records)
+                lone_job.on_answer(jobs, len(records), free_count, now_s, is_withheld=acquired.last_delivery_waits)
             if is_ahead and not records:
                 # The next job may become available only with the accept, as in a queue that keeps its jobs in order.
                 ahead_from_s = now_s + NO_BACKLOG_S
-            locks.expects_jobs = len(records) == free_count and not must_be_alone and now_s >= max(ahead_from_s, due_s)
+            asks_at_once = not must_be_alone and now_s >= max(ahead_from_s, lone_job.due_s)
+            locks.expects_jobs = asks_at_once and len(records) == free_count
             if acquired is None:
                 locks.wake()
                 continue
@@ -282,12 +327,19 @@ class Worker:
         order = self._order
         wait_ms = 0 if not waits else DRAIN_WAIT_MS if order.drain else order.wait_ms
         request: AcquireRequest = {"topics": self._topics, "max_records": count, "timeout": wait_ms, "is_busy": is_busy}
+        if time.monotonic() >= self._locks.sends_hints_from_s:
+            request["renews_first"] = True
         call = CALLS.acquire_share_group_records(order.group, request, format="schema" if order.schema else None)
         expected_s = time.monotonic() + wait_ms / 1000
         try:
-            answer = await self._session.request(call, retry=False, patient=False, timeout_s=SLOW_ANSWER_S)
+            # A frozen node must not use up the whole timeout, because the next request may reach another node.
+            timeout_s = min(SLOW_ANSWER_S, self._session.timeout_s / 3)
+            answer = await self._session.request(call, retry=False, patient=False, timeout_s=timeout_s)
         except KraftError as error:
-            await self._wait_out(error, expected_s)
+            if error.status == 400 and "renews_first" in request:
+                self._locks.sends_hints_from_s = time.monotonic() + OLD_NODE_S
+            else:
+                await self._wait_out(error, expected_s)
             return None
         self._locks.answered_s, self._failing_since_s, self._has_reported_absence = time.monotonic(), math.inf, False
         if not waits:
@@ -384,7 +436,8 @@ class Worker:
         assert held.started_s is not None
         if verdict.stops_worker:
             self._fail(UnusableHandlerError(verdict.reason))
-        if (run_s := time.monotonic() - held.started_s) >= self._time_limit_s:
+        run_s = time.monotonic() - held.started_s
+        if run_s >= self._time_limit_s and not (self._order.accept_late and verdict.name == "accept"):
             self._mark_overdue(held.job)  # `_watch` misses a job that has blocked the event loop
             verdict = Verdict("release", self._overdue_reason)
         elif verdict.name == "accept":
@@ -393,7 +446,7 @@ class Worker:
             verdict = GIVE_BACK
         else:
             reason = stored_reason(verdict.reason or "", self._session.secrets())
-            verdict = Verdict(verdict.name, reason, verdict.delay_ms)
+            verdict = Verdict(verdict.name, reason, verdict.delay_ms, is_ordinary_failure=verdict.is_ordinary_failure)
         self._locks.settle(held, verdict)
         if verdict is ACCEPT and self._locks.expects_jobs:
             self._locks.slot_freed.set()
@@ -405,7 +458,8 @@ class Worker:
     def _mark_overdue(self, job: Job) -> None:
         if not job.is_overdue:
             job.is_overdue = True
-            log.warning("%s: %s, %s", job_name(job), self._overdue_reason, fate_after_failure(job))
+            unless = " unless it still succeeds" if self._order.accept_late else ""
+            log.warning("%s: %s, %s%s", job_name(job), self._overdue_reason, fate_after_failure(job), unless)
 
 
 def _held_job(record: _AcquiredRecord, lock_s: float) -> HeldJob:

@@ -121,8 +121,8 @@ async def test_n1_a_worker_that_begins_after_the_tunnel_has_broken_skips_the_twi
     tunnel.lead_to(None)
     session = WorkerSession(access_of(client, far.cluster.cluster_id, 10))
     try:
-        with pytest.raises(Unavailable):
-            await asyncio.to_thread(run, session.ask(CALLS.list_topics(), patient=False))
+        with pytest.raises(Unavailable):  # it takes a second attempt to use an advertised address
+            await asyncio.to_thread(run, session.ask(CALLS.list_topics(), patient=True, timeout_s=0.5))
     finally:
         await session.runtime.close()
 

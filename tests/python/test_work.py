@@ -15,9 +15,12 @@ import pytest
 
 from kraft_log import AsyncClient, Client, Refused, Reject, Retry, Unavailable
 from kraft_log.core import job_locks
-from kraft_log.core.job_locks import JobLocks
+from kraft_log.core.blocking_runtime import BlockingRuntime
+from kraft_log.core.calls import Answer
+from kraft_log.core.handlers import ACCEPT
+from kraft_log.core.job_locks import HeldJob, JobLocks
 from kraft_log.core.session import Session
-from kraft_log.core.worker import stored_reason
+from kraft_log.core.worker import LoneJobWait, stored_reason
 from tests.waiting import wait_until
 
 
@@ -79,6 +82,65 @@ def test_a_job_outlasts_its_lock_and_a_lost_verdict_is_sent_again(connect, proxy
     kraft.work(topic, handle, group=topic, stop=stop)
     assert ([True], []) == ([job.has_lock for job in deliveries], proxy.losses)
     assert [0] == [row["lag"] for row in kraft.api.get_share_group(topic)["partitions"]]
+
+
+def test_a_lost_answer_with_a_job_does_not_use_up_its_only_delivery(connect, proxy, topic):
+    kraft, jobs = connect(proxy.address), []
+    configure(kraft, topic, share_record_lock_duration_ms=1_000, share_delivery_count_limit=1)
+    kraft.send(topic, "x")
+    proxy.losses.append("acquire")
+    kraft.work(topic, jobs.append, group=topic, drain=True)
+    assert ([1], []) == ([job.delivery_count for job in jobs], proxy.losses)
+
+
+def test_the_error_page_of_a_proxy_confirms_no_lock(kraft_client, topic, monkeypatch):
+    async def answer_as_proxy(*_):
+        return Answer(502, {"content-type": "text/html"}, b"<html>")
+
+    def handle(job):
+        stop.set()
+        with monkeypatch.context() as patch:
+            patch.setattr(job_locks, "SLOW_ANSWER_S", 0.1)
+            patch.setattr(BlockingRuntime, "exchange", answer_as_proxy)
+            wait_until(lambda: not job.has_lock)
+        lost.append(job.text)
+
+    stop, lost = threading.Event(), []
+    configure(kraft_client, topic, share_record_lock_duration_ms=1_000)
+    kraft_client.send(topic, "x")
+    kraft_client.work(topic, handle, group=topic, stop=stop)
+    assert ["x"] == lost
+
+
+@pytest.mark.parametrize("field", ["renews_first", "is_ordinary_failure"])
+def test_a_worker_leaves_out_what_a_node_of_release_0_4_refuses(kraft_client, topic, monkeypatch, field):
+    ask, refused = Session.request, []
+
+    async def ask_older_node(session, call, *more, **options):
+        if json.dumps(field).encode() in (call.body or b""):
+            refused.append(field)
+            raise Refused("unknown field", 400)
+        return await ask(session, call, *more, **options)
+
+    monkeypatch.setattr(Session, "request", ask_older_node)
+    configure(kraft_client, topic, share_delivery_count_limit=2, share_retry_delays_ms=0)
+    kraft_client.send(topic, "x")
+    kraft_client.work(topic, lambda job: {}["to"], group=topic, drain=True)
+    (letter,) = kraft_client.api.list_share_group_dead_letters(topic)["letters"]
+    assert ([field], "KeyError: 'to'") == (refused, letter["reason"])
+
+
+def test_a_steady_supply_of_jobs_does_not_starve_a_job_that_must_run_alone():
+    """A new job of 60 s could start every second."""
+    wait, jobs, now_s = LoneJobWait(), [HeldJob(None, "", 30, started_s=0)], 0
+    while jobs and now_s < 200:
+        now_s += 1
+        if now_s >= jobs[0].started_s + 60:
+            jobs.pop(0).verdict = ACCEPT
+        if jobs and now_s >= wait.due_s:
+            wait.on_answer([*jobs], 1, 1, now_s, is_withheld=True)
+            jobs.append(HeldJob(None, "", 30, started_s=now_s))
+    assert [] == jobs
 
 
 def test_a_handler_learns_that_its_lock_is_lost(kraft, kraft_cluster, caplog):

@@ -69,6 +69,12 @@ class AcknowledgeRequest(Struct, forbid_unknown_fields=True, omit_defaults=True)
 
     A dead letter gets the job's last reason, cut to 500 characters.
     """
+    is_ordinary_failure: bool = False
+    """Set this if the released jobs have failed without harm to their worker, as with an exception that it has caught.
+
+    A job that has only failed in this way need not run alone at its last delivery. This has no effect before metadata
+    version 7.
+    """
 
 
 class AcknowledgeSuccess(Struct, gc=False, forbid_unknown_fields=True):
@@ -112,10 +118,11 @@ async def post_acknowledge(request: web.Request) -> web.StreamResponse:
     client_rights().check(ResourceType.TOPIC, [topics[topic_id].name for topic_id in topic_ids], are_named=False)
     failures: Failures = {}
     reason = wanted.reason and wanted.reason[:REASON_LENGTH_MAX]
-    worker = worker_name(request) if wanted.renew else None
+    worker = worker_name(request) if wanted.renew or wanted.release or wanted.reject else None
+    is_ordinary = wanted.is_ordinary_failure and context.node.shares.context.has_version_7
     for start in range(0, len(settlements), SETTLEMENTS_AT_ONCE):
         known = [one for one in settlements[start : start + SETTLEMENTS_AT_ONCE] if one.partition.topic_id in topic_ids]
-        await _settle(context, SettleJobs(group_id, known, wanted.delay_ms, reason, worker), failures)
+        await _settle(context, SettleJobs(group_id, known, wanted.delay_ms, reason, worker, is_ordinary), failures)
     for one in settlements:
         if one.partition.topic_id not in topic_ids:
             _fail(failures, one, (one.first, one.end), (TOPIC_NOT_FOUND, "its topic has been deleted"))

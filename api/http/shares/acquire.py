@@ -3,6 +3,9 @@
 The node asks all leaders whether they have records, and waits at all of them if none has. Only then does it acquire
 records, from one leader after another, so that it locks no record for which the answer has no space. If the client has
 disconnected, its records are given back, which does not count as a delivery.
+
+An answer can also be lost unnoticed, between a leader and this node or behind this node. Its records then stay locked
+until their locks expire, which costs them no delivery if the request has `renews_first` (Q7).
 """
 
 import asyncio
@@ -88,7 +91,13 @@ class AcquireRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     lock_ms: Annotated[int, Meta(ge=TIME_MS_MIN, le=WAIT_MS_MAX)] | None = None
     """How long the records stay locked, from now and from each renewal. The default is the group's setting."""
     is_busy: bool = False
-    """Set this if the worker is running other jobs. It then gets no job at its last delivery, which must run alone."""
+    """Set this if the worker is running other jobs. It then gets no job that must run alone."""
+    renews_first: bool = False
+    """Set this if the worker begins a job only after it has renewed the job's lock.
+
+    A lock that expires without a renewal, as after a lost answer, then does not count as a delivery. This has no effect
+    before metadata version 7.
+    """
 
 
 def worker_name(request: web.Request) -> WorkerName:
@@ -124,7 +133,8 @@ async def post_acquire(request: web.Request) -> web.StreamResponse:
         acquisition.give_back()
         raise
     lock_ms = min((one.lock_ms for one in jobs), default=None)
-    return json_reply(AcquiredRecords(records, lock_ms, acquisition.last_delivery_waits))
+    must_run_alone = bool(records) and jobs[0].must_run_alone
+    return json_reply(AcquiredRecords(records, lock_ms, acquisition.last_delivery_waits, must_run_alone))
 
 
 def _leaders_in_turn(ready_counts: Mapping[int, int], turn: float) -> list[int]:
@@ -310,12 +320,11 @@ class _Acquisition:
         wanted, context = self._wanted, self._context
         records = wanted.max_records
         size_bytes = min(ANSWER_BYTES_MAX, context.settings.fetch_bytes_max, context.in_flight.fetch_bytes_max)
+        worker = wanted.is_busy, self._worker, wanted.renews_first and self._node.shares.context.has_version_7
         for broker_id, partitions in leaders.items():
             self._check_client()
             limits = records, size_bytes, wanted.lock_ms
-            call = AcquireJobs(
-                self.group_id, partitions, self._presets, *limits, bool(self.jobs), wanted.is_busy, self._worker
-            )
+            call = AcquireJobs(self.group_id, partitions, self._presets, *limits, bool(self.jobs), *worker)
             try:
                 taken = await self._node.shares.context.ask_leader(broker_id, call, OPEN_WAIT_S + SAVE_WAIT_S + GRACE_S)
             except (RefusedError, OutcomeUnknownError) as failure:
@@ -326,8 +335,7 @@ class _Acquisition:
             self.last_delivery_waits |= taken.last_delivery_waits
             records -= sum(end - first for one in taken.jobs for first, end, _ in one.spans)
             size_bytes -= sum(len(one.batches) for one in taken.jobs)
-            # A job at its last delivery must run alone, so nothing is added to it.
-            if records <= 0 or size_bytes <= 0 or any(one.spans[0][2] >= one.deliveries_max for one in taken.jobs):
+            if records <= 0 or size_bytes <= 0 or any(one.must_run_alone for one in taken.jobs):
                 break
         self._check_client()
 

@@ -35,7 +35,7 @@ class AcquiredRecord(FetchedRecord, gc=False, forbid_unknown_fields=True):
     delivery_count: int
     """How often the job has been delivered, including this time. It is 1 for the first delivery."""
     is_last_delivery: bool
-    """Whether the job gets no further delivery if it fails. Such a job is the only record of its answer."""
+    """Whether the job gets no further delivery if it fails."""
     receipt: str
     """The text that identifies this delivery. Send it to `records:acknowledge`."""
 
@@ -45,10 +45,12 @@ class AcquiredRecords(Struct, forbid_unknown_fields=True):
     lock_ms: int | None
     """How long the records stay locked, or null if there are no records."""
     last_delivery_waits: bool
-    """Whether a job at its last delivery was withheld because of `is_busy`.
+    """Whether a job that must run alone was withheld because of `is_busy`.
 
     Ask again when the other jobs have ended.
     """
+    must_run_alone: bool
+    """Whether the answer's only job is at its last delivery and may crash its worker. Run no other job beside it."""
 
 
 def acquired_records(group_id: str, topic: str, jobs: AcquiredJobs, form: Form) -> list[AcquiredRecord]:

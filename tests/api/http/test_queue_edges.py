@@ -215,3 +215,15 @@ async def test_the_longest_run_is_that_of_the_oldest_lock_and_a_renewal_does_not
     assert (await queue.described(acquired_count=1))["longest_run_ms"] < 90_000
     await queue.acknowledge("accept", following)
     await queue.described(lag=0, longest_run_ms=None)
+
+
+@pytest.mark.parametrize("has_version_7", [True, False])
+async def test_what_a_worker_says_of_its_renewals_and_failures_counts_from_version_7(nodes, monkeypatch, has_version_7):
+    monkeypatch.setattr(ShareContext, "has_version_7", has_version_7)
+    lost = await HttpQueue(nodes).create("a")
+    await lost.acquire(lock_ms=100, renews_first=True)
+    assert [("a", 1 if has_version_7 else 2)] == deliveries(await lost.acquire(timeout=60_000))
+    failed = await HttpQueue(nodes).create("a", "b", share_delivery_count_limit=2)
+    await failed.acknowledge("release", await failed.acquire(), delay_ms=0, is_ordinary_failure=True)
+    last = (await failed.ask()).body
+    assert ((2, False) if has_version_7 else (1, True)) == (len(last["records"]), last["must_run_alone"])

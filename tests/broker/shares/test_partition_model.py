@@ -1,13 +1,14 @@
 """The core of a share partition does what a plain dictionary of records does, whatever happens (Q1, Q2, Q3, Q4, Q5)."""
 
 import random
+from collections import Counter
 from dataclasses import dataclass
 
 import pytest
 
 from broker.coordination.versioned import decode_versioned, encode_versioned
 from broker.groups.share.state import RecordState, ShareState, StoredRange, Verdict
-from broker.shares.partition import JobCount, Limits, Lock, SharePartition
+from broker.shares.partition import LOST_DELIVERIES_MAX, JobCount, Limits, Lock, SharePartition
 
 AVAILABLE, ACQUIRED, DELAYED, REJECTED, EXHAUSTED = RecordState
 WALL_MS = 1_800_000_000_000
@@ -37,6 +38,7 @@ class Walk:
         self.locks: list[Lock] = []
         self.ends = {"dead": 0, "dropped": 0, "expired": 0}
         self.expired_min = 0
+        self.ordinary, self.lost = Counter(), Counter()
         self.has_version_5 = draw.random() < 0.7
 
     def span(self):
@@ -50,7 +52,9 @@ class Walk:
             assert span is None
             return
         assert (available or [self.next_offset])[0] == span.first
-        lock = self.core.new_lock(self.draw.choice(MEMBERS), self.draw.choice([50, 400]))
+        member_id = self.draw.choice(MEMBERS)
+        renews_first = member_id is None and self.draw.random() < 0.5
+        lock = self.core.new_lock(member_id, self.draw.choice([50, 400]), renews_first=renews_first)
         assert lock[:2] not in [one[:2] for one in self.locks]
         self.locks.append(lock)
         end = min(span.end, span.first + self.draw.randint(1, 9))
@@ -105,11 +109,15 @@ class Walk:
     def send_receipts(self):
         (first, end), verdict, delay_ms = self.span(), self.draw.choice([*Verdict]), self.draw.choice([None, 0, 70])
         lock = self.jobs.get(first, Job()).lock or self.draw.choice(self.locks or [Lock(1, 99, None, 1)])
-        failed = self.core.settle_by_lock((first, end), lock[:2], verdict, self.now_ms, delay_ms)
+        is_ordinary = self.draw.random() < 0.7
+        failed = self.core.settle_by_lock(
+            (first, end), lock[:2], verdict, self.now_ms, delay_ms, is_ordinary_failure=is_ordinary
+        )
         expected = []
         for offset in range(first, end):
             job = self.jobs.get(offset)
-            if job is not None and job.lock == lock and lock.member_id is None:
+            if job is not None and job.lock and job.lock[:3] == (*lock[:2], None):
+                self.ordinary[offset] += is_ordinary and verdict is Verdict.RELEASE
                 self.judge(offset, verdict, delay_ms)
             elif verdict is Verdict.RENEW or offset >= self.next_offset or (job and job.state < REJECTED):
                 expected.append(offset)
@@ -126,7 +134,11 @@ class Walk:
         due = [offset for offset, job in self.jobs.items() if job.due_ms <= self.now_ms]
         assert bool(due) == self.core.expire(self.now_ms)
         for offset in due:
-            if self.jobs[offset].state is ACQUIRED:
+            job = self.jobs[offset]
+            if job.lock and job.lock.renews_first and not job.is_stored and self.lost[offset] < LOST_DELIVERIES_MAX:
+                self.lost[offset] += 1
+                self.judge(offset, Verdict.GIVE_BACK)
+            elif job.lock:
                 self.judge(offset, Verdict.RELEASE, 0)
             else:
                 self.jobs[offset] = Job(count=self.jobs[offset].count)
@@ -163,10 +175,12 @@ class Walk:
             **{name: getattr(stored, name) for name in stored.__struct_fields__} | {"epoch": stored.epoch + 1}
         )
         self.core = SharePartition(state, self.limits, self.now_ms, WALL_MS + passed_ms)
+        self.ordinary, self.lost = Counter(), Counter()
         for offset, job in self.jobs.items():
             if job.state is ACQUIRED and not job.is_stored:
                 self.jobs[offset] = Job(count=job.count - 1)
             elif job.lock:
+                job.lock = job.lock._replace(renews_first=False)
                 job.due_ms, job.locked_ms = self.now_ms + job.lock.duration_ms, self.now_ms
             else:
                 job.due_ms = max(self.now_ms, job.due_ms + shift_ms - skipped_ms)
@@ -186,6 +200,9 @@ class Walk:
         assert (min(self.jobs, default=self.next_offset), self.next_offset) == (core.start_offset, core.next_offset)
         assert self.ends == {"dead": core.dead_count, "dropped": core.dropped_count, "expired": core.expired_count}
         assert self.expired_min == core.expired_count_min
+        for offset, job in self.jobs.items():
+            if job.state is AVAILABLE and job.count + 1 == self.limits.deliveries_max:
+                assert (not job.count or self.ordinary[offset] < job.count) == core.must_run_alone(offset)
 
 
 EVENTS = {
@@ -207,6 +224,15 @@ def test_the_core_is_a_dictionary_of_records(count):
         for event in walk.draw.choices([*EVENTS], [*EVENTS.values()], k=400):
             event(walk)
             walk.check()
+
+
+def test_a_record_that_no_worker_can_receive_still_ends_as_a_dead_letter():
+    core = SharePartition(ShareState(next_offset=0), Limits(2, 1, (), has_dead_letters=True), 0)
+    for now_ms in range(LOST_DELIVERIES_MAX + 2):
+        core.acquire(0, 1, lock := core.new_lock(None, 1, renews_first=True))
+        core.start_lock(0, 1, lock, now_ms)
+        core.expire(now_ms + 1)
+    assert 1 == core.counts[EXHAUSTED]
 
 
 def test_a_million_finished_records_leave_a_hundred_bytes():

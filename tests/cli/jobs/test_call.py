@@ -67,6 +67,7 @@ def test_one_interpreter_runs_all_jobs(work, kraft_client, topic, function):
         (["api:without_arguments"], 1, "takes one argument"),
         (["api:yields"], 1, "does not yield"),
         (["api:blocking", "--time-limit", "0"], 2, "seconds above 0"),
+        (["api:blocking", "--accept-late"], 2, "needs --call and --time-limit"),
         (["api:blocking", "missing-topic"], 3, "does not exist"),
     ],
 )

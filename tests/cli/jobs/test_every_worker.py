@@ -14,6 +14,7 @@ from broker.groups.share.state import Verdict
 from broker.shares import leader as share_leader
 from broker.shares.calls import Acquisition
 from broker.shares.leader import ShareLeader
+from cli.jobs.crew import ECHO_S
 from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import group_cluster
 from tests.cli.jobs.workers import KINDS, PASSWORD, ended, lines, reasons, said, work, worker_of
@@ -109,6 +110,7 @@ async def interrupt(process, log):
     await until(lambda: len(log()) > count)
     process.terminate()
     await said(process, "waiting for")
+    await asyncio.sleep(ECHO_S)  # an earlier signal would count as the same
     process.terminate()
     await ended(process, 130)
 
@@ -162,6 +164,39 @@ async def test_a_busy_worker_goes_on_when_another_has_taken_the_last_delivery(no
         assert [("last", 2)] == deliveries(await queue.acquire())
         await queue.produce("fine")
         await until(lambda: "done fine 1" in log())
+
+
+@for_kinds(fast=["command", "Client"])
+async def test_a_job_that_keeps_failing_holds_up_no_job_beside_a_long_one(nodes, worker, log):
+    queue = await HttpQueue(nodes).create("hold", "broken", share_delivery_count_limit=3, share_retry_delays_ms=0)
+    async with worker(queue, concurrency=3):
+        await queue.described(dead_count=1)
+        await queue.produce("fine")
+        await until(lambda: "done fine 1" in log())
+
+
+@for_kinds(fast=["AsyncClient"])
+async def test_other_partitions_go_on_while_a_job_waits_to_run_alone(nodes, worker, log, go):
+    queue = await HttpQueue(nodes).create("last", "hold", partitions=2, share_delivery_count_limit=2)
+    held = await queue.acquire(1)
+    async with worker(queue, concurrency=2):
+        await until(log)
+        await queue.acknowledge("release", held, delay_ms=0)
+        await queue.produce(*["fine"] * 20, partition=1)
+        await until(lambda: log().count("done fine 1") == 20)
+        go()
+        await queue.described(lag=0)
+    assert ["done hold 1", "begin last 2", "done last 2"] == log()[-3:]
+
+
+@for_kinds("call", "Client", fast=["Client"])
+async def test_a_late_return_can_be_accepted(nodes, worker, log, go):
+    queue = await HttpQueue(nodes).create("hold")
+    async with worker(queue, time_limit_s=0.1, accept_late=True, drain=True) as process:
+        await said(process, "it will run again unless it still succeeds")
+        go()
+        await ended(process)
+    assert ["begin hold 1", "done hold 1"] == log()
 
 
 @for_kinds(fast=["Client"])

@@ -62,6 +62,11 @@ async def leaves_work_behind(job):
         note("pids", (child := await asyncio.create_subprocess_exec("sleep", "600")).pid)
         await child.wait()
 
+def needs_main_thread(job):
+    signal.signal(signal.SIGALRM, print)
+    asyncio.run(asyncio.sleep(0))  # it fails in a running loop
+    return hidden_async(job) if job.text == "async" else run(job)
+
 def decorated(function):
     return functools.wraps(function)(lambda job: function(job))
 
@@ -150,7 +155,7 @@ async def test_a_process_with_a_job_that_hangs_is_replaced_after_its_other_jobs(
     async with worker(queue, concurrency=2, time_limit_s=6) as process:
         await said(process, "longer than the time limit")
         await queue.produce("hold", "fine")
-        await said(process, "is replaced when it has no other job")
+        await said(process, "is replaced, and killed after its other jobs")
         await queue.described(acquired_count=2)
         (tmp_path / "go").touch()
         await queue.described(lag=1, delayed_count=1)
@@ -168,6 +173,36 @@ async def test_the_time_limit_ends_a_job_that_holds_the_gil_and_its_lock_lasts_u
         await queue.produce("x" * 900_000)  # more than the socket to the process holds
         await queue.described(delayed_count=2, acquired_count=0)
         assert [False] == [*map(is_running, noted("pids"))]
+
+
+@pytest.mark.long
+async def test_the_replacement_takes_the_free_slots_while_a_process_with_a_job_that_hangs_ends(nodes, worker, noted):
+    queue = await HttpQueue(nodes).create("hang", share_retry_delays_ms=3_600_000)
+    async with worker(queue, concurrency=3, time_limit_s=10) as process:
+        await said(process, "longer than the time limit")
+        await queue.produce("hold")
+        await said(process, "is replaced")
+        await queue.produce("hold", "hold")
+        await until(lambda: len(noted("pids")) > 2)
+        old, same, new = noted("pids")
+        assert (same, True, True, 3) == (old, is_running(old), new != old, (await queue.described())["acquired_count"])
+
+
+async def test_a_process_is_replaced_after_its_number_of_jobs_without_waiting_for_them(nodes, worker, noted, tmp_path):
+    queue = await HttpQueue(nodes).create("hold", "a", "b", "hold", "hold")
+    async with worker(queue, concurrency=2, jobs_max=3, drain=True) as process:
+        await until(lambda: len(noted("pids")) > 3)
+        await queue.described(acquired_count=2, waiting_count=1)
+        (tmp_path / "go").touch()
+        assert "" == await ended(process)
+    assert [2, 3] == sorted(map(noted("pids").count, noted("exits")))
+
+
+async def test_with_one_slot_a_blocking_function_runs_in_the_main_thread_also_after_a_coroutine(nodes, worker, noted):
+    queue = await HttpQueue(nodes).create("a", "async", "b", "async", share_delivery_count_limit=1)
+    async with worker(queue, "needs_main_thread", drain=True) as process:
+        assert "" == await ended(process)
+    assert (["a", "b"], 2, 1) == (noted("done"), len(noted("loops")), len(set(noted("loops"))))
 
 
 async def test_the_children_of_a_job_end_at_sigterm(nodes, worker, noted):

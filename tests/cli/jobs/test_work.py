@@ -4,13 +4,20 @@ import asyncio
 import json
 import os
 import signal
+import socket
 
 import pytest
 import pytest_asyncio
 
+from cli.client.bootstrap import Server
+from cli.client.http_client import HttpClient
+from cli.jobs.worker_sessions import WorkerSession, access_of
+from kraft_log.core.blocking_runtime import run
+from kraft_log.core.session import CALLS
+from kraft_log.core.settings import parse_server
 from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import group_cluster
-from tests.cli.jobs.workers import KRAFT, ended, is_running, lines, worker_of
+from tests.cli.jobs.workers import KRAFT, ended, is_running, lines, said, worker_of
 from tests.waiting import until
 from wire.record_batch import build_batch
 
@@ -97,3 +104,30 @@ async def test_a_letter_has_exit_code_and_last_error_and_one_command_tries_it_ag
     assert r"exit code 65: \x1b[2Jno mailbox" in (await retry("--dry-run"))[0]
     assert ("", 0) == await retry("0")
     assert [("a", 1)] == deliveries(await queue.acquire())
+
+
+async def test_two_signals_within_a_moment_let_the_job_finish(nodes, tmp_path):
+    queue = await HttpQueue(nodes).create("job")
+    async with worker(queue, tmp_path, HOLD) as process:
+        await until(lambda: lines(tmp_path / "pids"))
+        process.send_signal(signal.SIGINT)  # the kernel might join two equal signals
+        process.terminate()
+        await said(process, "waiting for 1 running job")
+        (tmp_path / "go").touch()
+        await process.wait()
+    assert ["job"] == lines(tmp_path / "done")
+
+
+async def test_no_request_waits_for_an_advertised_address_that_does_not_answer(nodes):
+    client = HttpClient([Server("http", "127.0.0.1", nodes.cluster.nodes[0].http.port)])
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        advertised = [parse_server(f"127.0.0.1:{silent.getsockname()[1]}")]
+        session = WorkerSession(access_of(client, nodes.cluster.cluster_id, 60)._replace(advertised=advertised))
+        session.change_node()  # as after a failure at the load balancer
+        await asyncio.to_thread(run, session.ask(CALLS.list_clusters()))
+        silent.settimeout(60)
+        with silent.accept()[0] as question:
+            question.recv(2**16)
+            with pytest.raises(BlockingIOError):  # the worker has its answer, and has not given this address up yet
+                question.recv(1, socket.MSG_DONTWAIT)
+        run(session.runtime.close())

@@ -29,7 +29,7 @@ KINDS = {
     "AsyncClient": "AsyncClient",
 }
 """The last arguments of `kraft work`, or the name of a client."""
-OPTIONS = {"concurrency": "-j", "time_limit_s": "--time-limit", "processes": "--processes"}
+OPTIONS = {"concurrency": "-j", "time_limit_s": "--time-limit", "processes": "--processes", "jobs_max": "--max-jobs"}
 
 
 def worker_of(queue, kind, folder, **options):
@@ -44,6 +44,7 @@ async def work(name, servers, kind, folder, **options):
         arguments = [sys.executable, "sample_jobs.py", kind, servers, name, json.dumps(options)]
     else:
         arguments = [KRAFT, "work", name, "-g", name, "-b", servers, *(["--drain"] * options.pop("drain", False))]
+        arguments += ["--accept-late"] * options.pop("accept_late", False)
         arguments += [*(word for key, value in options.items() for word in (OPTIONS[key], str(value))), *kind]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("KRAFT_")}
     process = await asyncio.create_subprocess_exec(

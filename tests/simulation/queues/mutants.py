@@ -68,11 +68,11 @@ def locked_jobs_lost_after_failover() -> Iterator[None]:
 def former_receipts_count() -> Iterator[None]:
     settle = SharePartition.settle_by_lock
 
-    def settle_any(core: SharePartition, span: Any, lock_id: Any, verdict: Verdict, *more: Any) -> Any:
+    def settle_any(core: SharePartition, span: Any, lock_id: Any, verdict: Verdict, *more: Any, **named: Any) -> Any:
         for run in core._runs:
             if run.first <= span[0] < run.end and run.lock is not None and verdict is Verdict.ACCEPT:
                 lock_id = run.lock[:2]
-        return settle(core, span, lock_id, verdict, *more)
+        return settle(core, span, lock_id, verdict, *more, **named)
 
     with patch.object(SharePartition, "settle_by_lock", settle_any):
         yield
