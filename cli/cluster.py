@@ -16,10 +16,10 @@ COMMANDS: Final = {
     "upgrade": ("cli.cluster:upgrade", "Complete an upgrade when all nodes run the new release."),
     "confirm": ("cli.cluster:confirm", "Confirm that a moved or restored cluster is not a copy."),
 }
-KEEPING_ADVICE: Final = """\
-The cluster changes neither voters nor replicas by itself until you ask:
-  kraft quorum keep 3             # three voters; one that is lost is replaced
-  kraft partition keep repair     # the replicas of a lost broker are restored"""
+VOTERS_ADVICE: Final = "The cluster does not replace a lost voter by itself. To change that: kraft quorum keep 3"
+REPLICAS_ADVICE: Final = (
+    "The cluster does not restore the replicas of a lost broker by itself. To change that: kraft partition keep repair"
+)
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
@@ -56,7 +56,8 @@ def upgrade() -> None:
         )
         client.api.update_metadata_version({"version": found["latest_version"]})
         found = _read(client)
-        invocation.notice(KEEPING_ADVICE)
+        for advice in _keeping_advice(client):
+            invocation.notice(advice)
     print_document(invocation, found, [state_text(found)])
 
 
@@ -75,6 +76,16 @@ def confirm() -> None:
     had_moved = client.api.confirm_places()["had_moved"]
     text = "Confirmed: the cluster uses its store again." if had_moved else "The cluster needed no confirmation."
     print_document(invocation, {"had_moved": had_moved}, [text])
+
+
+def _keeping_advice(client: HttpClient) -> list[str]:
+    """Return how to switch on each automatic repair that is off."""
+    try:
+        keeping = client.api.get_keeping()
+    except Failure:
+        return []  # the upgrade has succeeded, and must not look as if it had failed
+    is_off = {VOTERS_ADVICE: not keeping["wanted_voters"], REPLICAS_ADVICE: keeping["replica_moves"] == "off"}
+    return [advice for advice in is_off if is_off[advice]]
 
 
 def _warn_of_tokens(client: HttpClient, version: int) -> None:

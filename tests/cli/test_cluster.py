@@ -56,3 +56,11 @@ def test_status_reminds_of_the_last_step(kraft, cluster, version):
     assert "To complete the upgrade: kraft cluster upgrade" in kraft("status", "-b", cluster.address).out
     version["version"] = 2
     assert "metadata" not in kraft("status", "-b", cluster.address).out
+
+
+@pytest.mark.parametrize(("voters", "moves"), [(0, "off"), (3, "off"), (0, "balance"), (3, "repair")])
+def test_an_upgrade_advises_only_the_repairs_that_are_off(kraft, cluster, version, voters, moves):
+    keeping = {"wanted_voters": voters, "replica_moves": moves}
+    cluster.rules.append(lambda _, path: (200, keeping) if path.endswith("/keeping") else None)
+    ended = kraft("cluster", "upgrade", "-y")
+    assert (not voters, moves == "off") == ("quorum keep 3" in ended.err, "partition keep repair" in ended.err)
