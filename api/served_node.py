@@ -7,6 +7,7 @@ because elections take time. The listeners open before the broker registers, bec
 import asyncio
 import ssl
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from api.exit_messages import StartError, cannot_join_quorum, cannot_listen
@@ -37,6 +38,7 @@ class ServedNode:
     def __init__(self, kafka: KafkaContext) -> None:
         self.node = kafka.node
         self.kafka = kafka
+        self.node.reporter.add_source(partial(kafka.connections.findings, self.node.broker_id))
         self.serving: asyncio.Task[None] | None = None
         """A task that ends when the node begins to answer Kafka clients. It is None until `start` has returned."""
         self._listeners: list[KafkaListener | HttpListener] = []

@@ -53,6 +53,7 @@ from broker.handovers.unfit_handover import UnfitHandover
 from broker.health.catching_up import CatchingUp
 from broker.health.cluster_health import Health
 from broker.health.readiness import readiness_reasons
+from broker.health.trouble_reasons import flap_reasons
 from broker.leader_confirmations import LeaderConfirmations
 from broker.lost_contact import LostContact
 from broker.machine import THIS_MACHINE, Machine
@@ -168,6 +169,7 @@ class Node:
         self._replica_context = self._new_replica_context()
         self._add_handovers()
         self.reporter = self._new_reporter()
+        self.reporter.add_source(lambda: flap_reasons(self._rejoin_waits.waiting_ids()))
         self.recovery = self._new_recovery()
         self._sequence = itertools.count()
         self.failed = asyncio.Event()

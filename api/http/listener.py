@@ -1,7 +1,7 @@
 """A port that serves the application, with deadlines and limits against clients that only occupy connections.
 
 This module adds what aiohttp lacks: a deadline for request heads (the request line and the headers), and a check every
-second whether clients read their answers. Connections beyond the limits get 429 and are closed.
+second whether clients read their answers. `access/surplus.py` decides what a connection beyond the limits gets.
 
 Invariants: a connection is closed if any of its request heads is still incomplete after `header_deadline_s`. Each
 connection is counted exactly once, from its accept to its close.
@@ -10,13 +10,14 @@ connection is counted exactly once, from its accept to its close.
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import EMPTY_PAYLOAD, web
 
-from api.connection_count import ConnectionCount
-from api.http.protocol.errors import BAD_REQUEST, THROTTLED, ApiError
-from api.http.protocol.media import EVENT_STREAM
+from api.connection_count import ConnectionCount, Slot
+from api.http.access.surplus import Surplus
+from api.http.protocol.errors import BAD_REQUEST, ApiError
 from api.http.protocol.pinned_aiohttp import PinnedConnection
 from api.http.protocol.replies import error_reply
 from api.http.protocol.sending import UnsentAnswers
@@ -27,6 +28,7 @@ from broker.configuration.config_values import Listener
 from broker.event_log import logger
 from runtime.sockets.closing_ports import close_port
 from runtime.sockets.host_names import addresses_to_bind
+from runtime.sockets.unsent_bytes import can_send
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -39,54 +41,25 @@ HEADER_BYTES_MAX: Final = 65 * 1024
 """The size limit of one header. A token may have 64 KiB, because providers list all groups of the user in it."""
 HEAD_BYTES_MAX: Final = 256 * 1024
 """How many bytes of an incomplete request head a client may send before its connection is aborted."""
-SURPLUS_WAIT_S: Final = 0.5
+SURPLUS_WAIT_S: Final = 2.0
 """How long a connection beyond the limits may take to send its request before it is refused anyway."""
-SURPLUS_WAITING_MAX: Final = 128
-"""How many connections beyond the limits may wait at once. Further connections are refused without a wait."""
 
 _log: Final = logger(api="http")
-
-
-class _SurplusConnection:
-    """A connection beyond the limits, which will be refused.
-
-    It first waits a moment for the client's request, because the request decides whether the client gets a 429.
-    """
-
-    def __init__(self, transport: asyncio.Transport, waiting: set[asyncio.Transport]) -> None:
-        self._transport = transport
-        self._waiting = waiting
-        self._timer = asyncio.get_running_loop().call_later(SURPLUS_WAIT_S, self.refuse, b"")
-        waiting.add(transport)
-        if len(waiting) > SURPLUS_WAITING_MAX:
-            self.refuse(b"")
-
-    def refuse(self, request: bytes) -> None:
-        """Answer with 429 and close the connection. `request` has the bytes that the client has sent, if any.
-
-        A browser's `EventSource` gets no answer, because it reconnects after a closed connection but never after a 429.
-        """
-        self._timer.cancel()
-        self._waiting.discard(self._transport)
-        if not self._transport.is_closing():
-            if f"\naccept: {EVENT_STREAM}".encode() not in request.lower():
-                self._transport.write(_TOO_MANY)
-            self._transport.close()
 
 
 class GuardedConnection(PinnedConnection):
     """aiohttp's connection, with a deadline for request heads, and JSON answers to invalid HTTP."""
 
     __slots__ = (
-        "_address",
         "_context",
         "_count",
         "_head_bytes",
         "_head_timer",
         "_payload",
-        "_surplus",
+        "_slot",
         "_unsent",
         "batch_sample",
+        "surplus",
     )
 
     def __init__(self, server: web.Server, *, count: ConnectionCount, context: Context, **options: Any) -> None:
@@ -96,22 +69,20 @@ class GuardedConnection(PinnedConnection):
         self._unsent: UnsentAnswers | None = None
         self._head_timer: asyncio.TimerHandle | None = None
         self._head_bytes = 0
-        self._address: str | None = None
-        """The client's address while the connection is counted. None for a surplus connection, and after the close."""
+        self._slot: Slot
         self._payload: Any = None
         """The body of the latest request, which shows whether arriving bytes belong to that body or to a new head."""
-        self._surplus: _SurplusConnection | None = None
+        self.surplus: Surplus | None = None
+        """Set if the connection is beyond the limits."""
         self.batch_sample = BatchSample()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
         peer = transport.get_extra_info("peername")
         address = str(peer[0]) if peer else "unknown"
-        if not self._count.add(address):
-            self.serve_nothing()
-            self._surplus = _SurplusConnection(transport, self._context.surplus_connections)
-            return
-        self._address = address
+        self._slot = self._count.add(address, partial(self._abort, transport))
+        if self._slot.refusal is not None:
+            self.surplus = Surplus(self._count, self._slot)
         super().connection_made(transport)
         deadline_s = self._context.settings.response_deadline_s
         self._unsent = UnsentAnswers(transport, self._context.in_flight, deadline_s=deadline_s)
@@ -119,12 +90,8 @@ class GuardedConnection(PinnedConnection):
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._head_arrived()
-        if self._surplus is not None:
-            self._surplus.refuse(b"")
-        if self._address is not None:
-            self._count.remove(self._address)
-            self._address = None
-            super().connection_lost(exc)
+        self._count.remove(self._slot)
+        super().connection_lost(exc)
         if self._unsent is not None:
             self._unsent.release()
             self._unsent = None
@@ -141,9 +108,7 @@ class GuardedConnection(PinnedConnection):
 
     def data_received(self, data: bytes) -> None:
         """Pass the bytes to aiohttp's parser, and start or stop the deadline for the current request head."""
-        if self._surplus is not None:
-            self._surplus.refuse(data)
-        if self._address is None:
+        if self._unsent is None:  # the connection has ended
             return
         in_body = self._payload is not None and not self._payload.is_eof()
         if (body := self.parse(data)) is not None:
@@ -166,6 +131,8 @@ class GuardedConnection(PinnedConnection):
     def _await_head(self) -> None:
         """Start the timer within which the next request head must be complete."""
         deadline_s = self._context.settings.header_deadline_s
+        if self.surplus is not None:
+            deadline_s = min(deadline_s, SURPLUS_WAIT_S)
         self._head_timer = asyncio.get_running_loop().call_later(deadline_s, self._head_is_late)
 
     def _head_arrived(self) -> None:
@@ -179,19 +146,27 @@ class GuardedConnection(PinnedConnection):
         if self.is_answering or self.has_queued_request:
             self._await_head()  # earlier requests are still being answered, so this one must wait
         elif self.transport is not None:
-            self.transport.abort()
+            self._abort(self.transport)
+
+    def _abort(self, transport: asyncio.Transport) -> None:
+        """Close the connection at once. A surplus connection that has sent no request yet first gets a 429."""
+        if self.surplus is not None and self._payload is None and can_send(transport):
+            transport.write(_encode_response(self.surplus.refusal()))
+        transport.abort()
 
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
         """Send the answer. An error that aiohttp raises by itself, such as for an unknown `Expect`, is sent as JSON."""
-        if type(resp) is web.Response:
+        if type(resp) is not web.Response and isinstance(resp, web.HTTPException):
+            resp = error_reply(ApiError(resp.status, resp.status, resp.text or resp.reason))
+        if self.surplus is not None and not self.surplus.stays_open:
+            resp.force_close()
+        elif type(resp) is web.Response:
             # `send_at_once` skips aiohttp's signals, and `cross_origin.py` adds the CORS headers in such a signal.
             is_for_page = "Origin" in request.headers or self._context.settings.allowed_origins
             if not is_for_page and self.send_at_once(request, resp):
                 return resp, False
-        elif isinstance(resp, web.HTTPException):
-            resp = error_reply(ApiError(resp.status, resp.status, resp.text or resp.reason))
         return await super().finish_response(request, resp, start_time)
 
     def handle_error(
@@ -333,15 +308,10 @@ class HttpListener:
 
 
 def _encode_response(error: ApiError) -> bytes:
-    """Return a 429 error as the raw bytes of an HTTP answer, for a connection that aiohttp does not serve."""
+    """Return a 429 error as the raw bytes of an HTTP answer, for a connection that has sent no request."""
     response = error_reply(error)
     body = response.body
     assert isinstance(body, bytes)
     lines = [f"HTTP/1.1 {error.status} Too Many Requests", f"Content-Length: {len(body)}", "Connection: close"]
     lines += [f"{name}: {value}" for name, value in response.headers.items() if name != "Content-Length"]
     return "\r\n".join([*lines, "", ""]).encode() + body
-
-
-_TOO_MANY = _encode_response(
-    ApiError(429, THROTTLED, "too many connections from this address: close some, or share them")
-)

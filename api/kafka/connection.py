@@ -31,7 +31,7 @@ from api.kafka.flow.record_checks import RecordChecks
 from api.kafka.flow.throttle import Throttle
 from api.kafka.list_rules import ONE_AT_A_TIME
 from api.kafka.lists.long_messages import encode_long_answer, is_long_answer
-from api.kafka.login.login import TOO_FAST, Login
+from api.kafka.login.login import Login
 from api.kafka.order.request_order import RequestOrder
 from api.kafka.records.produce import NoAnswerError
 from api.kafka.records.repeated_produce import NotRepeated, PendingProduce, RepeatedProduces
@@ -122,7 +122,6 @@ class KafkaConnection(asyncio.BufferedProtocol):
         )
         self._outgoing: OutgoingAnswers
         self._transport: asyncio.Transport | None = None
-        self._is_counted = False
         self._unhandled: deque[RequestFrame] = deque()
         self._pending: deque[PendingAnswer] = deque()
         self._pending_bytes = 0
@@ -141,6 +140,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if login.node_login_due_s is not None:
             self._served = SERVED_TO_LOG_IN
         self._start(transport, login)
+        if login.slot.refusal is not None and not self._context.node.image.access.secret:
+            # Followers can't log in without a secret, so they identify themselves by their first fetch.
+            self._served, self.identity = SERVED_TO_FOLLOWERS, Identity(UNPROVEN_FOLLOWER, self.address)
 
     def take_over(self, transport: asyncio.Transport, login: Login, client_software: str, received: bytes) -> None:
         """Take over the transport from a `LoginConnection` whose client has logged in.
@@ -166,17 +168,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._on_open(self)
         self._outgoing = OutgoingAnswers(transport, self._account, on_taken=self.resume)
         self._outgoing.start()
-        if not self._context.connections.add(self.address):
-            self._context.refusals.log_once("too many connections", address=self.address)
-            transport.abort()
-            return
-        self._is_counted = True
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's
         self._transport = None
-        if self._is_counted:
-            self._is_counted = False
-            self._context.connections.remove(self.address)
+        self._login.release_slot()
         self._context.sessions.on_connection_lost(self)
         for pending in self._pending:
             pending.cancel()
@@ -217,6 +212,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """
         if not self._has_follower and self._transport is not None:
             self._has_follower = True
+            self._login.on_follower()
             if (sock := self._transport.get_extra_info("socket")) is not None:
                 watch_for_dead_peer(sock)
 
@@ -319,7 +315,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         served = self._served.get(header.api_key)
         if served is None:
             if self._login.node_login_due_s is not None:
-                raise DecodeError(TOO_FAST)
+                raise DecodeError(self._login.refusal)
             reason = "needs another login" if header.api_key in SERVED else "is not served"
             raise DecodeError(f"{frame.api.name} {reason}")
         if header.api_version in served.versions:
@@ -540,8 +536,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if self._login.is_revoked():
             self._abort("the client must log in again: its user was deleted or has another password")
             return
-        if self._login.is_too_fast(now_s):
-            self._abort(TOO_FAST)
+        if self._login.is_overdue(now_s):
+            self._abort(self._login.refusal)
             return
         if self._login.has_ended(now_s):
             self._served = SERVED_WITHOUT_LOGIN

@@ -302,6 +302,6 @@ SERVED_WITHOUT_LOGIN: Final[Mapping[int, ServedApi]] = MappingProxyType(
 SERVED_TO_LOG_IN: Final[Mapping[int, ServedApi]] = MappingProxyType(
     {key.value: SERVED[key] for key in (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE)}
 )
-"""The APIs for a new connection from an address above its connection quota. Only a broker's login lets it go on."""
+"""The APIs for a new connection above a quota or a limit on connections. Only a broker's login lets it go on."""
 SERVED_TO_FOLLOWERS: Final[Mapping[int, ServedApi]] = MappingProxyType({ApiKey.FETCH: SERVED[ApiKey.FETCH]})
 """The APIs that a follower may use on a SASL listener without a login, while the cluster has no secret for logins."""

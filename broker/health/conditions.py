@@ -51,6 +51,22 @@ class Condition(Enum):
     # The network, load and clocks.
     LINK_CUT = ("warning", "Two nodes do not reach each other.", "operate/network-failures.md#a-link-is-cut")
     PORT_BLOCKED = ("warning", "A replication port can't be reached.", "operate/network-failures.md#a-port-is-blocked")
+    LARGE_PACKETS_LOST = (
+        "warning",
+        "A link between nodes loses large packets.",
+        "operate/network-failures.md#large-packets-vanish",
+    )
+    NODE_FLAPS = ("warning", "A node keeps dropping out.", "operate/network-failures.md#a-node-flaps")
+    CONNECTIONS_FULL = (
+        "critical",
+        "A node has `max.connections`, and refuses new clients.",
+        "operate/network-failures.md#too-many-connections",
+    )
+    ADDRESS_AT_LIMIT = (
+        "warning",
+        "A client's address has `max.connections.per.ip`.",
+        "operate/network-failures.md#too-many-connections",
+    )
     LINK_REFUSED = (
         "notice",
         "A copy of a node, or a second cluster, runs.",

@@ -138,6 +138,14 @@ def _port_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
         if (min(port.broker_id, port.owner_id), max(port.broker_id, port.owner_id)) not in troubles.cut_links:
             by_owner.setdefault(port.owner_id, []).append(port)
     for owner_id, ports in sorted(by_owner.items()):
+        if all(port.loses_large_packets for port in ports):
+            yield Finding(
+                Condition.LARGE_PACKETS_LOST,
+                f"large packets vanish between node {owner_id} ({ports[0].address}) and "
+                f"{name_nodes([port.broker_id for port in ports])}, although small ones pass: correct the MTU on that "
+                "way. Meanwhile other replicas lead where that helps",
+            )
+            continue
         errors = "; ".join(sorted({port.error for port in ports}))
         yield Finding(
             Condition.PORT_BLOCKED,
@@ -145,6 +153,15 @@ def _port_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
             f"port {ports[0].address} ({errors}): open that port between these nodes, or correct "
             f"advertised.listeners of node {owner_id}. Meanwhile other replicas lead where that helps",
         )
+
+
+def flap_reasons(node_ids: Sequence[int]) -> list[Finding]:
+    """Return a reason for each node that must wait before it is in sync again (L1). All leaders use the same words."""
+    advice = "repair its network or its machine; a planned restart ends the wait"
+    return [
+        Finding(Condition.NODE_FLAPS, f"node {node_id} keeps dropping out, so it must wait to be in sync: {advice}")
+        for node_id in node_ids
+    ]
 
 
 def name_nodes(node_ids: Sequence[int]) -> str:

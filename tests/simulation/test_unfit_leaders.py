@@ -224,7 +224,7 @@ def test_a_leader_whose_large_packets_vanish_hands_over_and_health_names_the_lin
         assert one.first != one.state.leader
         assert await one.keeps_leaders(2 * BALANCED_S)
         assert await one.write(2000)
-        assert "large packets" in one.reasons()
+        assert f"large packets vanish between node {one.first} " in one.reasons()
         assert f":{port_of(one.first)}" in one.reasons()
 
     play(story, minimum=minimum)
@@ -289,6 +289,7 @@ def test_a_follower_that_flaps_stops_stalling_writes_until_the_partition_needs_i
         assert [True, True] + [False] * (len(stalls) - 2) == stalls
         if is_fenced:
             assert flapping not in one.state.in_sync_replicas
+            assert 1 == one.reasons().count(f"node {flapping} keeps dropping out")
             cluster.kill(steady)
             await one.write_within(5)
 

@@ -39,13 +39,6 @@ class PinnedConnection(web.RequestHandler):
         web.RequestHandler.data_received(self, data)
         return self._messages[-1][1] if self._request_count != before else None
 
-    def serve_nothing(self) -> None:
-        """Make aiohttp ignore everything that the client sends, but leave the connection open.
-
-        aiohttp's public `force_close` would close the transport too.
-        """
-        self._force_close = True
-
     def send_at_once(self, request: web.BaseRequest, response: web.Response) -> bool:
         """Send an ordinary answer with a single write and return True. For any other answer, only return False.
 

@@ -16,6 +16,7 @@ from api.http.routing.partition_choice import PartitionChoice
 if TYPE_CHECKING:
     from collections.abc import Coroutine
 
+    from api.http.access.surplus import Surplus
     from api.http.routing.route import Route
     from api.http.settings import HttpSettings
     from broker.node import Node
@@ -46,8 +47,6 @@ class Context:
         self.is_draining = False
         self.listeners = 0
         """The number of listeners that serve the application. The last listener to stop closes the application."""
-        self.surplus_connections: set[asyncio.Transport] = set()
-        """The connections that exceed the limits on connections, and that have not been refused yet."""
         self._polls: set[asyncio.Task[Any]] = set()
 
     async def poll(self, waiting: Coroutine[Any, Any, T]) -> T | None:
@@ -88,9 +87,11 @@ CONTEXT: Final = web.AppKey("context", Context)
 class NodeRequest(web.Request):
     """The class of every request. It has the context and the route as attributes, because handlers need them often."""
 
-    ATTRS = web.Request.ATTRS | {"context", "route"}
+    ATTRS = web.Request.ATTRS | {"context", "route", "surplus"}
     context: Context
     route: Route | None
+    surplus: Surplus | None
+    """Set if the request's connection is beyond the limits on connections."""
 
 
 def context_of(request: web.Request) -> Context:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from aiohttp import hdrs, web
 from yarl import URL
 
+from api.http.protocol.node_headers import IDENTITY
 from api.http.protocol.pinned_aiohttp import new_request, set_match
 from api.http.routing.context import CONTEXT, NodeRequest
 from api.http.routing.route import ROUTES, new_router
@@ -57,8 +58,11 @@ class Dispatcher:
         if path[-1:] == "/" and path != "/":
             shorter = URL.build(path=path[:-1], query_string=message.url.raw_query_string, encoded=True)
             message = message._replace(url=shorter)
+        _payload, protocol, _writer, _task = connection
+        if (surplus := protocol.surplus) is not None and IDENTITY not in message.headers:
+            message = message._replace(should_close=True)  # decided this early, since some handlers send by themselves
         request = new_request(self._app, NodeRequest, message, connection)
-        request.context = self._context
+        request.context, request.surplus = self._context, surplus
         return request
 
     def handle(self, request: NodeRequest) -> Awaitable[web.StreamResponse]:

@@ -9,6 +9,7 @@ import json
 import re
 from typing import TYPE_CHECKING, Final
 
+from api.connection_count import Slot
 from api.kafka.context import ListenerContext
 from api.kafka.login.proof import FAILED, CheckedCredential, Exchange, LoginError, Proof
 from broker.access.audit import FailedLogin
@@ -32,7 +33,7 @@ TOO_FAST: Final = "this address opens connections faster than its quota allows"
 CERTIFICATE: Final = "certificate"
 """The word that the audit log shows in place of a SASL mechanism when a client's certificate is refused."""
 NODE_LOGIN_S: Final = 3.0
-"""The time that a connection from an address above its connection quota has to log in as a broker."""
+"""The time that a connection above a quota or a limit on connections has to log in as a broker."""
 RETRY_S: Final = 0.05
 """The pause before a password check is tried again, when too many other passwords are waiting for their checks.
 
@@ -166,11 +167,13 @@ class NodeExchange:
 class Login:
     __slots__ = (
         "_exchange", "_listener", "_mechanism", "_session_end_s", "address", "has_failed", "node_login_due_s", "proof",
+        "slot",
     )  # fmt: skip
 
-    def __init__(self, listener: ListenerContext, address: str, principal: str = ANONYMOUS) -> None:
+    def __init__(self, listener: ListenerContext, slot: Slot, principal: str = ANONYMOUS) -> None:
         """`principal` comes from the client's certificate. It counts only if the listener has no SASL mechanisms."""
-        self.address = address
+        self.slot = slot
+        self.address = slot.address
         self.proof: Proof | None = None if listener.security.mechanisms else Proof(principal)
         """What the client has proven. It is None until the client has logged in, if the listener demands a login."""
         self.has_failed = False
@@ -178,7 +181,7 @@ class Login:
         self.node_login_due_s: float | None = None
         """The loop time by which the client must have logged in as a broker, or None if it need not.
 
-        It is set if the client's address opens connections faster than its quota allows. Only brokers may do that.
+        It is set if the connection exceeds a limit on connections or its address's quota. Only brokers may do that.
         """
         self._listener = listener
         self._mechanism = ""
@@ -187,15 +190,16 @@ class Login:
 
     @classmethod
     def at_connect(cls, listener: ListenerContext, transport: asyncio.Transport) -> "Login":
-        """Return the login state of a new connection, and charge the connection to the quota of its address.
+        """Return the login state of a new connection, count the connection, and charge it to its address's quota.
 
         The principal is that of the client's certificate, if the listener identifies clients by their certificates.
         """
         peer = transport.get_extra_info("peername")
         address = str(peer[0]) if peer else "unknown"
-        login = cls(listener, address, _principal_of_certificate(listener, transport, address))
+        slot = listener.context.connections.add(address, transport.abort)
+        login = cls(listener, slot, _principal_of_certificate(listener, transport, address))
         usage = listener.context.node.quota_usage
-        if usage.is_active and usage.charge_connection(address):
+        if slot.refusal is not None or (usage.is_active and usage.charge_connection(address)):
             login.node_login_due_s = asyncio.get_running_loop().time() + NODE_LOGIN_S
         return login
 
@@ -205,6 +209,11 @@ class Login:
         return Identity(
             ANONYMOUS if proof is None else proof.principal, self.address, proof is not None and proof.is_node
         )
+
+    @property
+    def refusal(self) -> str:
+        """Why only a broker may use this connection, while `node_login_due_s` is set."""
+        return self.slot.refusal or TOO_FAST
 
     @property
     def _node(self) -> Node:
@@ -221,7 +230,7 @@ class Login:
         if mechanism == NODE_MECHANISM and self._node.image.access.secret:
             self._exchange = NodeExchange(self._node)
         elif self.node_login_due_s is not None:
-            raise DecodeError(TOO_FAST)
+            raise DecodeError(self.refusal)
         elif not enabled or (self.proof is not None and self._session_end_s is None):
             # The listener has no SASL, or the client has a session without an end, which it can't renew.
             return SaslHandshakeResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE)
@@ -281,14 +290,25 @@ class Login:
         limits = [] if proof.is_node else [security.session_ms_max(SaslMechanism(self._mechanism)) or None]
         lifetime_ms = min((limit for limit in (*limits, proof.lifetime_ms) if limit is not None), default=None)
         self.proof = proof
+        if proof.is_node:
+            self.release_slot()
         self.node_login_due_s = None
         self._session_end_s = None if lifetime_ms is None else asyncio.get_running_loop().time() + lifetime_ms / 1000
         return lifetime_ms or 0
 
     # -- the session ----------------------------------------------------------------------------------------------
 
-    def is_too_fast(self, now_s: float) -> bool:
-        """Return whether to close the connection: its address is above its quota, and no broker logged in in time."""
+    def release_slot(self) -> None:
+        """Stop counting the connection, because it has ended or is a broker's. The limits are for clients (L8)."""
+        self._listener.context.connections.remove(self.slot)
+
+    def on_follower(self) -> None:
+        """Keep a surplus connection whose fetch has passed as a follower's, in a cluster that has no secret yet."""
+        if self._listener.context.connections.keep_for_node(self.slot):
+            self.node_login_due_s = None
+
+    def is_overdue(self, now_s: float) -> bool:
+        """Return whether to close the connection: only a broker may use it, and none has logged in in time."""
         return self.node_login_due_s is not None and now_s >= self.node_login_due_s
 
     def has_ended(self, now_s: float) -> bool:

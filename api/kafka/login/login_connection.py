@@ -59,7 +59,6 @@ class LoginConnection(asyncio.Protocol):
         self._on_login = on_login
         self._on_open = on_open
         self._on_lost = on_lost
-        self._is_counted = False
         self._received = bytearray()
         self._requests_count = self._counted_bytes = 0
         self._progress = asyncio.Event()
@@ -72,15 +71,11 @@ class LoginConnection(asyncio.Protocol):
         self._on_open(self)
         context = self.listener.context
         self.login = Login.at_connect(self.listener, transport)
-        if not context.connections.add(self.login.address):
-            context.refusals.log_once("too many connections", address=self.login.address)
-            transport.abort()
-            return
-        self._is_counted = True
         self._work = context.node.tasks.start(self._log_in(), "login")
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's
-        self._stop_counting()
+        self._count_bytes(0)
+        self.login.release_slot()
         if self._work is not None:
             self._work.cancel()
         self._on_lost(self)
@@ -117,7 +112,7 @@ class LoginConnection(asyncio.Protocol):
             _log.error("login failed by an error", address=self.login.address, exc_info=error)
             self.transport.abort()
         else:
-            self._stop_counting()
+            self._count_bytes(0)
             self._on_login(self, bytes(self._received))
             self._on_lost(self)
 
@@ -157,6 +152,8 @@ class LoginConnection(asyncio.Protocol):
             # Put the fetch back, so that the `KafkaConnection` which takes over handles it.
             self._received[:0] = _LENGTH.pack(len(frame)) + frame
             return []
+        if request.header.api_key == ApiKey.API_VERSIONS and self.login.slot.refusal is not None:
+            raise DecodeError(self.login.refusal)  # brokers do not ask, and a client must not take it for a bad login
         is_for_login = request.header.api_key in LOGIN_APIS and request.has_known_version
         match request.short_request(DECODED_AT_ONCE) if is_for_login else None:
             case ApiVersionsRequest() as versions:
@@ -184,11 +181,11 @@ class LoginConnection(asyncio.Protocol):
         self._progress.set()
 
     def check_deadlines(self, now_s: float) -> None:
-        """Abort the connection if its address is above its connection quota and no broker has logged in in time.
+        """Abort the connection if only a broker may use it, and none has logged in in time.
 
         The deadline of the login itself is enforced by `_log_in`.
         """
-        if self.login.is_too_fast(now_s):
+        if self.login.is_overdue(now_s):
             self.transport.abort()
 
     def drain(self) -> None:
@@ -201,9 +198,3 @@ class LoginConnection(asyncio.Protocol):
         """Record in the node's `login_bytes` that this connection holds `size_bytes` of unhandled input."""
         self.listener.context.login_bytes += size_bytes - self._counted_bytes
         self._counted_bytes = size_bytes
-
-    def _stop_counting(self) -> None:
-        self._count_bytes(0)
-        if self._is_counted:
-            self._is_counted = False
-            self.listener.context.connections.remove(self.login.address)

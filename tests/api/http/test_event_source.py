@@ -59,12 +59,11 @@ class TestTooManyConnections:
     def settings(self):
         return quick(connections_per_address_max=1)
 
-    @pytest.mark.parametrize(("accept", "answer"), [("text/event-stream", b""), ("*/*", b"HTTP/1.1 429")])
-    async def test_a_browser_loses_the_connection_and_gets_no_status(self, cluster, accept, answer):
+    @pytest.mark.parametrize(("accept", "answer"), [("text/event-stream", b"HTTP/1.1 200"), ("*/*", b"HTTP/1.1 429")])
+    async def test_a_browser_gets_a_stream_that_ends_so_that_it_reconnects(self, cluster, accept, answer):
         listener = cluster.listeners[0]
         async with RawConnection(listener.port):
             await until(lambda: listener.connections)
             async with RawConnection(listener.port) as surplus:
                 await surplus.send_head("GET", STREAM, f"Accept: {accept}")
                 assert answer == (await surplus.reader.read())[:12]
-        assert not cluster.context(1).surplus_connections

@@ -126,6 +126,7 @@ class TestCaps:
         kept = [await RawClient.connect(port) for _ in range(3)]
         await until(lambda: cluster.context.connections.total == 3)
         beyond = await RawClient.connect(port)
+        beyond.send(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))
         assert b"" == await beyond.closed()
         beyond.close()
         kept.pop().close()

@@ -18,7 +18,7 @@ def test_caps_that_fit_stay_as_they_are():
     assert [] == warnings
 
 
-@pytest.mark.parametrize("limit", [232, 256, 1024, 4096, 11_199])
+@pytest.mark.parametrize("limit", [382, 512, 1024, 4096, 11_349])
 def test_a_low_limit_lowers_the_caps_with_a_warning_of_one_line(limit):
     warnings: list[str] = []
     config = fit_to_limit(DEFAULTS, limit, warnings)
@@ -32,7 +32,7 @@ def test_a_low_limit_lowers_the_caps_with_a_warning_of_one_line(limit):
 
 def test_descriptors_that_connections_do_not_need_are_left_for_files():
     config = load_config(None, {}, ["max.connections=100", "log.max.open.files=5000"])[0]
-    config = fit_to_limit(config, 1300, [])
+    config = fit_to_limit(config, 1100 + OTHERS, [])
     assert (100, 1000) == (config.max_connections, config.log_max_open_files)
 
 

@@ -60,7 +60,7 @@ def test_single_hosts_have_their_own_limit_of_connections():
     config, _ = load_config(None, {}, ["max.connections.per.ip.overrides=10.0.0.1:0, bad, localhost:2,[0::1]:3"])
     count = ConnectionCount(connections_max=99, per_address_max=1, overrides=config.max_connections_per_ip_overrides)
     addresses = ("10.0.0.1", "10.0.0.2", "127.0.0.1", "::1")
-    assert [0, 1, 2, 3] == [sum(count.add(address) for _ in range(5)) for address in addresses]
+    assert [0, 1, 2, 3] == [sum(count.add(address, list).refusal is None for _ in range(5)) for address in addresses]
 
 
 @pytest.mark.parametrize("value", ["false", "never"])

@@ -1,0 +1,145 @@
+"""Nodes, probes and scrapes get through the limits on connections, and clients do not (L8)."""
+
+import asyncio
+from functools import partial
+
+import aiohttp
+import pytest
+
+from api.connection_count import FOR_NODES_MAX, PROBES_MAX, REPORTED_S, UNIDENTIFIED_MAX, ConnectionCount
+from api.http.access.surplus import PROBES
+from api.http.routes import STAGES
+from api.http.routing.context import CONTEXT
+from api.http.settings import HttpSettings
+from api.kafka.login import login
+from api.kafka.settings import KafkaSettings
+from broker.access.listener_security import ListenerSecurity, SaslMechanism
+from broker.health.conditions import Condition
+from broker.replication.replica import ACKS_ALL
+from metadata.deciding import controller
+from tests.api.kafka.messages import fetch, produce
+from tests.api.kafka.raw_client import RawClient
+from tests.broker.replication.brokers import batch
+from tests.clusters import LOOPBACK, RealCluster
+from tests.waiting import until
+from wire.errors import ErrorCode
+from wire.messages import ApiKey
+from wire.messages.api_versions import ApiVersionsRequest
+
+CLUSTER = "/v3/clusters/-"
+
+
+def test_the_reserve_is_bounded_and_a_flood_evicts_only_the_oldest_unidentified_connections():
+    count, evicted = ConnectionCount(connections_max=1, per_address_max=9), []
+
+    def add(name):
+        return count.add("10.0.0.1", partial(evicted.append, name))
+
+    slots = [add("client"), probe := add("probe"), node := add("node")]
+    assert (True, True) == (count.keep_for_probe(probe), count.keep_for_node(node))
+    slots += map(add, range(UNIDENTIFIED_MAX + 3))
+    assert [0, 1, 2] == evicted
+    assert (False, False) == (count.keep_for_probe(slots[3]), count.keep_for_node(slots[3]))
+    for keep in [count.keep_for_probe, count.keep_for_node] * 200:
+        slots.append(add("more"))
+        keep(slots[-1])
+    assert (1, UNIDENTIFIED_MAX + PROBES_MAX + FOR_NODES_MAX) == (count.total, count.surplus_count)
+    assert {"probe"} == {"client", "probe", "node"}.intersection(evicted)
+    for slot in 2 * slots:
+        count.remove(slot)
+    assert (0, 0) == (count.total, count.surplus_count)
+
+
+def test_health_names_the_limit_and_the_addresses_until_a_while_after_the_last_refusal():
+    now_s = 0.0
+    count = ConnectionCount(connections_max=3, per_address_max=2, now_s=lambda: now_s)
+    first, *_ = [count.add("10.0.0.1", list) for _ in range(3)]
+    assert "from 10.0.0.1 at max.connections.per.ip=2:" in count.findings(1)[0].text
+    assert [False, True] == ["max.connections=3" in str(count.add("10.0.0.2", list).refusal) for _ in range(2)]
+    assert "max.connections=3 (10.0.0.1 has 2, 10.0.0.2 has 1):" in count.findings(1)[0].text
+    count.remove(first)
+    assert [Condition.CONNECTIONS_FULL] == [finding.condition for finding in count.findings(1)]
+    now_s += REPORTED_S
+    assert [] == count.findings(1)
+
+
+def test_a_forbidden_address_gets_no_probe_and_does_not_trouble_health():
+    count = ConnectionCount(connections_max=3, per_address_max=2, overrides={"10.0.0.7": 0})
+    assert (False, []) == (count.keep_for_probe(count.add("10.0.0.7", list)), count.findings(1))
+
+
+def test_the_probes_are_routes_that_only_read():
+    assert PROBES == {route.name for route in STAGES[-1]() if route.name in PROBES and not route.is_write}
+
+
+@pytest.mark.parametrize("has_secret", [True, False])
+@pytest.mark.parametrize("mechanisms", [(), (SaslMechanism.PLAIN,)])
+async def test_full_nodes_replicate_and_serve_no_new_kafka_client(tmp_path, monkeypatch, mechanisms, has_secret):
+    if not has_secret:
+        monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", 1)
+    security = {"PLAINTEXT": ListenerSecurity(mechanisms=mechanisms)}
+    async with RealCluster(tmp_path, size=3, kafka=KafkaSettings(connections_max=0), security=security) as cluster:
+        topic = await cluster.create("t", replicas=2, min_insync_replicas="2")
+        leader = cluster.leader(topic)
+        replica = leader.node.replica(topic.topic_id, 0)
+        await replica.append(batch(b"a"), acks=ACKS_ALL, timeout_ms=30_000)
+        followers = [one for one in leader.listener._connections if getattr(one, "_has_follower", False)]
+        assert Condition.CONNECTIONS_FULL in dict(leader.node.health().findings)
+        for key, request in (
+            (ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1")),
+            (ApiKey.PRODUCE, produce(topic.topic_id, b"b")),
+            (ApiKey.FETCH, fetch(topic.topic_id, 0)),
+        ):
+            client = await RawClient.connect(leader.listener.port)
+            client.send(key, request)
+            if key is ApiKey.FETCH and not has_secret:
+                assert ErrorCode.CLUSTER_AUTHORIZATION_FAILED == (await client.answer()).error_code
+            else:
+                assert b"" == await client.closed()
+            client.close()
+        silent = [await RawClient.connect(leader.listener.port) for _ in range(UNIDENTIFIED_MAX + 1)]
+        assert b"" == await silent[0].closed()
+        for connection in list(leader.listener._connections):
+            connection.check_deadlines(leader.node.loop.time() + login.NODE_LOGIN_S)
+        for client in silent:
+            assert b"" == await client.closed()
+            client.close()
+        assert any(one in leader.listener._connections for one in followers)
+        assert 1 == replica.log.log_end_offset
+
+
+async def ask(member, method, path, **more):
+    url = f"http://{LOOPBACK}:{member.http.port}{path}"
+    async with aiohttp.request(method, url, connector=(connector := aiohttp.TCPConnector()), **more) as answer:
+        text = await answer.text()
+    await connector.close()
+    assert "close" == answer.headers["Connection"]
+    return answer.status, text
+
+
+async def test_a_full_node_answers_probes_and_other_nodes_and_no_new_http_client(tmp_path):
+    async with RealCluster(tmp_path, size=3, http=HttpSettings(connections_max=0)) as cluster:
+        full, other, _ = cluster.nodes
+        for path in "/healthz", "/readyz", "/caughtupz", "/metrics", f"{CLUSTER}/health":
+            assert 200 == (await ask(full, "GET", path))[0]
+        for headers in {}, {"Kraft-Forwarded": "2"}:
+            status, text = await ask(full, "POST", f"{CLUSTER}/topics", json={"topic_name": "t"}, headers=headers)
+            assert (429, True) == (status, "max.connections=0" in text)
+        reader, writer = await asyncio.open_connection(LOOPBACK, full.http.port)
+        writer.write(2 * b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert 1 == (await reader.read()).count(b"HTTP/1.1")
+        writer.close()
+        forwarder = other.http._app[CONTEXT].forwarder
+        for _ in range(2):
+            answer = await forwarder.get(other.node.image.brokers[1], "/brokers/1", timeout_s=30)
+            assert (200, None) == (answer.status, answer.headers.get("Connection"))
+        await forwarder.close()
+        await until(lambda: not full.http._count.surplus_count)
+
+
+async def test_the_reserve_shows_no_metrics_and_no_addresses_to_a_client_without_the_right(tmp_path):
+    settings = ["authorizer.class.name=StandardAuthorizer"]
+    async with RealCluster(tmp_path, settings=settings, http=HttpSettings(connections_max=0)) as cluster:
+        assert 200 == (await ask(cluster.nodes[0], "GET", "/healthz"))[0]
+        for path in "/metrics", f"{CLUSTER}/health":
+            assert (await ask(cluster.nodes[0], "GET", path))[0] in (401, 403)
