@@ -15,7 +15,7 @@ DELAY_S_MAX: Final = 12 * 3600
 
 
 class Progress(NamedTuple):
-    """Which messages a failed `send_many` has written. The messages are numbered from 0.
+    """Which messages a failed `send_many` or `schedule_many` has written. The messages are numbered from 0.
 
     A message from number `written_count` on was not written, unless `also_written` or `in_doubt` has its number.
     """
@@ -41,7 +41,7 @@ class KraftError(Exception):
         self.retry_after_s: float | None = None
         """The seconds that the node asks the client to wait after status 429, as above a quota. Otherwise None."""
         self.progress: Progress | None = None
-        """Which messages were written, if `send_many` has raised this error. Otherwise None."""
+        """Which messages were written, if `send_many` or `schedule_many` has raised this error. Otherwise None."""
 
     @property
     def code(self) -> int | None:

@@ -198,13 +198,13 @@ class HttpClient:
         try:
             return run(read_answer(request, call, options))
         except errors.KraftError as error:
-            raise Failure(f"{self.server}: {error}") from None
+            raise Failure(f"{self.server}: {error}") from error
 
     def request(self, call: Call[Any], **options: Unpack[Options]) -> Answer:
         """Make a call and return its answer unparsed.
 
         Raises RequestFailure for a refusal, OutcomeUnknown or NoAnswer for a lost answer, and Failure if no server is
-        reachable.
+        reachable. The cause of each is the `KraftError`.
         """
         if (login := self.server.access.login) is not None:
             # Read the password before the timeout starts, because it may be typed at a prompt.
@@ -215,14 +215,14 @@ class HttpClient:
         except errors.KraftError as error:
             if isinstance(silence := error.__cause__, NoAnswerError):
                 is_repeatable = options.get("repeatable", call.is_repeatable)
-                raise self._silence_failure(error, silence, is_repeatable=is_repeatable) from None
-            failure = RequestFailure(error)
+                raise self._silence_failure(error, silence, is_repeatable=is_repeatable) from error
+            failure, cause = RequestFailure(error), error
         if failure.status == HTTPStatus.UNAUTHORIZED:
             login = self.server.access.login
             if not failure.outcome_is_unknown and login is not None and login.try_with_mark():
                 return self.request(call, **options)
             failure.message = failure.message.removesuffix(": log in") + _login_hint(login)
-        raise failure
+        raise failure from cause
 
     def close(self) -> None:
         """Close the connections."""

@@ -10,30 +10,25 @@ import math
 from functools import partial
 from itertools import groupby
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Final, Self
 
-from cli.client import http_client
-from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.command_session import CommandSession, run_or_fail
+from cli.client.http_client import HttpClient
 from cli.records.record_format import ConsumedRecords
 from cli.records.skipped_records import SkippedRecords
-from cli.terminal.failure import ExitCode, Failure, OutputClosed
-from kraft_log.core.blocking_runtime import BlockingRuntime, run
+from cli.terminal.failure import ExitCode, Failure
+from kraft_log.core.blocking_runtime import run
 from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.member import Member
 from kraft_log.core.member_notices import Notices
-from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 from kraft_log.records import Header, Record
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Sequence
+    from collections.abc import Callable, Sequence
 
     from cli.records.decoded_records import DecodedRecords
     from cli.terminal.invocation import Invocation
     from kraft_log.api_types import Error
-    from kraft_log.core.calls import Answer, Call, Options
-    from kraft_log.core.runtime import Runtime
-
-T = TypeVar("T")
 
 ATTEMPT_S: Final = 5.0
 """How long the member waits beyond a long poll's own timeout before it gives up on the node."""
@@ -71,17 +66,17 @@ class CommandMember:
             reading = reading._replace(schema=True, decode_json=partial(_decode, decoded))
         if not group_id:
             raise Failure("-g needs the name of a group", ExitCode.USAGE)
-        self._cluster = _Cluster(HttpClient.of(invocation))
+        self._cluster = CommandSession(HttpClient.of(invocation), ATTEMPT_S)
         notices = _Notices(group_id, invocation.notice, self.skipped)
         self._member = Member(self._cluster, reading, skip_damaged=True, notices=notices)
 
     def __enter__(self) -> Self:
-        _run(self._member.enter())
+        run_or_fail(self._member.enter())
         return self
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         try:
-            _run(self._member.exit(is_clean=error_type is None))
+            run_or_fail(self._member.exit(is_clean=error_type is None))
         finally:
             run(self._cluster.runtime.close())
 
@@ -89,51 +84,12 @@ class CommandMember:
         """Return the next records, by partition. The list is empty only if no record has come within `timeout_s`."""
         self._member.poll_records = max_records
         count = min(max_records or PRINTED_AT_ONCE, PRINTED_AT_ONCE)
-        records = _run(self._member.take(count, timeout_s=timeout_s or math.inf, awaits_answer=True))
+        records = run_or_fail(self._member.take(count, timeout_s=timeout_s or math.inf, awaits_answer=True))
         return [_columns(*partition, list(some)) for partition, some in groupby(records, _partition_of)]
 
     def mark_printed(self) -> None:
         """Let the member commit the records of the last `take`."""
         self._member.finish()
-
-
-def _run(work: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine of the member. If it fails, raise the Failure of the failed request, which has the advice."""
-    try:
-        return run(work)
-    except KraftError as error:
-        cause: BaseException | None = error
-        while isinstance(cause, KraftError):
-            cause = cause.__cause__
-        raise (cause if isinstance(cause, Failure) else Failure(str(error), ExitCode.UNAVAILABLE)) from None
-
-
-class _Cluster:
-    """The command's HTTP client as the member needs it, with the errors of `kraft_log`."""
-
-    def __init__(self, client: HttpClient) -> None:
-        self.runtime: Runtime = BlockingRuntime()
-        self.timeout_s = client.timeout_s
-        self.attempt_s = ATTEMPT_S
-        self._client = client
-
-    async def size(self, topic: str) -> int:
-        return self._client.api.get_topic(topic)["partitions_count"]
-
-    async def request(self, call: Call[Any], **options: Unpack[Options]) -> Answer:
-        try:
-            return self._client.request(call, **options)
-        except OutputClosed:
-            raise
-        except RequestFailure as failure:
-            kind = Unavailable if failure.exit_code is ExitCode.UNAVAILABLE else Refused
-            raise (OutcomeUnknown if failure.outcome_is_unknown else kind)(
-                failure.problem, failure.status, failure.document
-            ) from failure
-        except (http_client.OutcomeUnknown, http_client.NoAnswer) as failure:
-            raise OutcomeUnknown(failure.problem) from failure
-        except Failure as failure:
-            raise (Unavailable if failure.exit_code is ExitCode.UNAVAILABLE else Refused)(failure.problem) from failure
 
 
 class _Notices(Notices):

@@ -4,12 +4,12 @@ from typing import Any, Final
 
 from cli.client.http_client import HttpClient
 from cli.records.line_runs import Line, Run
-from cli.records.producer import ProduceOptions, Producer
+from cli.records.producer import Doubt, ProduceOptions, Producer
 from cli.records.resumption import ResumePoint
-from cli.records.scheduling import ask_once, entry_of
+from cli.records.scheduling import entry_of, with_body
 from kraft_log.core.session import CALLS
+from kraft_log.core.write_rules import SCHEDULES_MAX, ask_once
 
-REQUEST_ENTRIES: Final = 1_000
 NO_PARTITION: Final = -1
 
 
@@ -25,19 +25,21 @@ class LaterProducer(Producer):
         """The time of the first schedule, as the cluster has named it."""
         self._timing = timing
 
-    def _get_identity(self) -> None:
+    def _get_identities(self) -> None:
         """Take no producer id, because each request has its own `Idempotency-Key`."""
 
     def _place(self, run: Run) -> dict[int | None, Run]:
         return {NO_PARTITION: run}
 
-    def _send(self, partition: int, lines: Run, *, wait_for_leader: bool = True) -> None:
-        for start in range(0, len(lines), REQUEST_ENTRIES):
-            super()._send(partition, lines[start : start + REQUEST_ENTRIES], wait_for_leader=wait_for_leader)
+    def _send(self, partition: int, lines: Run) -> None:
+        for start in range(0, len(lines), SCHEDULES_MAX):
+            super()._send(partition, lines[start : start + SCHEDULES_MAX])
 
-    def _post(self, partition: int, lines: Run, *, wait_for_leader: bool) -> None:  # noqa: ARG002 - no batch is placed
+    async def _post(self, partition: int, lines: Run) -> None:
         call = CALLS.create_schedules(self._options.topic, {"entries": []})
-        answer = ask_once(self._client, call, {"entries": [*map(self._entry_of, lines)]})
+        call = with_body(call, {"entries": [*map(self._entry_of, lines)]})
+        self.doubt = Doubt(partition, lines)
+        answer = await ask_once(self._session, call)
         self.first_due = self.first_due or answer["data"][0]["due"]
 
     def _entry_of(self, line: Line) -> dict[str, Any]:

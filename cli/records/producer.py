@@ -1,27 +1,32 @@
 """Writes records to a topic in record batches, and keeps track of which records were acknowledged.
 
-It builds the batches itself, as a Kafka client does, so that it controls keys, partitions and compression. With
-acks=all, batches have a producer id, by which the cluster detects duplicates (S13). Such batches are sent again until
-an answer comes.
+It builds the batches itself, as a Kafka client does, so that it controls keys, partitions and compression. They are
+numbered, repeated and halved by `kraft_log/core/write_rules.py`. Only batches with acks=all have numbers.
 
-Invariant (S15): a batch without a producer id is never sent again if it may have reached a leader. The caller gets an
-exception instead.
+Invariants:
+- A numbered batch that was sent never goes to another partition, because only its own partition can recognize a copy
+  that a proxy has delivered (P2).
+- A batch without numbers is never sent again if it may have reached a leader (S15).
 """
 
 from __future__ import annotations
 
-import http.client
+import contextlib
 import time
 from bisect import bisect_left
 from collections import defaultdict
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, cast
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
-from cli.client.http_client import HttpClient, NoAnswer, OutcomeUnknown, RequestFailure
+from cli.client.command_session import CommandSession, failure_of, run_or_fail
+from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.resumption import ResumePoint
 from cli.terminal.failure import ExitCode, Failure
-from kraft_log.core.error_codes import OUT_OF_ORDER_SEQUENCE, WRITTEN_BEFORE
+from kraft_log.core.foreign_answers import unconfirmed_write
 from kraft_log.core.session import CALLS
+from kraft_log.core.write_rules import Identities, Sequencer, Stamp, is_about_records, send_in_halves
+from kraft_log.errors import Refused, Unavailable
 from wire.compression import Compression
 from wire.partitioner import partition_for_key, partitions_for_keys
 from wire.record_batch import assemble_batch, build_batch
@@ -32,45 +37,16 @@ if TYPE_CHECKING:
 
     from cli.records.line_runs import Line, Run
     from kraft_log.api_types import PartitionData, RecordBatchResponse
-    from kraft_log.core.calls import Call
+    from kraft_log.core.calls import Answer, Call
 
 Acks = Literal["all", "-1", "0", "1"]
 
 RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
-ABOUT_RECORDS: Final = (http.client.BAD_REQUEST, http.client.REQUEST_ENTITY_TOO_LARGE, http.client.UNPROCESSABLE_ENTITY)
-"""The statuses of a batch that is too large, or that has a record which the topic does not take."""
-ABOVE_QUOTA: Final = http.client.TOO_MANY_REQUESTS
-UNAVAILABLE: Final = http.client.SERVICE_UNAVAILABLE
 NO_ROUTE: Final = 404
-ATTEMPT_S: Final = 10.0
-"""How long a node may take to answer before a batch with a producer id is sent to the next one."""
-_SEQUENCES: Final = 2**31
-"""Sequence numbers wrap around to 0 here, as for Kafka's producers."""
-
-
-@dataclass(slots=True)
-class ProducerIdentity:
-    """An idempotent producer's id and next sequence numbers, by which the cluster detects duplicate batches (KIP-98).
-
-    Invariant (S13): a sequence number always belongs to the same record. A partition's number advances only when its
-    batch is acknowledged.
-    """
-
-    producer_id: int
-    producer_epoch: int
-    _next: dict[int, int] = field(default_factory=dict)
-
-    def stamp(self, partition: int) -> dict[str, int]:
-        """Return the producer id, epoch and sequence of the partition's next batch, as arguments for `build_batch`."""
-        return {
-            "producer_id": self.producer_id,
-            "producer_epoch": self.producer_epoch,
-            "base_sequence": self._next.get(partition, 0),
-        }
-
-    def advance(self, partition: int, records: int) -> None:
-        """Advance the partition's sequence number after a batch was acknowledged."""
-        self._next[partition] = (self._next.get(partition, 0) + records) % _SEQUENCES
+LEADERS_AGE_S_MIN: Final = 0.2
+LEADERS_AGE_S_MAX: Final = 5.0
+LOOK_UP_SHARE: Final = 0.03
+"""The share of its time that the command may spend on asking which partitions take records, within these two ages."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,13 +82,13 @@ class Receipts:
     records: int = 0
     bytes: int = 0
 
-    def add(self, partition: int, lines: Run, answer: RecordBatchResponse | None) -> None:
-        """Count an acknowledged batch; `answer` is None if its offsets are unknown."""
+    def add(self, partition: int, lines: Run, offsets: tuple[int, int] | None) -> None:
+        """Count an acknowledged batch. `offsets` are its first and its last offset, if they are known."""
         receipt = self.partitions.setdefault(partition, PartitionReceipt())
-        if answer is not None:
+        if offsets is not None:
             if receipt.first_offset < 0:
-                receipt.first_offset = answer["base_offset"]
-            receipt.last_offset = answer["last_offset"]
+                receipt.first_offset = offsets[0]
+            receipt.last_offset = offsets[1]
         receipt.records += len(lines)
         self.records += len(lines)
         self.bytes += sum(lines.sizes())
@@ -131,7 +107,7 @@ class Doubt(NamedTuple):
 class _RecordRefusal(Failure):
     """The cluster has refused the record with this line number, and would take others."""
 
-    def __init__(self, number: int, noun: str, failure: RequestFailure) -> None:
+    def __init__(self, number: int, noun: str, failure: Failure) -> None:
         super().__init__(f"{noun} {number}: {failure.message}", failure.exit_code)
         self.number = number
 
@@ -149,21 +125,27 @@ class Producer:
         """The point after the last run that was written completely."""
         self._unfinished: Run | None = None
         self._client = client
+        self._session = CommandSession(client)
         self._options = options
         listed = client.api.list_partitions(options.topic)["data"]
         self._partitions_count = len(listed)
         self._partitions = self._choose(listed)
+        self._look_up_due_s = time.monotonic() + LEADERS_AGE_S_MIN
         # start at a random partition: small inputs must not all go to partition 0
         self._turn = time.monotonic_ns() // 1000 % len(self._partitions)
         self._acknowledged: list[Run] = []  # the parts of the unfinished run
-        self._identity = self._get_identity()
+        self._identities = self._get_identities()
+        self._sequencers: dict[int, Sequencer] = {}
 
     def _choose(self, listed: Sequence[PartitionData]) -> list[int]:
-        """Return the partitions for records without a key: the partition of `-p`, or else all that have a leader."""
+        """Return the partitions for records without a key: the partition of `-p`, or else all that take records."""
         requested = self._options.partition
         if requested is None:
-            led = [entry["partition_id"] for entry in listed if entry["leader_id"] is not None]
-            return led or [entry["partition_id"] for entry in listed]
+            # A partition's end is unknown if it has no leader, or if its leader does not answer.
+            led = [entry for entry in listed if entry["log_end_offset"] is not None]
+            led = led or [entry for entry in listed if entry["leader_id"] is not None]
+            in_sync = [entry for entry in led if not entry.get("is_under_min_isr")]
+            return [entry["partition_id"] for entry in in_sync or led or listed]
         if requested >= len(listed):
             last = len(listed) - 1
             raise Failure(
@@ -232,82 +214,58 @@ class Producer:
         )
 
     def _write_unkeyed(self, lines: Run) -> None:
-        """Write the records as one batch to the next partition in turn.
+        """Write the records to the next partition in turn, and wait for it if it loses its leader meanwhile."""
+        if self._options.partition is None and self._partitions_count > 1 and time.monotonic() >= self._look_up_due_s:
+            self._look_up_leaders()
+        self._turn = (self._turn + 1) % len(self._partitions)
+        self._send(self._partitions[self._turn], lines)
 
-        If that partition refuses them as unavailable, drop it from the rotation and try the next partition.
-        """
-        while True:
-            self._turn = (self._turn + 1) % len(self._partitions)
-            try:
-                return self._send(self._partitions[self._turn], lines, wait_for_leader=len(self._partitions) == 1)
-            except RequestFailure as failure:
-                # A quota applies to all partitions, so changing the partition would not help. Wait and retry here.
-                if failure.status == ABOVE_QUOTA:
-                    return self._send(self._partitions[self._turn], lines)
-                if failure.status != UNAVAILABLE or failure.outcome_is_unknown or len(self._partitions) == 1:
-                    raise
-                del self._partitions[self._turn]
-                self._turn -= 1
+    def _look_up_leaders(self) -> None:
+        """Find out again which partitions take records, because a batch can't change its partition once it is sent."""
+        began_s, api = time.monotonic(), self._client.api.using(retry=False, timeout_s=self._session.attempt_s)
+        with contextlib.suppress(Failure):  # the write reports the failure if it lasts
+            self._partitions = self._choose(api.list_partitions(self._options.topic)["data"])
+        now_s = time.monotonic()
+        self._look_up_due_s = now_s + min(max((now_s - began_s) / LOOK_UP_SHARE, LEADERS_AGE_S_MIN), LEADERS_AGE_S_MAX)
 
-    def _send(self, partition: int, lines: Run, *, wait_for_leader: bool = True) -> None:
-        """Write the records to the partition and count them.
+    def _send(self, partition: int, lines: Run) -> None:
+        """Write the records to the partition, up to the first record that is refused. Raises Failure."""
+        run_or_fail(send_in_halves(lines, partial(self._send_batch, partition)))
 
-        If the batch is refused for its size or its content, send it as two halves, until one record is to blame.
-        """
-        self.doubt = Doubt(partition, lines)
+    async def _send_batch(self, partition: int, lines: Run) -> None:
+        """Write the records as one batch, and count them."""
         try:
-            answer = self._post(partition, lines, wait_for_leader=wait_for_leader)
-        except RequestFailure as failure:
-            if failure.outcome_is_unknown:
-                raise
+            answer = await self._post(partition, lines)
+        except (Refused, Unavailable) as error:
             self.doubt = None
-            if failure.status not in ABOUT_RECORDS:
-                raise
-            if len(lines) == 1:
-                raise _RecordRefusal(lines.numbers[0], self._options.noun, failure) from None
-            middle = len(lines) // 2
-            self._send(partition, lines[:middle])
-            return self._send(partition, lines[middle:])
-        except Failure as failure:
-            # A batch without a producer id is sent once, and then only these two errors mean that it may have arrived.
-            if self._identity is None and not isinstance(failure, OutcomeUnknown | NoAnswer):
-                self.doubt = None
+            if len(lines) == 1 and is_about_records(error):
+                raise _RecordRefusal(lines.numbers[0], self._options.noun, failure_of(error)) from None
             raise
+        offsets = None if answer is None else _offsets_in(answer)
         self._acknowledged.append(lines)
         self.doubt = None
-        if self._identity is not None:
-            self._identity.advance(partition, len(lines))
-        self.receipts.add(partition, lines, answer)
-        return None
+        self.receipts.add(partition, lines, offsets)
 
-    def _post(self, partition: int, lines: Run, *, wait_for_leader: bool) -> RecordBatchResponse | None:
-        """Send a batch and return the answer; None for a duplicate whose offsets the cluster has forgotten."""
-        options, identity = self._options, self._identity
-        batch = self._build_batch(partition, lines)
-        attempt_s = min(ATTEMPT_S, self._client.timeout_s / 2)
-        # The node gets 90 % of the attempt's time, so that its answer arrives before the client gives up.
-        timeout_ms = None if identity is None else max(1, int(attempt_s * 900))
-        call = CALLS.produce_record_to_partition(options.topic, partition, {}, acks=options.acks, timeout=timeout_ms)
-        of_batch = cast("Call[RecordBatchResponse]", call._replace(body=batch, content_type=RECORD_BATCH))
-        if identity is None:
-            return self._client.ask(of_batch, retry=wait_for_leader)
-        try:
-            return self._client.ask(of_batch, repeatable=True, retry=wait_for_leader, attempt_s=attempt_s, patient=True)
-        except RequestFailure as failure:
-            if failure.error_code == WRITTEN_BEFORE:
-                return None
-            is_first_batch = identity.stamp(partition)["base_sequence"] == 0
-            if failure.error_code != OUT_OF_ORDER_SEQUENCE or failure.outcome_is_unknown or is_first_batch:
-                raise
-            # The log lacks the earlier batches, as after its topic was restored or created again. This batch was not
-            # written, so it is safe to send it again with a new producer id.
-            self._identity = self._get_identity()
-            return self._post(partition, lines, wait_for_leader=wait_for_leader)
+    async def _post(self, partition: int, lines: Run) -> Answer | None:
+        """Send a batch, which is in `doubt` from then on. Return the answer, or None if it has no offsets."""
+        topic, acks = self._options.topic, self._options.acks
 
-    def _build_batch(self, partition: int, lines: Run) -> bytearray:
+        def build(stamp: Stamp | None, timeout_ms: int | None) -> tuple[Call[object], dict[str, str]]:
+            call = CALLS.produce_record_to_partition(topic, partition, {}, acks=acks, timeout=timeout_ms)
+            call = call._replace(body=self._build_batch(lines, stamp), content_type=RECORD_BATCH)
+            self.doubt = Doubt(partition, lines)
+            return call, {}
+
+        if self._identities is None:
+            return await self._session.request(build(None, None)[0])
+        if partition not in self._sequencers:
+            self._sequencers[partition] = Sequencer(self._session, self._identities.after, topic, partition)
+        return await self._sequencers[partition].write(len(lines), build, time.monotonic() + self._session.timeout_s)
+
+    def _build_batch(self, lines: Run, stamp: Stamp | None) -> bytearray:
         headers, now_ms = self._options.headers, time.time_ns() // 1_000_000
         fields: dict[str, Any] = {"compression": self._options.compression}
-        fields |= {} if self._identity is None else self._identity.stamp(partition)
+        fields |= {} if stamp is None else stamp._asdict()
         if lines.others is None:
             parts = encode_columns(lines.keys, lines.values, headers)
             return assemble_batch(parts, count=len(lines), timestamps=(now_ms, now_ms), **fields)
@@ -317,14 +275,24 @@ class Producer:
         ]
         return build_batch(records, **fields)
 
-    def _get_identity(self) -> ProducerIdentity | None:
+    def _get_identities(self) -> Identities | None:
         """Request a producer id. Return None if acks is not `all`, or if the node does not support producer ids."""
         if self._options.acks not in ("all", "-1"):
             return None
+        identities = Identities(self._session)
         try:
-            answer = self._client.api.using(attempt_s=ATTEMPT_S / 2).create_producer({})
+            run_or_fail(identities.after(None, time.monotonic() + self._session.timeout_s))
         except RequestFailure as failure:
-            if failure.status == NO_ROUTE:
+            if failure.error_code == NO_ROUTE:
                 return None
             raise
-        return ProducerIdentity(answer["producer_id"], answer["producer_epoch"])
+        return identities
+
+
+def _offsets_in(answer: Answer) -> tuple[int, int]:
+    """Return the first and the last offset of an acknowledged batch."""
+    try:
+        document: RecordBatchResponse = answer.document()
+        return document["base_offset"], document["last_offset"]
+    except (ValueError, LookupError, TypeError):
+        raise unconfirmed_write(answer) from None

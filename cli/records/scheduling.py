@@ -3,18 +3,16 @@
 import datetime as dt
 import os
 from collections.abc import Callable, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 import click
 
+from cli.client.command_session import CommandSession, run_or_fail
 from cli.client.http_client import HttpClient
 from cli.terminal.rendering import age
 from cli.terminal.setting_units import parse_seconds
+from kraft_log.core import write_rules
 from kraft_log.core.calls import Call, T
-
-ATTEMPT_S: Final = 10.0
-REPEAT_S_MAX: Final = 300.0
-"""The longest time for which a request is repeated. The cluster recognizes a repetition for twice as long."""
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -61,7 +59,7 @@ def entry_of(
     *,
     schema: bool = False,
 ) -> dict[str, Any]:
-    """Return a record's fields of a request for `ask_once`, which encodes bytes as base64."""
+    """Return a record's fields of a request for `with_body`, which encodes bytes as base64."""
     import msgspec  # noqa: PLC0415 - plain lines start sooner without it
 
     entry: dict[str, Any] = {"partition_id": partition, "headers": [{"name": n, "value": v} for n, v in headers]}
@@ -74,20 +72,19 @@ def entry_of(
     return entry
 
 
-def ask_once(client: HttpClient, call: Call[T], body: object = None) -> T:
-    """Send a request about schedules with a new `Idempotency-Key`, so that a repetition changes nothing (D4)."""
+def with_body(call: Call[T], body: object) -> Call[T]:
+    """Return the call with this body as JSON, in which bytes become base64."""
     import msgspec  # noqa: PLC0415 - plain lines start sooner without it
 
     try:
-        content = None if body is None else msgspec.json.encode(body)
+        return call._replace(body=msgspec.json.encode(body))
     except UnicodeError:
         raise click.UsageError("An id, a cron line and the name of a header must be valid UTF-8.") from None
-    return client.ask(
-        call._replace(body=content, is_repeatable=True),
-        headers={"Idempotency-Key": os.urandom(16).hex()},
-        attempt_s=ATTEMPT_S,
-        timeout_s=min(client.timeout_s, REPEAT_S_MAX),
-    )
+
+
+def ask_once(client: HttpClient, call: Call[T], body: object = None) -> T:
+    """Send a request about schedules as the client does, so that a repetition changes nothing (D4). Raises Failure."""
+    return run_or_fail(write_rules.ask_once(CommandSession(client), call if body is None else with_body(call, body)))
 
 
 def with_distance(due: str) -> str:

@@ -10,6 +10,7 @@ from http.client import responses
 from typing import TYPE_CHECKING, Any, Final
 
 from kraft_log.core.calls import JSON
+from kraft_log.errors import OutcomeUnknown
 
 if TYPE_CHECKING:
     from kraft_log.core.calls import Answer, Call
@@ -76,6 +77,11 @@ def explain(call: Call[Any], answer: Answer) -> str:
         f"the server answered {summary(answer)}, which is not the answer of a Kraft node: check the address with its "
         "path, and the rules of the proxy"
     )
+
+
+def unconfirmed_write(answer: Answer) -> OutcomeUnknown:
+    """Return the error for a write whose answer looks like a success, but has no offsets."""
+    return OutcomeUnknown(f"the server answered {summary(answer)}, but not with the offsets of the records")
 
 
 def _fields(answer: Answer) -> dict[str, Any]:

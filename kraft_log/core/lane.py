@@ -1,11 +1,6 @@
 """A lane sends the records of one client to one partition, in one request at a time with all the records that wait.
 
-Invariants:
-- Records are written in the order of the calls of `add`.
-- A request has a producer id and a sequence number. So it can be repeated until it has an answer, and is still written
-  only once (S13).
-- After an unknown outcome, the lane continues with a higher producer epoch. So the doubtful records can't be written
-  after later records, and the leader can't mistake later records for their repetition.
+Invariant: records are written in the order of the calls of `add`. `write_rules.py` ensures that each is written once.
 """
 
 from __future__ import annotations
@@ -16,14 +11,16 @@ import math
 import threading
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 from msgspec import Struct
 
 from kraft_log.core.calls import MSGPACK
-from kraft_log.core.error_codes import FENCED_PRODUCER, OUT_OF_ORDER_SEQUENCE, PAYLOAD, WRITTEN_BEFORE
+from kraft_log.core.error_codes import PAYLOAD
+from kraft_log.core.foreign_answers import unconfirmed_write
 from kraft_log.core.session import CALLS
+from kraft_log.core.write_rules import Identities, Sequencer, Stamp, is_about_records, send_in_halves
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 
 if TYPE_CHECKING:
@@ -39,9 +36,6 @@ REQUEST_RECORDS_MAX: Final = 5_000
 RECORD_OVERHEAD_BYTES: Final = 16
 STALLED_S: Final = 1.0
 """How long a request may take before its partition counts as stalled."""
-_ABOUT_RECORDS: Final = (400, 413, 422)
-"""The statuses that may mean a single bad record or too many records, so that the lane tries smaller requests."""
-_SEQUENCES: Final = 2**31
 
 
 class Row(Struct, gc=False, omit_defaults=True):
@@ -93,37 +87,6 @@ class Parcel(Struct, eq=False):
     error: BaseException | None = None
 
 
-class Identity(NamedTuple):
-    """The id and the epoch of an idempotent producer."""
-
-    producer_id: int
-    epoch: int
-
-
-class Identities:
-    """Gives all lanes of a client one producer id."""
-
-    def __init__(self, session: Session) -> None:
-        self._session = session
-        self._lock = session.runtime.lock()
-        self._newest: Identity | None = None
-
-    async def after(self, spent: Identity | None, deadline_s: float) -> Identity:
-        """Return the producer id and epoch for a lane that can't go on with `spent`, or has no identity yet.
-
-        The cluster is asked only if no other lane has already got a newer identity.
-        """
-        async with self._lock:
-            if self._newest is None or self._newest == spent:
-                call = CALLS.create_producer(
-                    {} if spent is None else {"producer_id": spent[0], "producer_epoch": spent[1]}
-                )
-                # An id that is lost on the way has written nothing, so this call leaves no record in doubt.
-                answer = await self._session.ask(call._replace(is_write=False), timeout_s=deadline_s - time.monotonic())
-                self._newest = Identity(answer["producer_id"], answer["producer_epoch"])
-            return self._newest
-
-
 class Lane:
     """Sends the parcels for one partition. Any thread may add parcels.
 
@@ -139,15 +102,13 @@ class Lane:
         It is infinite exactly while the lane is idle.
         """
         self._session = session
-        self._identities = identities
         self._topic = topic
         self._mutex = threading.Lock()
         self._waiting: deque[Parcel] = deque()
         self._last: Parcel | None = None
-        self._identity: Identity | None = None
-        self._is_spent = True
-        """Whether the next request needs a new producer epoch, with which the sequence begins again at 0."""
-        self._sequence = 0
+        self._sequencer = Sequencer(
+            session, lambda spent, by_s: session.before_write(topic, identities.after(spent, by_s)), topic, partition
+        )
 
     def add(self, parcel: Parcel) -> None:
         """Queue a parcel for sending. Its signal `ended` is set when it is written or has failed."""
@@ -171,9 +132,8 @@ class Lane:
                 if plain := [parcel for parcel in parcels if parcel.needs_schema]:
                     await self._apply_schema(plain)
                 if sendable := [parcel for parcel in parcels if parcel.error is None]:
-                    await self._send_together(sendable)
+                    await send_in_halves(sendable, self._send_together)
             except BaseException as error:  # noqa: BLE001 - the callers raise it
-                self._is_spent = True
                 for parcel in parcels:
                     if parcel.error is None and parcel.written_count < len(parcel.rows):
                         parcel.error = own_copy(error)
@@ -236,96 +196,70 @@ class Lane:
     async def _send_together(self, parcels: Sequence[Parcel]) -> None:
         """Send the parcels in one request, and record the outcome in each parcel.
 
-        If the node refuses the records, each half is sent by itself, so that a bad record fails only its own caller.
+        If the records of several parcels are refused, it raises that error, so that the parcels are sent in halves and
+        a bad record fails only its own caller. A single parcel is written up to its first bad record.
         """
         if len(parcels) == 1:
-            await self._send_part(parcels[0], len(parcels[0].rows))
+            try:
+                await send_in_halves(parcels[0].rows, functools.partial(self._send_part, parcels[0]))
+            except KraftError as error:
+                parcels[0].error = error
             return
         try:
             offset = await self._post([row for parcel in parcels for row in parcel.rows], parcels[0].deadline_s)
         except KraftError as error:
-            if not isinstance(error, Refused) or error.status not in _ABOUT_RECORDS:
-                for parcel in parcels:
-                    _fail(parcel, own_copy(error), len(parcel.rows))
-                return
-        else:
+            if is_about_records(error):
+                raise
             for parcel in parcels:
-                parcel.first_offset, parcel.written_count = offset, len(parcel.rows)
-                offset += len(parcel.rows) if offset >= 0 else 0
+                parcel.error = own_copy(error)
+                parcel.doubtful_count = len(parcel.rows) if isinstance(error, OutcomeUnknown) else 0
             return
-        await self._send_together(parcels[: len(parcels) // 2])
-        await self._send_together(parcels[len(parcels) // 2 :])
+        for parcel in parcels:
+            parcel.first_offset, parcel.written_count = offset, len(parcel.rows)
+            offset += len(parcel.rows) if offset >= 0 else 0
 
-    async def _send_part(self, parcel: Parcel, count: int) -> None:
-        """Send the next `count` records of a parcel. If they are refused, send halves, up to the first bad record."""
-        start = parcel.written_count
+    async def _send_part(self, parcel: Parcel, rows: list[Row]) -> None:
+        """Send the next records of a parcel, and count them as written or doubtful. Raises KraftError."""
         try:
-            offset = await self._post(parcel.rows[start : start + count], parcel.deadline_s)
-        except KraftError as error:
-            if count == 1 or not isinstance(error, Refused) or error.status not in _ABOUT_RECORDS:
-                _fail(parcel, error, count)
-                return
-        else:
-            parcel.first_offset = parcel.first_offset if start else offset
-            parcel.written_count += count
-            return
-        await self._send_part(parcel, count // 2)
-        if parcel.error is None:
-            await self._send_part(parcel, count - count // 2)
+            offset = await self._post(rows, parcel.deadline_s)
+        except OutcomeUnknown:
+            parcel.doubtful_count = len(rows)
+            raise
+        parcel.first_offset = parcel.first_offset if parcel.written_count else offset
+        parcel.written_count += len(rows)
 
-    async def _post(self, rows: list[Row], deadline_s: float, *, may_restart: bool = True) -> int:
+    async def _post(self, rows: list[Row], deadline_s: float) -> int:
         """Write the records in one request, all or none, and return the offset of the first record. Raises KraftError.
 
         The offset is -1 if an earlier attempt wrote the records so long ago that the leader has forgotten their offset.
         """
-        session = self._session
-        if self._is_spent or self._identity is None:
-            self._identity = await session.before_write(self._topic, self._identities.after(self._identity, deadline_s))
-            self._is_spent, self._sequence = False, 0
-        # The node gives up a little before the client does, so that its answer says what has become of the records.
-        left_s = deadline_s - time.monotonic()
-        timeout_ms = max(1, int(min(session.attempt_s, left_s) * 900))
-        call = _produce_call(self._topic, self.partition, timeout_ms)
-        headers = {
-            "Producer-Id": str(self._identity.producer_id),
-            "Producer-Epoch": str(self._identity.epoch),
-            "Producer-Seq": str(self._sequence),
-        }
+
+        def build(stamp: Stamp, timeout_ms: int) -> tuple[Call[object], dict[str, str]]:
+            return _produce_call(self._topic, self.partition, timeout_ms)._replace(body=_encode({"records": rows})), {
+                "Producer-Id": str(stamp.producer_id),
+                "Producer-Epoch": str(stamp.producer_epoch),
+                "Producer-Seq": str(stamp.base_sequence),
+            }
+
         try:
-            answer = await session.request(
-                call._replace(body=_encode({"records": rows})),
-                (self._topic, self.partition),
-                headers=headers,
-                attempt_s=session.attempt_s,
-                timeout_s=left_s,
-            )
-            offset = _decode_offsets(answer.body).offsets[0].offset
+            answer = await self._sequencer.write(len(rows), build, deadline_s)
         except KraftError as error:
-            if error.code != WRITTEN_BEFORE:
-                # The leader does not expect this epoch or sequence, as after a log has lost records or was restored
-                # from a backup. If nothing was written, one more attempt is made with a new epoch.
-                has_lost_place = error.code in (OUT_OF_ORDER_SEQUENCE, FENCED_PRODUCER)
-                self._is_spent = has_lost_place or isinstance(error, OutcomeUnknown)
-                if has_lost_place and may_restart and isinstance(error, Refused):
-                    return await self._post(rows, deadline_s, may_restart=False)
-                if error.status == 404:
-                    session.forget_size(self._topic)
-                raise
-            offset = -1
-        self._sequence = (self._sequence + len(rows)) % _SEQUENCES
-        return offset
+            if error.status == 404:
+                self._session.forget_size(self._topic)
+            raise
+        if answer is None:
+            return -1
+        try:
+            return _decode_offsets(answer.body).offsets[0].offset
+        except msgspec.DecodeError:
+            raise unconfirmed_write(answer) from None
 
 
 @functools.lru_cache(maxsize=1024)
 def _produce_call(topic: str, partition: int, timeout_ms: int) -> Call[object]:
     """Return the produce call without its body. It is cached, because most requests of a lane have the same timeout."""
     call = CALLS.produce_record_to_partition(topic, partition, {}, timeout=timeout_ms)
-    return call._replace(content_type=MSGPACK, is_repeatable=True)
-
-
-def _fail(parcel: Parcel, error: BaseException, count: int) -> None:
-    parcel.error = error
-    parcel.doubtful_count = count if isinstance(error, OutcomeUnknown) else 0
+    return call._replace(content_type=MSGPACK)
 
 
 def own_copy(error: BaseException) -> BaseException:

@@ -18,7 +18,6 @@ from kraft_log.core.lane import (
     REQUEST_BYTES_MAX,
     REQUEST_RECORDS_MAX,
     STALLED_S,
-    Identities,
     Lane,
     Parcel,
     Row,
@@ -26,6 +25,7 @@ from kraft_log.core.lane import (
 )
 from kraft_log.core.rows import MAY_WRAP_VALUES, check_topic, to_row
 from kraft_log.core.runtime import Background
+from kraft_log.core.write_rules import Identities
 from kraft_log.errors import KraftError, OutcomeUnknown, Progress, Unavailable
 from kraft_log.records import Message, Receipt, to_bytes, to_document
 

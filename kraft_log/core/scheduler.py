@@ -7,82 +7,86 @@ from __future__ import annotations
 
 import datetime as dt
 import math
-import os
 import warnings
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from kraft_log.core.lane import REQUEST_BYTES_MAX
 from kraft_log.core.rows import application_level
 from kraft_log.core.session import CALLS
+from kraft_log.core.write_rules import SCHEDULES_MAX, ask_once, send_in_halves
 from kraft_log.core.writers import to_entry
-from kraft_log.errors import KraftError, OutcomeUnknown, Progress
+from kraft_log.errors import Progress, Refused, Unavailable
 from kraft_log.records import Message, Schedule, ScheduledMessage
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
-    from kraft_log.core.calls import Call, T
     from kraft_log.core.session import Session
 
-REQUEST_ENTRIES: Final = 1_000
-REQUEST_BYTES: Final = 1 << 20
 PAGE_SCHEDULES: Final = 500
-REPEAT_S_MAX: Final = 300.0
-"""The longest time for which a request is repeated. The cluster recognizes a repetition for twice as long."""
 
 
 async def schedule(session: Session, topic: str, message: ScheduledMessage, *, schema: bool) -> Schedule:
     call = CALLS.create_schedule(topic, {})._replace(body=_encode(message, schema=schema))
-    return _stored(topic, message, await _ask_once(session, call))
+    return _stored(topic, message, await ask_once(session, call))
 
 
 async def schedule_many(
     session: Session, topic: str, messages: Iterable[ScheduledMessage], *, schema: bool
 ) -> list[Schedule]:
     stored: list[Schedule] = []
-    waiting: list[tuple[ScheduledMessage, bytes]] = []
-    ids: set[str] = set()
-    size_bytes = 0
+    written_count = doubtful_count = 0
 
-    async def send() -> None:
-        body = b'{"entries":[%b]}' % b",".join(entry for _, entry in waiting)
+    async def send(entries: list[tuple[ScheduledMessage, bytes]]) -> None:
+        nonlocal written_count, doubtful_count
+        body = b'{"entries":[%b]}' % b",".join(entry for _, entry in entries)
+        doubtful_count = len(entries)
         try:
-            answer = await _ask_once(session, CALLS.create_schedules(topic, {"entries": []})._replace(body=body))
-        except KraftError as error:
-            in_doubt = range(len(stored), len(stored) + len(waiting)) if isinstance(error, OutcomeUnknown) else ()
-            error.progress = Progress(len(stored), in_doubt=tuple(in_doubt))
+            answer = await ask_once(session, CALLS.create_schedules(topic, {"entries": []})._replace(body=body))
+        except (Refused, Unavailable):
+            doubtful_count = 0
             raise
-        stored.extend(_stored(topic, sent[0], receipt) for sent, receipt in zip(waiting, answer["data"], strict=True))
-        waiting.clear()
-        ids.clear()
+        written_count, doubtful_count = written_count + len(answer["data"]), 0
+        stored.extend(_stored(topic, sent[0], receipt) for sent, receipt in zip(entries, answer["data"], strict=True))
 
     try:
-        for message in messages:
-            entry = _encode(message, schema=schema)
-            # An id that comes a second time goes into the next request, where it replaces the first schedule.
-            if waiting and (
-                len(waiting) == REQUEST_ENTRIES or size_bytes + len(entry) > REQUEST_BYTES or message.id in ids
-            ):
-                await send()
-                size_bytes = 0
-            waiting.append((message, entry))
-            size_bytes += len(entry)
-            if message.id is not None:
-                ids.add(message.id)
-        if waiting:
-            await send()
-    except Exception as error:
-        # The error may also come from an invalid message or from the caller's iterable, and then has no `progress`.
-        error.add_note(f"schedule_many has scheduled the first {len(stored)} messages")
+        for entries in _requests(messages, schema=schema):
+            await send_in_halves(entries, send)
+    except BaseException as error:
+        # The error may also come from an invalid message, from the caller's iterable or from an interruption.
+        in_doubt = tuple(range(written_count, written_count + doubtful_count))
+        vars(error)["progress"] = Progress(written_count, in_doubt=in_doubt)
+        error.add_note(f"schedule_many has scheduled the first {written_count} messages")
         raise
     return stored
+
+
+def _requests(messages: Iterable[ScheduledMessage], *, schema: bool) -> Iterator[list[tuple[ScheduledMessage, bytes]]]:
+    """Yield the messages of each request, each message with its JSON."""
+    entries: list[tuple[ScheduledMessage, bytes]] = []
+    ids: set[str] = set()
+    size_bytes = 0
+    for message in messages:
+        entry = _encode(message, schema=schema)
+        is_full = len(entries) == SCHEDULES_MAX or size_bytes + len(entry) > REQUEST_BYTES_MAX
+        # An id that comes a second time goes into the next request, where it replaces the first schedule.
+        if entries and (is_full or message.id in ids):
+            yield entries
+            entries, ids, size_bytes = [], set(), 0
+        entries.append((message, entry))
+        size_bytes += len(entry)
+        if message.id is not None:
+            ids.add(message.id)
+    if entries:
+        yield entries
 
 
 async def cancel(session: Session, topic: str, schedule_id: str) -> bool:
     if not isinstance(schedule_id, str) or schedule_id in ("", ".", ".."):
         raise ValueError(f"{schedule_id!r} is not the id of a schedule: pass a str, such as `schedule.id`")
-    return (await _ask_once(session, CALLS.cancel_schedule(topic, schedule_id)))["is_cancelled"]
+    return (await ask_once(session, CALLS.cancel_schedule(topic, schedule_id)))["is_cancelled"]
 
 
 class ScheduleReader:
@@ -118,15 +122,6 @@ class ScheduleReader:
             )
             for row in rows
         ]
-
-
-async def _ask_once(session: Session, call: Call[T]) -> T:
-    return await session.ask(
-        call._replace(is_repeatable=True),
-        headers={"Idempotency-Key": os.urandom(16).hex()},
-        attempt_s=session.attempt_s,
-        timeout_s=min(session.timeout_s, REPEAT_S_MAX),
-    )
 
 
 def _encode(message: ScheduledMessage, *, schema: bool) -> bytes:

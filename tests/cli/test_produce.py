@@ -177,16 +177,40 @@ def test_partitions_without_a_leader_get_no_records(kraft, cluster):
     assert ["x"] == [record["value"]["data"] for record in cluster.topics["a"][2]]
 
 
-def test_partitions_that_lose_their_leader_get_no_more_records(kraft, cluster):
+@pytest.mark.parametrize("acks", ["all", "1"])
+def test_partitions_that_lose_their_leader_get_no_more_records(kraft, cluster, monkeypatch, acks):
+    monkeypatch.setattr("cli.records.producer.LEADERS_AGE_S_MIN", 0)
+    monkeypatch.setattr("cli.records.producer.LEADERS_AGE_S_MAX", 0)
     cluster.add_topic("a", 3)
-    gone = ("/partitions/0/", "/partitions/1/")
-    cluster.rules.append(
-        lambda _, target: (
-            unavailable("not_written") if "/records" in target and any(part in target for part in gone) else None
-        )
-    )
+    cluster.rules.append(lambda _, target: cluster.leaderless.update({0, 1}) if "/records" in target else None)
+    assert 0 == kraft("produce", "a", "--acks", acks, stdin=b"x\n" * (2 * RUN_RECORDS + 1)).code
+    writes = [target for _, target in cluster.requests if "/records" in target]
+    assert [True, True] == ["/partitions/2/" in target for target in writes[1:]]
+
+
+def test_a_batch_stays_with_the_partition_that_has_refused_a_copy_of_it(kraft, cluster):
+    """A proxy delivers the batch twice, and passes on only the refusal of the second copy (P2)."""
+    cluster.add_topic("a", 2)
+    real, left = cluster.answer, [unavailable("not_written")]
+
+    def hide_first_answer(method, target, body):
+        answer = real(method, target, body)
+        return left.pop() if "/records" in target and left else answer
+
+    cluster.answer = hide_first_answer
     assert 0 == kraft("produce", "a", stdin=b"x\n").code
-    assert ["x"] == [record["value"]["data"] for record in cluster.topics["a"][2]]
+    assert ["x"] == cluster.values("a")
+
+
+def test_the_acknowledged_half_of_a_batch_is_not_sent_again(kraft, cluster):
+    cluster.add_topic("a", 2)
+    left = [None, (413, None)]
+    cluster.rules.append(
+        lambda _, target: None if "/records" not in target else left.pop() if left else unavailable("not_written")
+    )
+    ended = kraft("produce", "a", "--timeout", "2", stdin=b"x\ny\n")
+    assert (5, True, False) == (ended.code, "(--resume-at 2)" in ended.err, "may or may not" in ended.err)
+    assert 1 == len({target.partition("?")[0] for _, target in cluster.requests if "/records" in target})
 
 
 def test_a_batch_that_is_too_large_is_halved_and_a_record_is_refused(kraft, cluster):

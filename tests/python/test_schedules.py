@@ -35,17 +35,18 @@ def test_a_lost_answer_makes_no_second_schedule_and_no_false_cancel(connect, kra
 
 
 def test_many_records_are_scheduled_in_order_until_one_is_refused(kraft, topic, monkeypatch):
-    monkeypatch.setattr(scheduler, "REQUEST_ENTRIES", 4)
+    monkeypatch.setattr(scheduler, "SCHEDULES_MAX", 4)
     monkeypatch.setattr(scheduler, "PAGE_SCHEDULES", 3)
     messages = [ScheduledMessage("v", id=name, delay_s=3600 + 60 * at) for at, name in enumerate("aabcdefg")]
     assert [*"aabcdefg"] == [schedule.id for schedule in kraft.schedule_many(topic, messages)]
     assert [*"abcdefg"] == [schedule.id for schedule in kraft.schedules(topic)]
     with pytest.raises(Refused, match="never comes") as refused:
         kraft.schedule_many(topic, [*messages[2:], ScheduledMessage("v", id="z", cron="0 0 31 2 *", timezone="UTC")])
-    assert 4 == refused.value.progress.written_count
+    assert 6 == refused.value.progress.written_count
     with pytest.raises(ValueError, match="delay_s") as invalid:
         kraft.schedule_many(topic, [*messages[2:], ScheduledMessage("v", delay_s=float("inf"))])
     assert ["schedule_many has scheduled the first 4 messages"] == invalid.value.__notes__
+    assert (4, (), ()) == invalid.value.progress
 
 
 def test_a_repeating_schedule_can_be_declared_at_every_start(kraft, topic):

@@ -1,0 +1,73 @@
+"""Runs the coroutines of `kraft_log`, such as its producer and its group member, with a command's servers and login.
+
+Those coroutines expect the errors of `kraft_log`, and a command ends with a Failure. So each error carries its Failure
+through them as its cause.
+"""
+
+import contextlib
+from collections.abc import Coroutine, Iterator
+from typing import TYPE_CHECKING, Any, Unpack
+
+from cli.client.http_client import HttpClient
+from cli.terminal.failure import ExitCode, Failure, OutputClosed
+from kraft_log.core.blocking_runtime import BlockingRuntime, run
+from kraft_log.core.calls import Answer, Call, Options, T
+from kraft_log.core.retries import WRITE_ATTEMPT_S
+from kraft_log.errors import KraftError, Refused
+
+if TYPE_CHECKING:
+    from kraft_log.core.runtime import Runtime
+
+
+class CommandSession:
+    """The command's HTTP client in the shape of a client's `Session`."""
+
+    def __init__(self, client: HttpClient, attempt_s: float | None = None) -> None:
+        self.runtime: Runtime = BlockingRuntime()
+        self.timeout_s = client.timeout_s
+        self.attempt_s = attempt_s or min(WRITE_ATTEMPT_S, client.timeout_s / 2)
+        self._client = client
+
+    async def size(self, topic: str) -> int:
+        return self._client.api.get_topic(topic)["partitions_count"]
+
+    async def ask(self, call: Call[T], **options: Unpack[Options]) -> T:
+        with _as_client_errors():
+            return self._client.ask(call, **options)
+
+    async def request(
+        self,
+        call: Call[Any],
+        leader_of: tuple[str, int] | None = None,  # noqa: ARG002 - a command stays with its server, which forwards
+        **options: Unpack[Options],
+    ) -> Answer:
+        with _as_client_errors():
+            return self._client.request(call, **options)
+
+
+@contextlib.contextmanager
+def _as_client_errors() -> Iterator[None]:
+    try:
+        yield
+    except OutputClosed:
+        raise
+    except Failure as failure:
+        if isinstance(error := failure.__cause__, KraftError):
+            raise type(error)(failure.problem, error.status, error.details) from failure
+        raise Refused(failure.problem) from failure
+
+
+def failure_of(error: KraftError) -> Failure:
+    """Return the Failure that has caused an error, or a new one if the error comes from `kraft_log` itself."""
+    cause: BaseException | None = error
+    while isinstance(cause, KraftError):
+        cause = cause.__cause__
+    return cause if isinstance(cause, Failure) else Failure(str(error), ExitCode.UNAVAILABLE)
+
+
+def run_or_fail(work: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine that uses a `CommandSession`, and return its result. Raises Failure."""
+    try:
+        return run(work)
+    except KraftError as error:
+        raise failure_of(error) from None
