@@ -167,6 +167,7 @@ _MEMBER_COLUMNS: Final[Columns[_Member]] = (
     Column("ASSIGNMENT", lambda row: " ".join(row["assignment"]) or "-", wide=True),
     Column("INSTANCE-ID", lambda row: row["instance_id"], wide=True),
 )
+_AWAITED_COLUMN: Final[Column[_Member]] = Column("AWAITED", lambda row: row.get("awaited_step"))
 _STATE_COLUMNS: Final[Columns[ConsumerGroupData]] = (
     Column("GROUP", lambda row: row["consumer_group_id"]),
     Column("COORDINATOR", lambda row: row["coordinator_id"]),
@@ -183,7 +184,7 @@ _STATE_COLUMNS: Final[Columns[ConsumerGroupData]] = (
 @click.option(
     "--members",
     is_flag=True,
-    help="Show the members, and how many partitions each member has. --format wide also names the partitions.",
+    help="Show the members, and which of them a rebalance waits for. --format wide also names their partitions.",
 )
 @click.option("--state", is_flag=True, help="Show the group's state, type, coordinator and assignment strategy.")
 @watch_option
@@ -239,13 +240,21 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
     if invocation.is_machine_readable:
         print_rows(invocation, (), [*member_rows, *offsets, *queues])
     else:
-        _print_table(invocation, _MEMBER_COLUMNS, member_rows, is_one_group=len(groups) == 1)
+        _print_members(invocation, member_rows, is_one_group=len(groups) == 1)
         _print_table(invocation, _OFFSET_COLUMNS, offsets, is_one_group=len(groups) == 1)
         if offsets and queues:
             click.echo()
         _print_table(invocation, _QUEUE_COLUMNS, queues, is_one_group=len(groups) == 1)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
         invocation.notice(f"Dead letters wait: {failure}")
+
+
+def _print_members(invocation: Invocation, rows: Sequence[_Member], *, is_one_group: bool) -> None:
+    is_waiting = any(row.get("awaited_step") for row in rows)
+    columns = [*_MEMBER_COLUMNS, _AWAITED_COLUMN] if is_waiting else _MEMBER_COLUMNS
+    _print_table(invocation, columns, rows, is_one_group=is_one_group)
+    if is_waiting:
+        invocation.notice("A rebalance waits until the members have taken the steps under AWAITED.")
 
 
 def _print_table(

@@ -1230,6 +1230,8 @@ class ConsumerData(TypedDict):
     session_timeout_ms: int
     rebalance_timeout_ms: int
     assignments: Relationship
+    awaited_step: Literal["ASSIGN", "HEARTBEAT", "JOIN", "REVOKE"] | None
+    """What the member must do before the group's rebalance can go on, or null if no rebalance waits for it."""
 
 
 class ConsumerAssignmentData(TypedDict):

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Effects, Now
-from broker.groups.group import Deadline, Group
+from broker.groups.group import Deadline, Group, GroupNote
 from broker.groups.journal import Journal
 from metadata.image import Image
 
@@ -18,6 +18,12 @@ class GroupContext:
         self.effects: Effects[Deadline] = Effects()
         self.journal = Journal(self.effects)
         self.groups: dict[str, Group] = {}
+        self.on_note: Callable[[GroupNote], None] = lambda _: None
+
+    def note_when_appended(self, note: GroupNote) -> None:
+        """Report a change that the caller writes to the journal, unless the log refuses it and so it is undone."""
+        self.journal.write(())
+        self.journal.when_appended(lambda refusal: None if refusal else self.on_note(note))
 
     def number(self, group_id: str, name: str, default: int) -> int:
         """Return the group's own value of the integer setting `name`, or `default` if the group has not set it."""

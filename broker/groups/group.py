@@ -9,7 +9,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import ClassVar, Final, NamedTuple, Protocol
+from typing import ClassVar, Final, Literal, NamedTuple, Protocol
 
 from broker.coordination.effects import LogRecord, Now
 from broker.groups.offsets import GroupOffsets, OffsetsToCommit, TopicPartition
@@ -46,8 +46,26 @@ class Event(StrEnum):
     PENDING_JOIN = "a member did not join with the id that it was assigned"
     REBALANCE = "the time to join is over"
     SYNC = "the time to fetch assignments is over"
-    HEARTBEAT = "the session of a member has ended, in a group that is not classic"
+    HEARTBEAT = "a member sent no heartbeat for its session timeout"
     REVOCATION = "the time to give up partitions is over"
+
+
+class Cause(StrEnum):
+    """The reasons for which a rebalance begins, as the log states them."""
+
+    JOINED = "a member joined"
+    LEFT = "a member left or was removed"
+    EXPIRED = "a member expired"
+    CHANGED = "a member changed its subscription or gave up partitions"
+    RESTARTED = "a static member restarted"
+    LEADER = "the leader asked for a new assignment"
+    TOPICS = "the subscribed topics or their partitions changed"
+    TOO_LARGE = "a member exceeded the limits of the group"
+    NOT_STORED = "the assignment could not be stored"
+    RESUMED = "a member left before the coordinator moved or the group became classic"
+
+
+AwaitedStep = Literal["JOIN", "ASSIGN", "REVOKE", "HEARTBEAT"]
 
 
 class Deadline(NamedTuple):
@@ -66,6 +84,20 @@ class GroupMember:
     client_host: str
     session_timeout_ms: int
     rebalance_timeout_ms: int
+
+
+class GroupNote(NamedTuple):
+    """A line for the node's log: a rebalance has begun for a `Cause`, or a member has expired at an `Event`."""
+
+    group_id: str
+    reason: Cause | Event
+    member: GroupMember | None = None
+    client_reason: str | None = None
+    """Why the member has joined, in its own words (KIP-800)."""
+
+    @property
+    def is_expiry(self) -> bool:
+        return isinstance(self.reason, Event)
 
 
 class GroupMembers(Protocol):
@@ -113,6 +145,10 @@ class Group(ABC):
     def protocol_of(self, _member: GroupMember, /) -> GroupType:
         """The protocol that a member speaks."""
         return self.type
+
+    def awaited_step(self, _member: GroupMember, /) -> AwaitedStep | None:
+        """Return what the member must do before the rebalance can go on, or None if no rebalance waits for it."""
+        return None
 
     @abstractmethod
     def assignment_of(self, member_id: str) -> Collection[TopicPartition]:

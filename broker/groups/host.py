@@ -21,6 +21,7 @@ from broker.groups.group import Group, GroupState, GroupType
 from broker.groups.held_commits import HeldCommits
 from broker.groups.log_events import EVENTS
 from broker.groups.offset_audit import OffsetAudit, moves_back
+from broker.groups.rebalance_log import RebalanceLog
 from broker.now_or_later import NowOrLater, settle, then
 from broker.steps import keep
 from metadata import topic_names
@@ -120,6 +121,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         self._topics_deleted = asyncio.Event()
         self._heartbeats = TurnLimit(node.loop, HEARTBEATS_AT_ONCE)
         self._held: dict[int, HeldCommits] = {}
+        self._rebalance_log = RebalanceLog(node.loop)
         self.audit = OffsetAudit(node.loop)
         self.on_share_groups_loaded: Callable[[], object] = lambda: None
         self.on_cut_due: Callable[[], object] = lambda: None
@@ -318,6 +320,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
 
         shard = GroupShard(replica, self._node, self.settings)
         shard.offsets.cuts.on_due, shard.offsets.cuts.on_move = self.on_cut_due, self.on_move
+        shard.core.context.on_note = self._rebalance_log.write
         return shard
 
     def _on_loaded(self, shard: GroupShard, seconds: float) -> None:
@@ -382,6 +385,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
             await asyncio.gather(self._expire_regularly(), self._clean_after_deletions())
         finally:
             self.audit.end_period()
+            self._rebalance_log.end_period()
 
     async def _expire_regularly(self) -> None:
         while True:

@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.routing.resources import Links
-from broker.groups.group import Group, GroupMember, GroupState, GroupType
+from broker.groups.group import AwaitedStep, Group, GroupMember, GroupState, GroupType
 
 StateName: TypeAlias = Literal[tuple(GroupState.__members__)]  # type: ignore[valid-type]  # for the OpenAPI document
 TypeName: TypeAlias = Literal[tuple(GroupType.__members__)]  # type: ignore[valid-type]  # the same
@@ -59,6 +59,8 @@ class ConsumerData(Resource, tag="KafkaConsumer"):
     session_timeout_ms: int
     rebalance_timeout_ms: int
     assignments: Relationship
+    awaited_step: AwaitedStep | None = None
+    """What the member must do before the group's rebalance can go on, or null if no rebalance waits for it."""
 
 
 class ConsumerDataList(Listing, tag="KafkaConsumerList"):
@@ -132,4 +134,5 @@ def consumer_resource(links: Links, group: Group, member: GroupMember) -> Consum
         session_timeout_ms=member.session_timeout_ms,
         rebalance_timeout_ms=member.rebalance_timeout_ms,
         assignments=links.relationship(f"{path}/assignments"),
+        awaited_step=group.awaited_step(member),
     )

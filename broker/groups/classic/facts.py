@@ -2,9 +2,9 @@
 
 from collections.abc import Collection
 
-from broker.groups.classic.member import NO_BYTES, Members
+from broker.groups.classic.member import NO_BYTES, Member, Members
 from broker.groups.consumer_protocol import decode_assignment, decode_topics
-from broker.groups.group import CONSUMER, Group, GroupState, GroupType
+from broker.groups.group import CONSUMER, AwaitedStep, Group, GroupMember, GroupState, GroupType
 from broker.groups.offsets import TopicPartition
 from wire.codec import DecodeError
 
@@ -25,6 +25,13 @@ class ClassicFacts(Group):
     @property
     def assignor(self) -> str:
         return (self.protocol_name or "") if self.state is GroupState.STABLE else ""
+
+    def awaited_step(self, member: GroupMember, /) -> AwaitedStep | None:
+        assert isinstance(member, Member), member
+        if self.state is GroupState.PREPARING_REBALANCE:
+            return "JOIN" if member.joining is None else None
+        is_assigning = self.state is GroupState.COMPLETING_REBALANCE and member.member_id == self.leader_id
+        return "ASSIGN" if is_assigning and member.syncing is None else None
 
     def assignment_of(self, member_id: str) -> Collection[TopicPartition]:
         try:

@@ -21,7 +21,7 @@ from broker.groups.classic.facts import ClassicFacts
 from broker.groups.classic.group_value import stored_member, stored_value
 from broker.groups.classic.member import NO_BYTES, Joining, Member, Members, Protocol
 from broker.groups.context import GroupContext
-from broker.groups.group import Deadline, Event, GroupState
+from broker.groups.group import Cause, Deadline, Event, GroupNote, GroupState
 from broker.groups.offsets import OffsetsToCommit
 from broker.groups.records import GroupMetadataValue, group_record
 from wire.errors import ErrorCode
@@ -60,6 +60,7 @@ class ClassicGroup(ClassicFacts):
     def __init__(self, group_id: str, context: GroupContext, *, wall_ms: int) -> None:
         super().__init__(group_id, wall_ms=wall_ms)
         self.members = Members()
+        self._context = context
         self._effects = context.effects
         self._settings = context.settings
         self._departures = Departures(group_id, context)
@@ -83,6 +84,7 @@ class ClassicGroup(ClassicFacts):
             case Event.SESSION:
                 self.session_due(deadline.member_id, now)
             case Event.PENDING_JOIN:
+                self._context.on_note(GroupNote(self.group_id, deadline.event))
                 self.pending_join_due(deadline.member_id, now)
             case Event.REBALANCE:
                 self.rebalance_due(now)
@@ -96,7 +98,7 @@ class ClassicGroup(ClassicFacts):
         super().start_sessions(now)
         # A group that was converted from KIP-848, or loaded with departures, has no leader and needs a rebalance.
         if self.state is GroupState.STABLE and self.leader_id is None:
-            self._rebalance(now)
+            self._rebalance(now, Cause.RESUMED)
 
     def retire(self) -> None:
         self.state = GroupState.DEAD
@@ -114,7 +116,7 @@ class ClassicGroup(ClassicFacts):
         member_id, protocols = request.member_id, joining.protocols
         if not self._has_capacity(request, protocols):
             if (member := self.members.get(member_id)) is not None:
-                self._remove_and_rebalance(member, now)
+                self._remove_and_rebalance(member, now, Cause.TOO_LARGE)
             self._refuse_join(call, ErrorCode.GROUP_MAX_SIZE_REACHED, member_id)
         elif not self._supports(request.protocol_type, protocols):
             self._refuse_join(call, ErrorCode.INCONSISTENT_GROUP_PROTOCOL, member_id)
@@ -173,7 +175,7 @@ class ClassicGroup(ClassicFacts):
             return
         self.members.update(member, joining.as_member(member_id, knows_its_id=True))
         self._wait_for_join(member, call)
-        self._rebalance(now)
+        self._rebalance(now, Cause.CHANGED if has_changed else Cause.LEADER, member, request.reason)
 
     def _add(self, call: Call[JoinGroupResponse], member: Member, now: Now, protocol_type: str) -> None:
         if not len(self.members):
@@ -184,7 +186,7 @@ class ClassicGroup(ClassicFacts):
         if self._gathering is not None:
             self._gathering.has_newcomer = True
         self._wait_for_join(member, call)
-        self._rebalance(now)
+        self._rebalance(now, Cause.JOINED, member)
 
     def _wait_for_join(self, member: Member, call: Call[JoinGroupResponse]) -> None:
         before = self.members.wait_for_join(member, call)
@@ -210,7 +212,7 @@ class ClassicGroup(ClassicFacts):
         self.members.update(member, new)
         if self.state is not GroupState.STABLE or self.members.voted_protocol() != self.protocol_name:
             self._wait_for_join(member, call)
-            self._rebalance(now, is_needed=self.state is not GroupState.PREPARING_REBALANCE)
+            self._rebalance(now, Cause.RESTARTED, member)
             return
         self._renew_session(member, now)
         self._store_replacement(call, member, joining, old_leader)
@@ -254,9 +256,12 @@ class ClassicGroup(ClassicFacts):
 
     # ---- rebalancing
 
-    def _rebalance(self, now: Now, *, is_needed: bool = True) -> None:
-        """Start a rebalance if one is needed and none is under way. End its joining phase if all have joined."""
-        if is_needed and self.state is not GroupState.PREPARING_REBALANCE:
+    def _rebalance(
+        self, now: Now, cause: Cause, member: Member | None = None, client_reason: str | None = None
+    ) -> None:
+        """Start a rebalance unless one is under way. End its joining phase if all have joined."""
+        if self.state is not GroupState.PREPARING_REBALANCE:
+            self._context.on_note(GroupNote(self.group_id, cause, member, client_reason))
             self._prepare(now)
         self._complete_if_all_joined(now)
 
@@ -290,7 +295,7 @@ class ClassicGroup(ClassicFacts):
     def _complete(self, now: Now) -> None:
         """Start the next generation with the members that have joined and all static members. Remove the others."""
         for member in [one for one in self.members if one.joining is None and one.instance_id is None]:
-            self._remove(member)
+            self._expire(member, Event.REBALANCE)
         self._clear_deadline(Event.REBALANCE)
         if len(self.members) and not self._elect_leader():
             self._set_deadline(Event.REBALANCE, now.monotonic_ms + self._rebalance_timeout_ms())
@@ -330,8 +335,8 @@ class ClassicGroup(ClassicFacts):
         if self._unsynced and self.state in (GroupState.COMPLETING_REBALANCE, GroupState.STABLE):
             for member_id in list(self._unsynced):
                 if (member := self.members.get(member_id)) is not None:
-                    self._remove(member)
-            self._rebalance(now)
+                    self._expire(member, Event.SYNC)
+            self._rebalance(now, Cause.EXPIRED)
 
     def _rebalance_timeout_ms(self) -> int:
         return max((one.rebalance_timeout_ms for one in self.members), default=0)
@@ -380,7 +385,7 @@ class ClassicGroup(ClassicFacts):
         def failed(code: ErrorCode, now: Now) -> None:
             if is_awaited():
                 self._forget_assignments(code, now)
-                self._rebalance(now)
+                self._rebalance(now, Cause.NOT_STORED)
 
         self._store(assignments, committed, failed)
 
@@ -471,7 +476,8 @@ class ClassicGroup(ClassicFacts):
         if member is not None:
             assert member.joining is None, member
             assert member.syncing is None, member
-            self._remove_and_rebalance(member, now)
+            self._expire(member, Event.SESSION)
+            self._rebalance(now, Cause.EXPIRED, member)
 
     def pending_join_due(self, member_id: str, now: Now) -> None:
         """Forget a member id that was handed out but not used to join, so that a rebalance stops waiting for it."""
@@ -504,9 +510,13 @@ class ClassicGroup(ClassicFacts):
 
     # ---- helpers
 
-    def _remove_and_rebalance(self, member: Member, now: Now) -> None:
+    def _remove_and_rebalance(self, member: Member, now: Now, cause: Cause = Cause.LEFT) -> None:
         self._remove(member)
-        self._rebalance(now, is_needed=self.state is not GroupState.EMPTY)
+        self._rebalance(now, cause, member)
+
+    def _expire(self, member: Member, event: Event) -> None:
+        self._context.on_note(GroupNote(self.group_id, event, member))
+        self._remove(member)
 
     def _remove(self, member: Member) -> None:
         self._drop(member, ErrorCode.UNKNOWN_MEMBER_ID)

@@ -12,7 +12,7 @@ from broker.groups.assigning.subscriptions import Partition, Topics
 from broker.groups.consumer.members import Member, Members
 from broker.groups.consumer_protocol import encode_assignment, encode_subscription
 from broker.groups.context import GroupContext
-from broker.groups.group import CONSUMER, Group, GroupMember, GroupType
+from broker.groups.group import CONSUMER, AwaitedStep, Group, GroupMember, GroupType
 from broker.groups.offsets import OffsetsToCommit, TopicPartition
 from metadata.group_configs import CONSUMER_SESSION_TIMEOUT
 from wire.errors import ErrorCode
@@ -59,6 +59,16 @@ class ConsumerFacts(Group):
 
     def protocol_of(self, member: GroupMember, /) -> GroupType:
         return GroupType.CLASSIC if isinstance(member, Member) and member.is_classic else self.type
+
+    def awaited_step(self, member: GroupMember, /) -> AwaitedStep | None:
+        assert isinstance(member, Member), member
+        holding, target = member.holding, self.targets.get(member.member_id, NO_TARGET)
+        if holding.revoking or not target.issuperset(holding.assigned):
+            return "REVOKE"
+        # A member whose next partitions are still held by another is itself waiting, and delays nothing.
+        if holding.epoch != self.generation_id or any(one not in self.members.holders for one in target):
+            return "JOIN" if member.is_classic else "HEARTBEAT"
+        return None
 
     def assignment_of(self, member_id: str) -> Collection[TopicPartition]:
         member = self.members.get(member_id)

@@ -21,7 +21,7 @@ from broker.groups.consumer.facts import NO_TARGET, ConsumerFacts
 from broker.groups.consumer.holding import AssignmentState, next_holding
 from broker.groups.consumer.members import Member
 from broker.groups.context import GroupContext
-from broker.groups.group import Deadline, Event, GroupState
+from broker.groups.group import Cause, Deadline, Event, GroupNote, GroupState
 from broker.groups.journal import Undo
 from metadata.group_configs import CONSUMER_ASSIGNMENT_INTERVAL
 from wire.messages.consumer_group_heartbeat import STATIC_LEAVE_EPOCH
@@ -60,7 +60,7 @@ class ConsumerGroup(ConsumerFacts):
         self._store(member, now, records.member_record(self.group_id, member))
         if old is None or old.interest != member.interest:
             self._forget_unused_pattern(old)
-            self._raise_epoch(now)
+            self._raise_epoch(Cause.JOINED if old is None else Cause.CHANGED, member, now)
         return member
 
     def hand_over(self, old: Member, member_id: str, now: Now) -> Member:
@@ -88,11 +88,11 @@ class ConsumerGroup(ConsumerFacts):
         if holding != member.holding:
             self.store_holding(replace(member, holding=holding), now)
 
-    def remove(self, member: Member, now: Now) -> None:
+    def remove(self, member: Member, now: Now, cause: Cause = Cause.LEFT) -> None:
         """Remove a member; its partitions are free at once."""
         self._drop(member, now)
         self._forget_unused_pattern(member)
-        self._raise_epoch(now)
+        self._raise_epoch(cause, member, now)
         if not self.members:
             # This record's timestamp stores when the group became empty. The retention of the offsets counts from then.
             self._finish_assignment({}, now)
@@ -188,7 +188,7 @@ class ConsumerGroup(ConsumerFacts):
             self.assigned_topics = topics
             return
         if not is_outdated:
-            self._raise_epoch(now)
+            self._raise_epoch(Cause.TOPICS, None, now)
         self._set_targets(changed)
         self._finish_assignment(topics, now)
         for member in [one for one in self.members if one.holding.epoch == STATIC_LEAVE_EPOCH]:
@@ -211,11 +211,13 @@ class ConsumerGroup(ConsumerFacts):
         written = [records.target_record(self.group_id, *one) for one in targets.items()]
         self._write(written, lambda _: self.targets.update(before))
 
-    def _raise_epoch(self, now: Now) -> None:
+    def _raise_epoch(self, cause: Cause, member: Member | None, now: Now) -> None:
         def undo(now: Now) -> None:
             self.generation_id -= 1
             self.update_state(now)
 
+        if self.generation_id <= self.assignment_epoch:  # later changes become part of the same assignment
+            self.context.note_when_appended(GroupNote(self.group_id, cause, member))
         self.generation_id += 1
         self._write([records.epoch_record(self.group_id, self.generation_id)], undo)
         self.update_state(now)
@@ -268,7 +270,8 @@ class ConsumerGroup(ConsumerFacts):
     def on_deadline(self, deadline: Deadline, now: Now) -> None:
         member = self.members.get(deadline.member_id)
         if member is not None and deadline.event in (Event.HEARTBEAT, Event.REVOCATION):
-            self.remove(member, now)
+            self.context.note_when_appended(GroupNote(self.group_id, deadline.event, member))
+            self.remove(member, now, Cause.EXPIRED)
 
     def retire(self) -> None:
         for member in self.members:

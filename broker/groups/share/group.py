@@ -15,7 +15,7 @@ from uuid import UUID
 from archive.group_offsets import GroupOffset, QueueCopy, SealedLetters, UnfinishedJobs
 from broker.coordination.effects import LogRecord, Now
 from broker.groups.context import GroupContext
-from broker.groups.group import Deadline, Event, Group, GroupMember, GroupState, GroupType
+from broker.groups.group import Deadline, Event, Group, GroupMember, GroupNote, GroupState, GroupType
 from broker.groups.kind import Kind, KindRecord, kind_record
 from broker.groups.offsets import OffsetsToCommit, TopicPartition
 from broker.groups.share import records
@@ -417,7 +417,8 @@ class ShareGroup(Group):
             self._context.effects.deadlines.set(Deadline(Event.SESSION, self.group_id, member_id), at_ms)
 
     def on_deadline(self, deadline: Deadline, now: Now) -> None:
-        if self.members.get(deadline.member_id) is not None:
+        if (member := self.members.get(deadline.member_id)) is not None:
+            self._context.note_when_appended(GroupNote(self.group_id, deadline.event, member))
             self.remove_member(deadline.member_id, now)
 
     def tombstones(self) -> list[LogRecord]:

@@ -18,6 +18,7 @@ const HISTORY_MS = 10_000;
 const LOOKS_KEPT = 20;
 const TREND_MS = 30_000;
 const STATES = { STABLE: "good", EMPTY: "", DEAD: "bad" };
+const AWAITED = { JOIN: "must join", ASSIGN: "must assign", REVOKE: "must give up partitions", HEARTBEAT: "must send a heartbeat" };
 
 export function typeText(group) {
   return group.type.toLowerCase() + (group.is_mixed_consumer_group ? " (mixed)" : "");
@@ -193,7 +194,9 @@ function memberList(readers, lags) {
     const read = lags.filter((one) => one.consumer_id === member.consumer_id);
     const topics = Map.groupBy(read, (one) => one.topic_name);
     const text = [...topics].map(([topic, ones]) => `${topic} ${ones.map((one) => one.partition_id).join(", ")}`).join(" · ");
-    return [element("span", { title: member.consumer_id }, member.client_id), member.host.replace(/^\//, ""), member.instance_id ?? "–", text || "nothing"];
+    const mark = member.awaited_step ? [" ", badge(AWAITED[member.awaited_step], "warning")] : [];
+    return [element("span", { title: member.consumer_id }, member.client_id, ...mark), member.host.replace(/^\//, ""), member.instance_id ?? "–", text || "nothing"];
   });
-  return [element("h2", {}, "Members"), plainTable("Members", [["Client id"], ["Host"], ["Instance", "wide"], ["Reads partitions"]], rows)];
+  const waiting = readers.some((member) => member.awaited_step) && element("p", {}, "The rebalance waits for the marked members.");
+  return [element("h2", {}, "Members"), waiting, plainTable("Members", [["Client id"], ["Host"], ["Instance", "wide"], ["Reads partitions"]], rows)];
 }

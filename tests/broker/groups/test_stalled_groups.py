@@ -1,0 +1,74 @@
+"""A group says why it rebalances, which member has expired, and which members it waits for."""
+
+import asyncio
+
+from structlog.testing import capture_logs
+
+from broker.groups import rebalance_log
+from broker.groups.group import Cause, Event, GroupNote
+from tests.broker.groups.consumer_conversation import Consumer, conversation, settle
+from tests.broker.groups.conversation import Conversation, image_with
+
+
+def notes_of(group: Conversation) -> list[tuple[str, str | None]]:
+    notes = []
+    group.core.context.on_note = lambda note: notes.append((note.reason, note.member and note.member.member_id[0]))
+    return notes
+
+
+def awaited(group: Conversation) -> dict[str, str]:
+    return {one.member_id[0]: step for one in group.current.members if (step := group.current.awaited_step(one))}
+
+
+def test_a_classic_group():
+    group = Conversation()
+    joined = group.stable("a", "b", "c")
+    notes = notes_of(group)
+    assert {} == awaited(group)
+    group.leave(joined["c"].member_id)
+    call = group.join(joined["a"].member_id)
+    assert {"b": "JOIN"} == awaited(group)
+    group.wait(10_000)
+    assert {"a": "ASSIGN"} == awaited(group)
+    group.sync_all({"a": group.joined(call)})
+    group.join(name="d")
+    assert [(Cause.LEFT, "c"), (Event.SESSION, "b"), (Cause.JOINED, "d")] == notes
+    for _ in range(6):
+        group.heartbeat(group.joined(call))
+        group.wait(5_000)
+    assert [(Event.REBALANCE, "a")] == notes[3:]
+
+
+def test_a_group_of_kip_848():
+    group = conversation()
+    notes = notes_of(group)
+    first, second = Consumer(group, "a"), Consumer(group, "b")
+    settle(first)
+    group.is_full = True
+    assert second.beat(), "a change that is undone is not logged"
+    group.is_full = False
+    second.step()
+    assert {"a": "REVOKE"} == awaited(group)
+    first.step()
+    assert {"a": "REVOKE"} == awaited(group)
+    group.wait(30_000)
+    assert {"b": "HEARTBEAT"} == awaited(group)
+    settle(second)
+    group.image = image_with(2, t=5)
+    settle(second)
+    assert {} == awaited(group)
+    expiry = [(Event.REVOCATION, "a"), (Cause.EXPIRED, "a")]
+    assert [(Cause.JOINED, "a"), (Cause.JOINED, "b"), *expiry, (Cause.TOPICS, None)] == notes
+
+
+async def test_no_group_floods_the_log_or_hides_another():
+    log = rebalance_log.RebalanceLog(asyncio.get_running_loop())
+    with capture_logs() as lines:
+        for name in [*["loud"] * 1000, *map(str, range(1000))]:
+            log.write(GroupNote(name, Cause.JOINED, client_reason="x" * 30_000))
+        log.end_period()
+        log.write(GroupNote("loud", Event.SESSION))
+    assert [*["loud"] * 10, "0"] == [line["group"] for line in lines[:11]]
+    assert 255 == len(lines[0]["client_reason"])
+    assert ["group events left out", "member expired"] == [line["event"] for line in lines[300:]]
+    assert (1700, 990) == (lines[300]["count"], lines[300]["groups"]["loud"])
