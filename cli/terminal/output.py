@@ -11,6 +11,7 @@ import codecs
 import io
 import os
 import select
+import stat
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -132,7 +133,9 @@ def check_reader(*, socket: Any = None, timeout_s: float = 0.0) -> None:
     if (stdout := _descriptor(sys.stdout)) is None:
         return
     waiting = select.poll()
-    waiting.register(stdout, 0)  # poll always reports errors
+    # Linux always reports a hang-up, but macOS only on request. It then watches for input, which would end the wait at
+    # once for a file, and would take a socket that is closed in the other direction for one without a reader.
+    waiting.register(stdout, select.POLLHUP if stat.S_ISFIFO(os.fstat(stdout).st_mode) else 0)
     if socket is not None:
         waiting.register(socket, select.POLLIN)
     if dict(waiting.poll(timeout_s * 1000)).get(stdout, 0) & (select.POLLERR | select.POLLHUP):

@@ -1,14 +1,17 @@
 """A command whose output closes early finishes its work, unless it only prints."""
 
 import os
+import select
 import subprocess
 import sys
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from cli.main import run
+from cli.terminal.output import OutputClosed, check_reader
 from tests.cli.real_cluster import KRAFT
 
 FULL = Path("/dev/full")
@@ -95,3 +98,17 @@ def test_writes_to_a_non_blocking_pipe_wait(away, cluster):
         with os.fdopen(reading) as printed:
             assert 3_000 == len(printed.readlines())
         assert 0 == lister.wait(30)
+
+
+def test_a_reader_that_has_left_is_noticed_where_poll_reports_only_what_was_asked_for(monkeypatch):
+    """That is how macOS does it."""
+    real = select.poll()
+    imitated = SimpleNamespace(poll=real.poll, register=lambda file, mask: mask and real.register(file, mask))
+    reading, writing = os.pipe()
+    with os.fdopen(writing, "w") as stdout, monkeypatch.context() as patch:
+        patch.setattr("select.poll", lambda: imitated)
+        patch.setattr("sys.stdout", stdout)
+        check_reader()
+        os.close(reading)
+        with pytest.raises(OutputClosed):
+            check_reader()
