@@ -1,6 +1,7 @@
 """`kraft acl`: who may do what, in the words of `cli.access.acl_words`."""
 
 from collections.abc import Callable, Iterable, Sequence
+from itertools import product
 from typing import Any, Final, cast
 
 import click
@@ -8,13 +9,19 @@ import click
 from cli.access.acl_words import (
     ALL,
     CLUSTER,
+    UNMATCHED_ADVICE,
     Resource,
+    is_user,
     name_text,
     new_acl,
     principal_of,
     right_text,
     rights,
     sentence,
+    stored_principals,
+    type_warning,
+    unmatched_problem,
+    user_text,
     who,
 )
 from cli.client.completion import complete_groups, complete_topics
@@ -140,6 +147,8 @@ def grant(
     _print(invocation, wanted)
     if deny:
         warn_of_stranded_schedules(client)
+    if warning := type_warning(subject):
+        invocation.notice(warning)
     if topics and not groups and not deny and "read" in operations.split(","):
         invocation.notice(f"To read in a consumer group: kraft acl grant {subject} read -g GROUP")
     notice_control(invocation, client)
@@ -151,6 +160,7 @@ def grant(
 @resource_options
 @click.option("--deny", is_flag=True, help="Remove ACLs that forbid the operation, which were made with grant --deny.")
 @click.option("--host", metavar="ADDRESS", help="Remove only the ACLs that were granted for this address.")
+@click.option("--unmatched", is_flag=True, help="Remove only the ACLs that match no client, which acl list marks.")
 def revoke(
     *,
     subject: str,
@@ -161,6 +171,7 @@ def revoke(
     on_cluster: bool,
     deny: bool,
     host: str | None,
+    unmatched: bool,
 ) -> None:
     """Take back rights, with the same arguments as for grant. Without an operation, remove all ACLs of the user.
 
@@ -171,19 +182,21 @@ def revoke(
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     client = HttpClient.of(invocation)
-    principal = principal_of(subject)
+    principals = [one for one in stored_principals(subject) if not (unmatched and is_user(one))]
     resources = _resources(topics, groups, transactional_ids, on_cluster=on_cluster)
+    removed: list[NewAcl] = []
     if operations is None:
-        found = client.api.list_acls(principal=principal, host=host or None)["data"]
-        if found:
-            invocation.confirm(f"Remove {count(len(found), 'ACL')} of {who(principal)}?")
-        every = client.api.delete_acls(
-            principal=principal, host=host or None, resource_type=ANY, pattern_type=ANY, operation=ANY, permission=ANY
-        )
-        removed = [*map(_plain, every["data"])]
+        if found_count := sum(
+            len(client.api.list_acls(principal=one, host=host or None)["data"]) for one in principals
+        ):
+            invocation.confirm(f"Remove {count(found_count, 'ACL')} of {who(principals[0])}?")
+        for one in principals:
+            every = client.api.delete_acls(
+                principal=one, host=host or None, resource_type=ANY, pattern_type=ANY, operation=ANY, permission=ANY
+            )
+            removed += map(_plain, every["data"])
     else:
-        removed = []
-        for operation, resource in rights(operations, resources):
+        for principal, (operation, resource) in product(principals, rights(operations, resources)):
             wanted = new_acl(principal, operation, resource, host=host or "", denies=deny)
             if operation == ALL and resources:
                 wanted["operation"] = "ANY"
@@ -191,8 +204,8 @@ def revoke(
     if not removed:
         raise Failure(f"there is no such ACL: kraft acl list {subject}", ExitCode.NOT_FOUND)
     _print(invocation, removed, prefix="Removed: ")
-    _notice_remaining(invocation, client, removed)
     warn_of_stranded_schedules(client)
+    _notice_remaining(invocation, client, [one for one in removed if is_user(one["principal"])])
 
 
 def _delete(client: HttpClient, acl: NewAcl) -> list[NewAcl]:
@@ -244,7 +257,7 @@ def _print(invocation: Invocation, acls: Sequence[NewAcl], *, prefix: str = "") 
 # -- list and check ---------------------------------------------------------------------------------------------------
 
 _COLUMNS: Final[Columns[NewAcl]] = (
-    Column("USER", lambda row: row["principal"].removeprefix("User:")),
+    Column("USER", lambda row: user_text(row["principal"])),
     Column("PERMISSION", lambda row: row["permission"].lower()),
     Column("OPERATION", lambda row: row["operation"].lower().replace("_", "-")),
     Column("RESOURCE", lambda row: row["resource_type"].lower().replace("_", "-")),
@@ -273,17 +286,23 @@ def list_acls(*, subject: str | None, topic: str | None, group: str | None) -> N
         raise click.UsageError("-t and -g exclude each other.")
     invocation = current()
     resource_type = "TOPIC" if topic is not None else "GROUP" if group is not None else None
-    listed = HttpClient.of(invocation).api.list_acls(
-        principal=principal_of(subject) if subject else None,
-        resource_type=resource_type,
-        resource_name=topic or group or None,
-        pattern_type=resource_type and "MATCH",
-    )
-    rows = [*map(_plain, listed["data"])]
+    client = HttpClient.of(invocation)
+    principals: Sequence[str | None] = stored_principals(subject) if subject else [None]
+    rows: list[NewAcl] = []
+    for principal in principals:
+        listed = client.api.list_acls(
+            principal=principal,
+            resource_type=resource_type,
+            resource_name=topic or group or None,
+            pattern_type=resource_type and "MATCH",
+        )
+        rows += map(_plain, listed["data"])
     if rows or invocation.is_machine_readable:
         print_rows(invocation, _COLUMNS, rows)
     else:
         invocation.notice("No ACLs. For example: kraft acl grant alice write orders")
+    if problem := unmatched_problem(row["principal"] for row in rows):
+        invocation.notice(f"{problem}: {UNMATCHED_ADVICE}")
 
 
 @command(only_prints=True)

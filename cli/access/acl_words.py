@@ -5,7 +5,7 @@ the named resources that support it. So `read,write orders -g billing` means REA
 the group.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import click
@@ -56,11 +56,42 @@ class Resource(NamedTuple):
 
 CLUSTER: Final = Resource("CLUSTER", CLUSTER_NAME)
 EVERYTHING: Final = (CLUSTER, *(Resource(one, "*") for one in ("TOPIC", "GROUP", "TRANSACTIONAL_ID")))
+NAMED_MAX: Final = 10
+UNMATCHED_ADVICE: Final = "grant them again, then remove them with kraft acl revoke NAME --unmatched"
 
 
 def principal_of(user: str) -> str:
-    """Return a user's principal, such as `User:alice` for `alice`. A name with a colon is a principal already."""
-    return user if ":" in user else f"User:{user}"
+    """Return a user's principal, such as `User:alice` for `alice`. `User:alice` stays as it is.
+
+    Any other colon belongs to the name, as in `system:serviceaccount:shop:app`, because all clients are users.
+    """
+    return user if is_user(user) else f"User:{user}"
+
+
+def is_user(principal: str) -> bool:
+    """Return whether a client can have this principal. The APIs store ACLs for other types too, as Kafka does."""
+    return principal.startswith("User:")
+
+
+def stored_principals(user: str) -> list[str]:
+    """Return the principals under which to look for a user's ACLs: the user's own, and the name without its type."""
+    return [principal_of(user), *([user] if ":" in user and not is_user(user) else [])]
+
+
+def type_warning(user: str) -> str | None:
+    """Return a warning if the name begins with a word that the operator has probably meant as a type."""
+    kind, colon, _ = user.partition(":")
+    if not colon or is_user(user) or kind.lower() not in ("user", "group", "role"):
+        return None
+    return f"All of {user} counts as the name of one user, because the only type is User:, with a capital letter."
+
+
+def unmatched_problem(principals: Iterable[str]) -> str | None:
+    """Name those of the ACLs' principals that no client can have, or return None if there are none."""
+    names = sorted({one for one in principals if not is_user(one)})
+    more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
+    shown = ", ".join(map(repr, names[:NAMED_MAX]))
+    return f"ACLs for {shown}{more} match no client, because they lack the type User" if names else None
 
 
 def rights(operations: str, resources: Sequence[Resource]) -> list[tuple[str, Resource]]:
@@ -100,9 +131,14 @@ def new_acl(principal: str, operation: str, resource: Resource, *, host: str, de
     }
 
 
+def user_text(principal: str) -> str:
+    """Return the name of a principal's user, or the whole principal with a mark if it is not a user."""
+    return principal.removeprefix("User:") if is_user(principal) else f"{principal} (unmatched)"
+
+
 def who(principal: str) -> str:
     """Return a principal in words, such as `alice`, `every user` or `anonymous clients`."""
-    name = principal.removeprefix("User:")
+    name = user_text(principal)
     return {"*": "every user", "ANONYMOUS": "anonymous clients"}.get(name, name)
 
 

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from broker.configuration.config_values import is_loopback
 from broker.configuration.descriptors import OTHERS
+from cli.access.acl_words import UNMATCHED_ADVICE, unmatched_problem
 from cli.client.bootstrap import Server
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient, NotANode, trusting_context
@@ -42,6 +43,7 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     version = read_version(client)
     if version is not None and version["version"] < version["latest_version"]:
         findings.append(Finding.of_text("versions", state_text(version).replace(". ", ": ", 1)))
+    findings += _acl_findings(client)
     protocols = {one["name"]: one["security_protocol"] for one in client.api.get_cluster()["listeners"]}
     brokers = list_brokers(client)
     access, scheme = client.server.access, client.server.scheme
@@ -56,6 +58,16 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     for node_id, server in learn(client, brokers, advertised).items():
         findings += _node_findings(node_id, server)
     return ClusterReport(findings, addresses)
+
+
+def _acl_findings(client: HttpClient) -> Iterator[Finding]:
+    """Yield a finding if ACLs match no client. A cluster that can't list its ACLs must still get its other checks."""
+    try:
+        acls = client.api.using(retry=False).list_acls()["data"]
+    except Failure:
+        return
+    if problem := unmatched_problem(acl["principal"] for acl in acls):
+        yield Finding("cluster", problem, UNMATCHED_ADVICE)
 
 
 def _addresses(broker: BrokerData, protocols: Mapping[str, str], context: ssl.SSLContext | None) -> Iterator[Address]:

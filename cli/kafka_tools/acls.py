@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 import click
 
 from cli.access.acl import notice_control
-from cli.access.acl_words import OPERATIONS
+from cli.access.acl_words import OPERATIONS, principal_of, stored_principals, type_warning
 from cli.client.http_client import HttpClient
 from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of
 from cli.terminal.invocation import CONTEXT_SETTINGS, Invocation
@@ -235,7 +235,11 @@ def _add(client: HttpClient, wanted: Wanted) -> None:
             raise click.UsageError(
                 "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs."
             )
-    for pattern, entries in wanted.items():
+    for principal in sorted({entry.principal for entries in wanted.values() for entry in entries}):
+        if warning := type_warning(principal):
+            Invocation().notice(warning)
+    for pattern, typed in wanted.items():
+        entries = [entry._replace(principal=principal_of(entry.principal)) for entry in typed]
         existing = {entry for _, entry in _find(client, pattern)}
         for entry in entries:
             if entry in existing:
@@ -249,7 +253,8 @@ def _add(client: HttpClient, wanted: Wanted) -> None:
 
 
 def _remove(client: HttpClient, wanted: Wanted, *, force: bool) -> None:
-    for pattern, entries in wanted.items():
+    for pattern, typed in wanted.items():
+        entries = [entry._replace(principal=one) for entry in typed for one in stored_principals(entry.principal)]
         if entries:
             question = f"remove ACLs: \n {_lines(entries)}\n from resource filter"
         else:
@@ -268,7 +273,7 @@ def _list(client: HttpClient, patterns: Sequence[Pattern], principals: Sequence[
         _print(found)
     for principal in map(_principal, principals):
         click.echo(f"ACLs for principal `{principal}`")
-        _print([one for one in found if one[1].principal == principal])
+        _print([one for one in found if one[1].principal in stored_principals(principal)])
 
 
 def _find(client: HttpClient, pattern: Pattern | None) -> Iterator[tuple[Pattern, Entry]]:

@@ -9,11 +9,14 @@ from structlog.testing import capture_logs
 
 from api.http.settings import HttpSettings
 from broker.access.identity import Identity
+from cli.access.acl_words import Resource, new_acl
 from cli.main import run
+from kraft_log import Client
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Operation, ResourceType
 from tests.clusters import RealCluster
 
+ACCOUNT = "system:serviceaccount:shop:app"
 ANYBODY = Identity("User:zoe", "10.0.0.1")
 
 
@@ -159,6 +162,10 @@ async def test_kafka_acls_prints_what_kafkas_tool_does(kraft):
     ) == await kafka_acls("--list", "--topic", "t1x", "--resource-pattern-type", "match", "--topic", "t1")
     await kafka_acls("--remove", "--force", *producer)
     assert "" == await kafka_acls("--list")
+    await kafka_acls("--add", "--deny-principal", ACCOUNT, "--topic", "t1")
+    assert f"principal=User:{ACCOUNT}," in await kafka_acls("--list", "--principal", ACCOUNT)
+    await kafka_acls("--remove", "--force", "--deny-principal", ACCOUNT, "--topic", "t1")
+    assert "" == await kafka_acls("--list")
 
 
 @pytest.mark.parametrize(
@@ -183,3 +190,31 @@ async def test_kafka_acls_finds_its_cluster_in_the_environment(kraft, monkeypatc
     monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", kraft.address)
     await kraft.says("shims", "kafka-acls", "--add", "--allow-principal", "User:zed", "--topic", "t1")
     assert "zed" in (await kraft("acl", "list")).out
+
+
+async def test_a_name_with_colons_means_that_user(kraft):
+    await kraft.says("acl", "grant", "*", "write", "orders")
+    await kraft.says("acl", "grant", ACCOUNT, "write", "orders", "--deny")
+    for name in (ACCOUNT, f"User:{ACCOUNT}"):
+        assert 1 == (await kraft("acl", "check", name, "write", "orders")).code
+        assert ACCOUNT == (await kraft.says("acl", "list", name))[1].split()[0]
+    await kraft.says("acl", "revoke", ACCOUNT, "write", "orders", "--deny")
+    await kraft.says("acl", "check", f"User:{ACCOUNT}", "write", "orders")
+    assert "counts as the name of one user" in (await kraft("acl", "grant", "user:bob", "write", "orders")).err
+
+
+async def test_a_stored_acl_without_a_type_gives_no_right_and_is_named_until_it_is_revoked(kraft):
+    stored = [new_acl(ACCOUNT, "write", Resource("TOPIC", name), host="*", denies=False) for name in "ab"]
+    with Client(kraft.address) as client:
+        await asyncio.to_thread(client.api.batch_create_acls, {"data": stored})
+    assert 1 == (await kraft("acl", "check", ACCOUNT, "write", "a")).code
+    listed = await kraft("acl", "list", ACCOUNT)
+    assert 2 == listed.out.count(f"{ACCOUNT} (unmatched)")
+    assert f"ACLs for '{ACCOUNT}' match no client" in listed.err
+    assert ACCOUNT in (await kraft("doctor")).out
+    await kraft.says("acl", "revoke", ACCOUNT, "write", "b")
+    await kraft.says("acl", "grant", ACCOUNT, "write", "a")
+    removed = await kraft.says("acl", "revoke", ACCOUNT, "--unmatched", "--yes")
+    assert [f"Removed: {ACCOUNT} (unmatched) may write topic a."] == removed
+    await kraft.says("acl", "check", ACCOUNT, "write", "a")
+    assert "" == (await kraft("acl", "list")).err

@@ -102,6 +102,7 @@ const rightColumns = [
 ];
 
 function userText(principal) {
+  if (!principal.startsWith("User:")) return `${principal} (matches no client)`;
   const name = principal.replace(/^User:/, "");
   return { "*": "every user", ANONYMOUS: "anonymous clients" }[name] ?? name;
 }

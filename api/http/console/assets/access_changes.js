@@ -68,7 +68,7 @@ export function grantRight() {
       resource_type: kind.value,
       resource_name: kind.value === "CLUSTER" ? CLUSTER_NAME : isPrefix ? name.value.slice(0, -1) : name.value,
       pattern_type: isPrefix && kind.value !== "CLUSTER" ? "PREFIXED" : "LITERAL",
-      principal: user.value.includes(":") ? user.value : `User:${user.value}`,
+      principal: user.value.startsWith("User:") ? user.value : `User:${user.value}`,
       host: host.value || "*",
       operation: operation.value,
       permission: permission.value,
