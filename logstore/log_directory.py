@@ -211,7 +211,7 @@ class LogDirectory:
         logs = [log for key, log in self.logs.items() if key in replayed.lacking or (replayed.damage and log.segments)]
         for log in logs:
             log.mark_end_missing()
-        if logs:
+        if logs or any(log.recovery_point != log.checkpointed_point for log in self.logs.values()):
             self._checkpoints.write_now()
 
     def _note_last_change(self, names: list[str]) -> None:
@@ -290,7 +290,8 @@ class LogDirectory:
         `clean_end_offset` is None if no checkpoint says that this log was ever compacted.
         """
         may_have_holes = config.compacts or clean_end_offset is not None
-        recovery = Recovery(
+        new_recovery = partial(
+            Recovery,
             self._disk,
             folder,
             config=config,
@@ -300,11 +301,9 @@ class LogDirectory:
             tail_may_be_torn=tail_may_be_torn,
             may_have_holes=may_have_holes,
         )
-        recovery.run(log_start_offset)
-        self.scanned_bytes += recovery.scanned_bytes
+        recovery, has_lost_end = self._recover(new_recovery, log_start_offset)
         if recovery.segments:
-            first = recovery.segments[0].base_offset
-            log_start_offset = max(log_start_offset, first) if log_start_offset <= recovery.log_end_offset else first
+            log_start_offset = max(log_start_offset, recovery.segments[0].base_offset)
         log = PartitionLog(
             topic_id=name.topic_id,
             topic_name=name.topic_name,
@@ -332,9 +331,26 @@ class LogDirectory:
             log.leader_epochs = recovery.leader_epochs
         restore_basis(log, recovery.basis)
         recover_indexes(log)
+        if has_lost_end:
+            log.mark_end_missing()
         if recovery.unsynced and log.damaged_from is None:
             log.sync_segments(recovery.unsynced)
         return log
+
+    def _recover(self, new_recovery: Callable[[], Recovery], start_offset: int) -> tuple[Recovery, bool]:
+        """Recover a log. Empty it if it ends before its stored start, because all its records were deleted (S28).
+
+        Also return whether a damaged log was emptied, since that log may have had records beyond its start too.
+        """
+        recovery = new_recovery()
+        recovery.run(start_offset)
+        self.scanned_bytes += recovery.scanned_bytes
+        if recovery.log_end_offset >= start_offset:
+            return recovery, False
+        recovery.empty_folder(start_offset)
+        emptied = new_recovery()
+        emptied.run(start_offset)
+        return emptied, recovery.damaged_from is not None
 
     # ---- partitions
 

@@ -143,6 +143,7 @@ class Disk:
         self._refused_bytes = 0
         """The size of the largest write that was refused since the disk became full, at most `SPACE_CHECK_BYTES`."""
         self._out_of_space_until_ms = 0
+        self._owes_checkpoint = False
 
     def admit(self, size_bytes: int, now_ms: int, topic_name: str) -> None:
         """Raise KAFKA_STORAGE_ERROR if the disk is offline, or too full for a write of `size_bytes` to this topic.
@@ -158,6 +159,7 @@ class Disk:
             self._check_space(size_bytes, now_ms, topic_name)
 
     def _check_space(self, size_bytes: int, now_ms: int, topic_name: str) -> None:
+        self.write_owed_checkpoint()
         free_bytes = self.storage.free_bytes(self.path)
         self._checked_ms = now_ms
         self.note_clock(now_ms)
@@ -233,9 +235,21 @@ class Disk:
         """
         try:
             self.checkpoint()
+            self._owes_checkpoint = False
         except OSError as error:
             if must_succeed or error.errno not in TRANSIENT_ERRORS:
                 self.refuse_or_fail(error, f"no space to write the checkpoints of {self.path}")
+
+    def owe_checkpoint(self) -> None:
+        """Admit no write until the checkpoints are written, because the start of a log moves back.
+
+        After a crash, new records below the stored start would count as deleted (S28).
+        """
+        self._owes_checkpoint, self._budget_bytes = True, -1
+
+    def write_owed_checkpoint(self) -> None:
+        if self._owes_checkpoint:
+            self.write_checkpoints(must_succeed=True)
 
     def void_redo(self, key: PartitionKey, *, up_to_base_offset: int | None = None) -> None:
         """Call this before a partition's segments change in any other way than by an append (`RedoLog.void`, S27)."""

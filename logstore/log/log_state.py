@@ -228,6 +228,7 @@ class LogState:
         self.check_writable()
         if self.disk.failure is not None:
             self.disk.refuse_offline()
+        self.disk.write_owed_checkpoint()
 
     def check_writable(self) -> None:
         if self.is_closed:

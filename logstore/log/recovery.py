@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from logstore.files.checkpoints import RecoveryPoint
 from logstore.files.disk import DELETED_SUFFIX, Disk
+from logstore.files.partition_folder import METADATA_FILE
 from logstore.log.compaction_basis import stored_basis
 from logstore.log.damage import add_gaps, find_gap
 from logstore.log.leader_epochs import EpochScan, LeaderEpochs, known_leader_epochs
@@ -103,6 +104,24 @@ class Recovery:
         self.producers.end_scan(self.log_end_offset, has_gaps=bool(gaps), may_have_holes=self._may_have_holes)
         if gaps:
             self.damaged_from = min(gap.offset for gap in gaps)
+
+    def empty_folder(self, start_offset: int) -> None:
+        """Leave only an empty segment at `start_offset` in the folder of a log that ends before that offset (S28).
+
+        The folder needs a new recovery afterwards. The old segments go last, and oldest first, so that the next start
+        finds the same end after a crash, and completes the work. Raises OSError.
+        """
+        assert self.log_end_offset < start_offset
+        storage = self._disk.storage
+        names = sorted(storage.list_directory(self._folder), key=lambda name: (is_segment_name(name), name))
+        storage.close(storage.open(f"{self._folder}/{start_offset:020d}{LOG_SUFFIX}", create=True))
+        storage.fsync_directory(self._folder)
+        for segment in self.segments:
+            segment.close()
+        for name in names:
+            if name != METADATA_FILE and not _is_leftover(name):
+                storage.unlink(f"{self._folder}/{name}")
+        storage.fsync_directory(self._folder)
 
     def _remove_lone_indexes(self, names: Iterable[str]) -> None:
         """Delete abort indexes whose segment is gone, because a new segment of the same name would use them."""

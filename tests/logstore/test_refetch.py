@@ -224,7 +224,7 @@ def test_s18_a_kill_during_a_full_truncation_to_a_lower_offset_is_no_damage(monk
         log.truncate_fully_and_start_at(3)
     storage.kill()
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
-    assert (3, 3, None) == (log.log_start_offset, log.log_end_offset, log.damaged_from)
+    assert (5, 5, None) == (log.log_start_offset, log.log_end_offset, log.damaged_from)  # its stored start (S28)
 
 
 # ---- a folder that comes back

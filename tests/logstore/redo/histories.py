@@ -96,6 +96,8 @@ class Expected:
         self.proofs = {}
         """The directory's proof at the append of each offset."""
         self.start = self.acknowledged = self.committed = 0
+        self.deleted_to = 0
+        """The offset of the last deletion that has returned. `start` includes a deletion that was cut off."""
         self.epoch = 1
 
 
@@ -221,13 +223,15 @@ class History:
     def _trim(self):
         log, expected = self._pick()
         self._commit(log, expected)
-        expected.start = max(expected.start, log.high_watermark)
-        log.delete_records_before(log.high_watermark)
+        offset = log.high_watermark - self._count % 2  # a deletion of all records would sync the log
+        expected.start = max(expected.start, offset)
+        log.delete_records_before(offset)
+        expected.deleted_to = log.log_start_offset
 
     def _delete(self):
         """Delete a log, whose records may come back until a new log of the partition is created."""
         log, expected = self._pick()
-        expected.acknowledged = 0
+        expected.acknowledged = expected.deleted_to = 0
         self._owner.directory.delete_log(*log.key)
         for _ in range(self._random.choice([0, 0, 10])):
             self._random.choice([self._progress, self._tick])()
@@ -241,7 +245,7 @@ class History:
     def _put_aside(self):
         log, expected = self._pick()
         kept = self._required(expected) if log.partition != COMPACTED else {}
-        expected.acknowledged = 0
+        expected.acknowledged = expected.deleted_to = 0
         self._set_aside[self._owner.directory.set_log_aside(*log.key, permanent_place("unknown", self._count))] = kept
         self._create_again(log.partition)
 
@@ -338,6 +342,7 @@ class History:
         assert found.items() <= expected.allowed.items() | expected.half_removed.items(), (
             "a removed record has come back (S27)"
         )
+        assert log is None or log.log_start_offset >= expected.deleted_to, "a deletion was undone (S28)"
         is_damaged = log is not None and log.damaged_from is not None
         assert not is_damaged or self._is_ring_harmed or self._has_failed, "a mere crash has damaged a log (S18)"
         newest = {key: at for at, (key, _) in sorted(found.items())} if partition == COMPACTED else {}

@@ -4,6 +4,7 @@ from unittest.mock import patch
 
 from logstore import redo_keeper
 from logstore.files.disk import Disk
+from logstore.inspection import iterate_folder
 from logstore.log.log_state import LogState
 from logstore.log_directory import LogDirectory
 from logstore.redo import replay
@@ -160,3 +161,18 @@ def a_missing_ring_passes_for_an_empty_one():
 def the_ring_is_emptied_before_the_verdict_is_stored():
     real = LogDirectory._note_lost_redo
     return patch.object(LogDirectory, "_note_lost_redo", lambda directory: (directory.redo.empty(), real(directory)))
+
+
+# ---- a deletion holds
+
+
+@bug
+def a_start_beyond_the_end_is_ignored():
+    real = LogDirectory._load
+
+    def load(directory, name, folder, *, log_start_offset, **stored):
+        batches = [found.batch for found in iterate_folder(directory._storage, folder) if found.batch is not None]
+        is_beyond = batches and batches[-1].next_offset < log_start_offset
+        return real(directory, name, folder, log_start_offset=0 if is_beyond else log_start_offset, **stored)
+
+    return patch.object(LogDirectory, "_load", load)

@@ -106,7 +106,7 @@ class RoughHistory(History):
     def _start_again(self):
         """Empty a log, which then uses the name of its first segment again."""
         log, expected = self._pick()
-        expected.acknowledged = expected.committed = 0
+        expected.acknowledged = expected.committed = expected.deleted_to = 0
         log.truncate_fully_and_start_at(log.segments[0].base_offset if log.size_bytes else log.log_start_offset)
         self._expected[log.partition] = Expected()
         self._log(log.partition)

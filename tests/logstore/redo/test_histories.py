@@ -25,7 +25,7 @@ def run_histories(seeds):
 
 
 def test_no_history_loses_a_record_or_brings_one_back():
-    run_histories(range(20))
+    run_histories(range(20, 40))
 
 
 @pytest.mark.long
@@ -53,5 +53,5 @@ def test_no_rough_history_loses_a_record_or_leaves_one_unacknowledged(seeds):
 @pytest.mark.parametrize("name", BUGS)
 def test_the_histories_find_a_planted_bug(name):
     first = FIRST_SEEDS.get(name, 0)
-    with BUGS[name](), pytest.raises(AssertionError, match=r"^History.*\(S(18|21|22|26|27)\)"):
+    with BUGS[name](), pytest.raises(AssertionError, match=r"^History.*\(S(18|21|22|26|27|28)\)"):
         run_histories(range(first, first + 1000))
