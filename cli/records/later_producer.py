@@ -7,10 +7,13 @@ from cli.records.line_runs import Line, Run
 from cli.records.producer import Doubt, ProduceOptions, Producer
 from cli.records.resumption import ResumePoint
 from cli.records.scheduling import entry_of, with_body
+from cli.terminal.invocation import current
 from kraft_log.core.session import CALLS
 from kraft_log.core.write_rules import SCHEDULES_MAX, ask_once
 
 NO_PARTITION: Final = -1
+KEYS_MAX: Final = 100_000
+"""How many keys are remembered for the warning about a repeated key, in about 8 MB. Then all are forgotten."""
 
 
 class LaterProducer(Producer):
@@ -24,6 +27,29 @@ class LaterProducer(Producer):
         self.first_due: str | None = None
         """The time of the first schedule, as the cluster has named it."""
         self._timing = timing
+        self._key_hashes: set[int] | None = set()
+        """The hashes of the recent keys, or None after the warning."""
+
+    def write(self, run: Run) -> None:
+        self._warn_of_repeated_key(run)
+        super().write(run)
+
+    def _warn_of_repeated_key(self, run: Run) -> None:
+        if (hashes := self._key_hashes) is None:
+            return
+        if len(hashes) >= KEYS_MAX:
+            hashes.clear()
+        for line in run:
+            if line.key is None:
+                continue
+            if hash(line.key) in hashes:
+                current().notice(
+                    f"kraft: {self._options.noun} {line.number} repeats a key, but scheduled records can arrive in any "
+                    "order, even with the same key"
+                )
+                self._key_hashes = None
+                return
+            hashes.add(hash(line.key))
 
     def _get_identities(self) -> None:
         """Take no producer id, because each request has its own `Idempotency-Key`."""

@@ -43,7 +43,7 @@ async def test_a_time_that_is_missing_or_unclear_is_a_usage_error(kraft, options
 
 
 async def test_produce_schedules_its_records_and_names_the_line_that_is_refused(site, kraft, tmp_path, monkeypatch):
-    monkeypatch.setattr("cli.records.later_producer.REQUEST_ENTRIES", 2)
+    monkeypatch.setattr("cli.records.later_producer.SCHEDULES_MAX", 2)
     await site.configure(max_message_bytes="1000")
     for name, content in (("a", "1"), ("b", "2"), ("c", "3"), ("d", "x" * 1_000)):
         (tmp_path / name).write_text(content)
@@ -54,6 +54,14 @@ async def test_produce_schedules_its_records_and_names_the_line_that_is_refused(
     site.move_time(HOUR_S + 1)
     assert ["1", "2", "3", "now"] == await site.delivered()
     assert "v" == (await site.records())[-1]["headers"]["h"]
+
+
+async def test_produce_warns_once_that_the_records_of_a_key_have_no_order(site, kraft, tmp_path):
+    (tmp_path / "a").write_text("1")
+    for options, warnings_count in ((("-fa", "-fa"), 0), (("-fa", "-kk"), 0), (("-fa", "-fa", "-fa", "-kk"), 1)):
+        assert warnings_count == (await kraft(site, "produce", "t", *options, "--delay", "1h")).err.count(
+            "repeats a key"
+        )
 
 
 async def test_a_cron_line_shows_its_next_three_times_and_its_warning(site, kraft):
