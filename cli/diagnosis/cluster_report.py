@@ -44,11 +44,17 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     if version is not None and version["version"] < version["latest_version"]:
         findings.append(Finding.of_text("versions", state_text(version).replace(". ", ": ", 1)))
     findings += _acl_findings(client)
-    protocols = {one["name"]: one["security_protocol"] for one in client.api.get_cluster()["listeners"]}
+    cluster = client.api.get_cluster()
+    protocols = {one["name"]: one["security_protocol"] for one in cluster["listeners"]}
     brokers = list_brokers(client)
     access, scheme = client.server.access, client.server.scheme
     context = trusting_context(access.authority_file, access.authority) if scheme == "https" else None
-    addresses = [address for broker in brokers for address in _addresses(broker, protocols, context)]
+    addresses = [
+        # Only a controller fences nodes, so without one a dead node still seems to be in service.
+        address._replace(is_in_service=not broker["is_fenced"] and cluster["controller_id"] is not None)
+        for broker in brokers
+        for address in _addresses(broker, protocols, context)
+    ]
     findings += _loopback_findings(addresses)
     advertised = {
         broker["broker_id"]: Server(scheme, broker["http"]["host"], broker["http"]["port"], access)

@@ -37,6 +37,8 @@ class Address(NamedTuple):
     host: str
     port: int
     context: ssl.SSLContext | None = None
+    is_in_service: bool = False
+    """Whether the cluster says that the node runs, so that it would be wrong advice to start the node."""
 
     def __str__(self) -> str:
         return format_endpoint(self.host, self.port)
@@ -134,14 +136,19 @@ def _visit_http(address: Address) -> Visit:
 
 
 def _silence_trouble(address: Address, error: Exception, resolved: str) -> Trouble:
+    reason = "no answer" if isinstance(error, TimeoutError) else getattr(error, "strerror", None) or str(error)
+    reason = reason.replace("{", "{{").replace("}", "}}")
+    if address.is_in_service:
+        where = f", and {address.host} is {resolved} here" if is_loopback(resolved) != is_loopback(address.host) else ""
+        advice = "the node is in service, so check the firewall and these addresses, unless you use a load balancer"
+        return Trouble("listeners", f"this machine can't reach the node at {{}} ({reason}{where})", advice)
     if is_loopback(resolved) and not is_loopback(address.host):
         what = f"{{}} does not answer, and {address.host} is {resolved} on this machine"
         return Trouble("names", what, "start the node if it belongs on this machine, or else correct /etc/hosts")
     if isinstance(error, ConnectionRefusedError):
         return Trouble("listeners", "nothing listens at {}", "start the node; its log has the reason")
-    reason = "no answer" if isinstance(error, TimeoutError) else getattr(error, "strerror", None) or str(error)
     advice = "start the machine, or let these ports through its firewall"
-    return Trouble("listeners", f"this machine does not reach {{}}: {reason.replace('{', '{{')}", advice)
+    return Trouble("listeners", f"this machine does not reach {{}}: {reason}", advice)
 
 
 def _lifetime_trouble(certificate: Any) -> Trouble | None:

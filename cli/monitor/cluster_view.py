@@ -125,7 +125,7 @@ class ClusterView:
             if isinstance(poller.failure, RequestFailure):
                 yield f"node {broker_id} gives no metrics: {poller.failure.message}"
             elif poller.failure is not None and broker_id not in fenced:  # else it is among the health's reasons
-                yield f"node {broker_id} does not answer: {poller.failure.problem}"
+                yield f"this machine can't reach node {broker_id}: {poller.failure.problem}"
         yield from state.health["reasons"] if state.health else ()
         if self._groups.failure is not None and self._cluster.failure is None:
             yield f"the lags of groups are not up to date: {self._groups.failure.message}"

@@ -106,6 +106,11 @@ def test_addresses_that_do_not_answer_are_one_problem_for_each_node():
     assert (both, 2) == (found.problem, found.node_id)
 
 
+def test_a_node_in_service_that_this_machine_can_not_reach_is_not_to_be_started():
+    (found,) = network_findings(visit_all([Address(2, HTTP, "127.0.0.1", closed_port(), is_in_service=True)]))
+    assert (True, False) == (found.text.startswith("this machine can't reach the node at"), "start" in found.text)
+
+
 def test_an_unknown_name_is_found(monkeypatch):
     def unknown(*_, **__):
         raise socket.gaierror(socket.EAI_NONAME, "unknown")

@@ -53,8 +53,8 @@ def test_a_node_that_goes_away_is_named_and_another_one_answers(cluster, away):
         assert ["no answer", "ready"] == states
         report = view.report()
         view.close()
-    assert (False, True) == (report["healthy"], report["reasons"][0].startswith("node 1 does not answer: "))
-    assert lines(report)[1].startswith("  - node 1 does not answer")
+    assert (False, True) == (report["healthy"], report["reasons"][0].startswith("this machine can't reach node 1: "))
+    assert lines(report)[1].startswith("  - this machine can't reach node 1")
 
 
 def test_a_node_that_started_again_counts_from_zero():
