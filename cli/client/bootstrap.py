@@ -16,7 +16,7 @@ from cli.local.data_directory import ADMIN, HOST, LocalCluster, LocalNode, read_
 from cli.local.ports import FIRST_HTTP_PORT, usual_http_port
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import DEFAULT_DATA_DIRECTORY, Invocation
-from kraft_log.core import settings
+from kraft_log.core.access import addresses
 from kraft_log.core.cluster_check import ClusterCheck
 
 LOOPBACK_HOSTS: Final = ("localhost", HOST, "::1")
@@ -34,10 +34,12 @@ class Server(NamedTuple):
 
     The check travels with the address, so that no client can be made that uses the address without it.
     """
+    prefix: str = ""
+    guesses_port: bool = False
+    """The client's `addresses.Server` explains these two fields."""
 
     def __str__(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"{'https://' if self.scheme == 'https' else ''}{host}:{self.port}"
+        return addresses.address_text(self)
 
     @property
     def url(self) -> str:
@@ -166,7 +168,7 @@ def with_access(found: Sequence[Server], cluster: LocalCluster | None, chosen: S
     hosts = {*LOOPBACK_HOSTS, *(node.host for node in cluster.nodes)}
     encrypted = {server.port: server for server in local_servers(cluster, chosen=chosen) if server.scheme == "https"}
     return [
-        encrypted[server.port]._replace(host=server.host)
+        encrypted[server.port]._replace(host=server.host, prefix=server.prefix)
         if server.host in hosts and server.port in encrypted
         else server._replace(access=chosen)
         for server in found
@@ -192,10 +194,10 @@ def _trusting(access: ServerAccess, file: Path | None) -> ServerAccess:
 
 
 def parse_server(text: str) -> Server:
-    """Parse `host`, `host:port`, `[v6]:port`, `http://host:port/` or `https://...`."""
+    """Parse `[http[s]://]host[:port][/path]`, where an IPv6 host is in brackets."""
     if "@" in text:  # not repeated in the message: it may be a password
         raise Failure("-b takes no user: name the user with --user, and the password's file", ExitCode.USAGE)
     try:
-        return Server(*settings.parse_server(text))
+        return Server(**addresses.parse_server(text)._asdict())
     except ValueError as error:
         raise Failure(f"-b {error}", ExitCode.USAGE) from None

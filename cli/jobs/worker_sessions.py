@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from cli.client.bootstrap import Server
 from cli.client.client_properties import certificates_in
 from cli.client.http_client import HttpClient, trusting_context
-from kraft_log.core import settings as client_settings
+from kraft_log.core.access import addresses
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import Answer
 from kraft_log.core.retries import NoAnswerError
@@ -28,7 +28,7 @@ class ClusterAccess(NamedTuple):
     cluster_id: str | None
     identity: str
     """The command's `ClusterCheck.identity`, so that a worker skips a twin even before a given server has answered."""
-    advertised: list[client_settings.Server]
+    advertised: list[addresses.Server]
     """The other nodes, which a worker may use only while they lead to the same cluster (N1)."""
 
 
@@ -53,7 +53,7 @@ def access_of(client: HttpClient, cluster_id: str | None, timeout_s: float | Non
         config_file=None,
         timeout_s=timeout_s or math.inf,
     )
-    advertised = [client_settings.parse_server(server.url) for server in servers if server.learned_by is not None]
+    advertised = [addresses.parse_server(server.url) for server in servers if server.learned_by is not None]
     return ClusterAccess(settings, cluster_id, client.cluster.identity, advertised)
 
 

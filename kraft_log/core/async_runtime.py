@@ -133,7 +133,7 @@ class AsyncRuntime:
         """Send one request and return its answer. Redirects are not followed, so the login goes to no other server."""
         server, call = attempt.server, attempt.call
         host = f"[{server.host}]" if ":" in server.host else server.host
-        url = URL(f"{server.scheme}://{host}:{server.port}{call.target}", encoded=True)
+        url = URL(f"{server.scheme}://{host}:{server.port}{attempt.target}", encoded=True)
         # The limit for connecting is the shorter limit, so that a timeout shows whether the request was sent.
         timeout = aiohttp.ClientTimeout(
             total=max(attempt.answer_s, attempt.connect_s + 0.05), connect=attempt.connect_s

@@ -135,7 +135,7 @@ class BlockingRuntime:
             return None
         try:
             connection.sock.settimeout(attempt.connect_s)
-            connection.request(attempt.call.method, attempt.call.target, attempt.call.body, attempt.headers)
+            connection.request(attempt.call.method, attempt.target, attempt.call.body, attempt.headers)
         except BaseException as error:
             connection.close()
             if isinstance(error, _FAILURES):
@@ -180,7 +180,7 @@ class BlockingRuntime:
         if not is_sent:
             # A node that refuses a body before its end closes the connection, and its answer says why.
             with contextlib.suppress(BrokenPipeError, ConnectionResetError, ConnectionAbortedError):
-                connection.request(call.method, call.target, body=call.body, headers=attempt.headers)
+                connection.request(call.method, attempt.target, body=call.body, headers=attempt.headers)
         if call.wait_s and self._on_long_poll is not None:
             self._on_long_poll(connection.sock, attempt.answer_s)
             connection.sock.settimeout(max(0.05, deadline_s - time.monotonic()))

@@ -32,12 +32,16 @@ if TYPE_CHECKING:
 HEADER: Final = "Kraft-Cluster"
 UNKNOWN: Final = "-"
 """The header's value while the client does not know its cluster. Any node accepts it, and names its cluster."""
+NO_CLUSTER: Final = "?"
+"""A value that every node refuses before it looks at the login. A `?` in a real cluster id is encoded."""
 MISDIRECTED: Final = 421
 CONFIRMED_S: Final = 60.0
 """For how long the client relies on an address's answer about its cluster."""
 LOOK_S: Final = 1.0
 """The longest wait for an address that the request itself does not need, and that may have been down for long."""
 
+_Place = tuple[str, int, str]
+"""A host, a port and a path. One proxy may publish several clusters under different paths."""
 S = TypeVar("S", bound=Address)
 S_contra = TypeVar("S_contra", bound=Address, contravariant=True)
 
@@ -60,8 +64,10 @@ class ClusterCheck(Generic[S]):
         self.replacement: str | None = None
         """A sentence about the last time that another cluster has taken the given addresses, if that has happened."""
         self._given = {_place(server): server for server in given}
+        self._ports: dict[_Place, int] = {}
+        """The port that has answered for each given address that had none."""
         self._on_change = on_change
-        self._confirmed_s: dict[tuple[str, int], float] = {}
+        self._confirmed_s: dict[_Place, float] = {}
         """The learned addresses, each with the time at which it last answered as a node of this cluster."""
         self._next_look_s = math.inf
         self._looks_count = 0
@@ -80,9 +86,20 @@ class ClusterCheck(Generic[S]):
                 self._confirmed_s.setdefault(place, -math.inf)
                 self._next_look_s = min(self._next_look_s, time.monotonic() + CONFIRMED_S)
 
+    def keep_port(self, server: S, port: int) -> None:
+        """Use this port from now on for a given address that had none, unless another request has found its port."""
+        with self._changing:
+            self._ports.setdefault(_place(server), port)
+            self._given = {_place(known): known for known in map(self.with_known_port, self._given.values())}
+
+    def with_known_port(self, server: S) -> S:
+        """Return the server with the port that `keep_port` has chosen for it, if there is one."""
+        port = self._ports.get(_place(server)) if server.guesses_port else None
+        return server if port is None else server._replace(port=port, guesses_port=False)
+
     def knows(self, server: S) -> bool:
         """Whether the server was given, or was learned from the present cluster."""
-        return _place(server) in self._given or _place(server) in self._confirmed_s
+        return _place(self.with_known_port(server)) in self._given or _place(server) in self._confirmed_s
 
     async def admit(self, server: S, ask: Question[S], *, timeout_s: float, last_silence_s: float) -> None:
         """Raise NoAnswerError unless a request may be sent to this server."""
@@ -104,7 +121,7 @@ class ClusterCheck(Generic[S]):
         now_s = time.monotonic()
         return now_s < self._next_look_s and self._is_confirmed(_place(server), now_s, last_silence_s)
 
-    def _is_confirmed(self, place: tuple[str, int], now_s: float, last_silence_s: float) -> bool:
+    def _is_confirmed(self, place: _Place, now_s: float, last_silence_s: float) -> bool:
         return place in self._given or self._confirmed_s.get(place, -math.inf) > max(
             now_s - CONFIRMED_S, last_silence_s
         )
@@ -208,5 +225,5 @@ def _cluster_id(identity: str) -> str:
     return unquote(identity.partition("/")[0])
 
 
-def _place(server: Address) -> tuple[str, int]:
-    return server.host, server.port
+def _place(server: Address) -> _Place:
+    return server.host, server.port, server.prefix

@@ -31,10 +31,10 @@ if TYPE_CHECKING:
     import datetime as dt
 
     from kraft_log.api_types import ConsumeRequest
+    from kraft_log.core.access.addresses import Server
     from kraft_log.core.calls import Answer, Call
     from kraft_log.core.requester import EarlyAttempt
     from kraft_log.core.session import Session
-    from kraft_log.core.settings import Server
 
 Start: TypeAlias = 'Literal["earliest", "latest"] | int | dt.datetime | Mapping[int, int]'
 

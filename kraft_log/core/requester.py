@@ -1,18 +1,24 @@
-"""Sends a request to one node after another, as `retries.py` decides, and only where `cluster_check.py` allows."""
+"""Sends a request to one node after another, as `retries.py` decides, and only where `cluster_check.py` allows.
+
+It logs each attempt at DEBUG, and each lost or regained server at INFO. Invariant: the log has no header, query or
+body, and no node's message, because these may have a secret or a record's content.
+"""
 
 from __future__ import annotations
 
+import logging
 import math
 import time
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
+from kraft_log.core.access.addresses import PUBLIC_PORT
 from kraft_log.core.calls import JSON
-from kraft_log.core.cluster_check import HEADER, UNKNOWN, is_misdirected
-from kraft_log.core.foreign_answers import is_proxy_failure, is_success
-from kraft_log.core.retries import Attempts, NoAnswerError, ProxyFailureError
+from kraft_log.core.cluster_check import HEADER, NO_CLUSTER, UNKNOWN, is_misdirected
+from kraft_log.core.foreign_answers import is_proxy_failure, is_success, node_error, summary
+from kraft_log.core.retries import Attempts, Next, NoAnswerError, ProxyFailureError
 from kraft_log.core.routes import Routes
 from kraft_log.core.runtime import Address, Attempt
-from kraft_log.errors import Refused
+from kraft_log.errors import KraftError, Refused
 
 if TYPE_CHECKING:
     import ssl
@@ -24,6 +30,8 @@ if TYPE_CHECKING:
 
 AVOIDED_S: Final = 30.0
 """For how long a node that has failed to answer is not asked first, even if it leads the partition."""
+
+_log: Final = logging.getLogger("kraft_log")
 
 S = TypeVar("S", bound=Address)
 S_contra = TypeVar("S_contra", bound=Address, contravariant=True)
@@ -70,6 +78,8 @@ class Requester(Generic[S]):
         self._changes_count = 0
         self._credentials = credentials
         self._silent_s: dict[tuple[str, int], float] = {}
+        self._lost_s: dict[str, float] = {}
+        """The servers that have not answered since they failed, each with the time of its first failure."""
 
     async def request(
         self, call: Call[Any], options: Options, preferred: S | None = None, early: EarlyAttempt[S] | None = None
@@ -87,14 +97,14 @@ class Requester(Generic[S]):
         while True:
             try:
                 answer = None
+                if server.guesses_port:
+                    server = await self._find_port(server, attempts)
                 if early is not None and early.call == call:
                     server, first, early = early.server, early, None
                     answer = await self._receive_early(first, attempts)
                 answer = answer or await self._exchange(server, call, options, attempts)
             except NoAnswerError as silence:
-                self.put_last(server)
-                self._silent_s[server.host, server.port] = time.monotonic()
-                following = attempts.on_silence(silence, time.monotonic(), has_connected=self.has_connected)
+                following = self._on_silence(server, silence, attempts)
             else:
                 if is_success(call, answer):
                     self.has_connected = True
@@ -106,6 +116,55 @@ class Requester(Generic[S]):
             if following.pause_s:
                 await self.runtime.sleep(following.pause_s)
 
+    def _on_silence(self, server: S, silence: NoAnswerError, attempts: Attempts) -> Next:
+        """Note that a server has given no answer, and return how to go on. Raises KraftError."""
+        self._silent_s[server.host, server.port] = now_s = time.monotonic()
+        if str(server) not in self._lost_s:
+            self._lost_s[str(server)] = now_s
+            _log.info("%s does not answer: %s", server, _logged_reason(silence))
+        try:
+            return attempts.on_silence(silence, now_s, has_connected=self.has_connected)
+        except KraftError:
+            self.put_last(server)
+            raise
+
+    async def _find_port(self, server: S, attempts: Attempts) -> S:
+        """Return `https://NAME` with the port that answers, and keep that port. Raises NoAnswerError."""
+        if self.cluster.with_known_port(server).guesses_port:
+            self.cluster.keep_port(server, await self._answering_port(server, attempts))
+        self.servers = [*map(self.cluster.with_known_port, self.servers)]
+        return self.cluster.with_known_port(server)
+
+    async def _answering_port(self, server: S, attempts: Attempts) -> int:
+        """Return the usual port if it takes a connection, or else the public port if a node answers there.
+
+        The public port often belongs to another service, which must not get the login. So the question has none.
+        """
+        # A firewall may drop the connection to the usual port, which must leave time for the other port.
+        limit_s, tls = attempts.connect_s(time.monotonic()), self._credentials.tls_context(server)
+        question = Attempt(server, tls, Routes().list_clusters(), {HEADER: NO_CLUSTER}, limit_s / 2, limit_s)
+        try:
+            await self._send(question)
+        except NoAnswerError as silence:
+            if silence.is_final:
+                raise
+            if silence.is_sent:
+                return server.port
+            usual_reason = silence.reason
+        else:
+            return server.port
+        try:
+            answer = await self._send(question._replace(server=server._replace(port=PUBLIC_PORT, guesses_port=False)))
+        except NoAnswerError as silence:
+            silence.reason = f"{usual_reason}; at port {PUBLIC_PORT}: {silence.reason}"
+            # The caller's request has not left, and a node may still start at the usual port.
+            silence.server, silence.is_sent, silence.is_final = server, False, False
+            raise
+        if not is_misdirected(answer):
+            reason = f"{usual_reason}; port {PUBLIC_PORT} answered {summary(answer)}, and not as a Kraft node"
+            raise NoAnswerError(server, f"{reason}: write :{PUBLIC_PORT} if it leads to one", is_sent=False)
+        return PUBLIC_PORT
+
     def send_early(self, call: Call[Any], preferred: S | None = None) -> EarlyAttempt[S] | None:
         """Send a read that a later `request` will make, or return None if that needs a wait. It raises no error.
 
@@ -113,7 +172,7 @@ class Requester(Generic[S]):
         """
         assert not call.is_write
         server, identity = preferred or self.servers[0], self.cluster.identity
-        if not self.cluster.admits_at_once(server, last_silence_s=self.last_silence_s(server)):
+        if server.guesses_port or not self.cluster.admits_at_once(server, last_silence_s=self.last_silence_s(server)):
             return None
         attempts = Attempts(call, {}, servers_count=len(self.servers), timeout_s=self.timeout_s, now_s=time.monotonic())
         try:
@@ -128,7 +187,13 @@ class Requester(Generic[S]):
 
         A failure does not count as an attempt, because it may be long over when the application asks for the answer.
         """
-        answer = await early.sent.receive(attempts.answer_s(time.monotonic()))
+        began_s = time.monotonic()
+        try:
+            answer = await early.sent.receive(attempts.answer_s(began_s))
+        except NoAnswerError as silence:
+            _log_attempt(early.server, early.call, silence, began_s)
+            raise
+        _log_attempt(early.server, early.call, answer, began_s)
         if answer is None or not is_success(early.call, answer) or early.cluster_identity != self.cluster.identity:
             return None
         self.cluster.note_answer(early.server, answer)
@@ -173,13 +238,21 @@ class Requester(Generic[S]):
             answer = await self._send(self._attempt(server, call, options, attempts, expected))
             if not is_misdirected(answer):
                 cluster.note_answer(server, answer)
+                if self._lost_s and (lost_s := self._lost_s.pop(str(server), None)) is not None:
+                    _log.info("%s answers again after %.1f s", server, time.monotonic() - lost_s)
                 return answer
             await cluster.on_misdirected(server, ask, timeout_s=timeout_s, expected=expected)
         raise cluster.not_a_node(server)
 
     async def _send(self, attempt: Attempt) -> Answer:
         """Make one attempt and return its answer. Raises NoAnswerError, also if a proxy reports a failure (P1)."""
-        answer = await self.runtime.exchange(attempt)
+        began_s = time.monotonic()
+        try:
+            answer = await self.runtime.exchange(attempt)
+        except NoAnswerError as silence:
+            _log_attempt(attempt.server, attempt.call, silence, began_s)
+            raise
+        _log_attempt(attempt.server, attempt.call, answer, began_s)
         if is_proxy_failure(answer):
             raise ProxyFailureError(attempt.server, answer)
         return answer
@@ -206,6 +279,24 @@ class Requester(Generic[S]):
         return Attempt(server, tls, call, headers, attempts.connect_s(now_s), attempts.answer_s(now_s))
 
 
+def _log_attempt(server: Address, call: Call[Any], result: Answer | NoAnswerError | None, began_s: float) -> None:
+    if not _log.isEnabledFor(logging.DEBUG):
+        return
+    if result is None or isinstance(result, NoAnswerError):
+        outcome = "no answer" if result is None else _logged_reason(result)
+    elif result.status >= 400 and (error := node_error(result)) is not None:
+        outcome = f"{result.status} with error_code {error['error_code']}"
+    else:
+        outcome = str(result.status)
+    path, milliseconds = call.target.partition("?")[0], (time.monotonic() - began_s) * 1000
+    _log.debug("%s %s%s: %s after %.0f ms", call.method, server, path, outcome, milliseconds)
+
+
+def _logged_reason(silence: NoAnswerError) -> str:
+    """Return why no answer came, without the words of a proxy's page, which may quote the request."""
+    return f"a proxy answered {silence.status}" if isinstance(silence, ProxyFailureError) else silence.reason
+
+
 async def read_answer(request: Callable[[Call[T]], Awaitable[Answer]], call: Call[T], options: Options) -> T:
     """Send a call with `request`, and return the answer's body: parsed if the call accepts JSON, otherwise as bytes.
 
@@ -213,7 +304,7 @@ async def read_answer(request: Callable[[Call[T]], Awaitable[Answer]], call: Cal
     """
     answer = await request(call)
     result: Any = _document(answer) if call.accept.endswith(("/json", "+json")) else answer.body
-    while not options.get("first_page") and (target := _next_page(result)):
+    while not options.get("first_page") and (target := _next_page(call, result)):
         page = _document(await request(call._replace(target=target)))
         result["data"] += page["data"]
         result["metadata"]["next"] = page["metadata"]["next"]
@@ -234,12 +325,13 @@ def _document(answer: Answer) -> Any:
         raise Refused(f"the answer is {kind}, not {JSON}: is this the HTTP listener of a node?") from None
 
 
-def _next_page(document: object) -> str | None:
+def _next_page(call: Call[Any], document: object) -> str | None:
     """Return the path and query of a list's next page, or None if there is no next page.
 
-    The host in the link is ignored, so that the login goes only to servers that the client knows.
+    Only the link's query is used. So the login goes only to servers that the client knows, and it does not matter
+    whether a proxy has told the node of its path prefix.
     """
     if not isinstance(document, dict) or "data" not in document:
         return None
     link: str | None = (document.get("metadata") or {}).get("next")
-    return "/" + link.split("://", 1)[1].partition("/")[2] if link and "://" in link else link
+    return f"{call.target.partition('?')[0]}?{link.partition('?')[2]}" if link else None

@@ -60,6 +60,7 @@ class ProxyFailureError(NoAnswerError):
 
     def __init__(self, server: object, answer: Answer) -> None:
         super().__init__(server, f"a proxy answered {summary(answer)}", is_sent=True)
+        self.status = answer.status
 
 
 class NotANodeError(NoAnswerError):
@@ -136,7 +137,9 @@ class Attempts:
         elif now_s < self._deadline_s:
             # A kept connection can break for no fault of its node, so a node that was reached gets a second attempt.
             if sum(1 if failed.is_sent else 2 for failed in self._silences) < 2 * self._servers_count:
-                return Next(0.0, changes_node=True)
+                # A load balancer gets its second attempt at once, because the nodes' own addresses may be out of reach.
+                is_first_of_proxy = isinstance(silence, ProxyFailureError) and len(self._silences) == 1
+                return Next(0.0, changes_node=not is_first_of_proxy)
             if self._is_patient(has_connected=has_connected) and now_s + PAUSE_S < self._deadline_s:
                 self._silences.clear()
                 return Next(PAUSE_S, changes_node=True)

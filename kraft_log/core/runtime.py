@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, Self, TypeVar
 
 from kraft_log.core.retries import NoAnswerError
 
@@ -25,6 +25,11 @@ class Address(Protocol):
     def host(self) -> str: ...
     @property
     def port(self) -> int: ...
+    @property
+    def prefix(self) -> str: ...
+    @property
+    def guesses_port(self) -> bool: ...
+    def _replace(self, *, port: int, guesses_port: bool) -> Self: ...
 
 
 class Attempt(NamedTuple):
@@ -36,6 +41,11 @@ class Attempt(NamedTuple):
     headers: Mapping[str, str]
     connect_s: float
     answer_s: float
+
+    @property
+    def target(self) -> str:
+        """The path with the query, as it is sent to this server."""
+        return self.server.prefix + self.call.target
 
     def __repr__(self) -> str:
         return f"<Attempt of {self.call} at {self.server}>"  # the headers have the login
@@ -127,6 +137,8 @@ def no_answer(server: Address, error: BaseException, *, is_sent: bool) -> NoAnsw
         reason = "connection refused"
     elif type(error).__name__ in ("RemoteDisconnected", "ServerDisconnectedError"):  # of http.client and of aiohttp
         reason = "it closed the connection"
+    elif type(error).__name__ == "BadStatusLine":  # its text is whatever the server has sent
+        reason = "it does not speak HTTP"
     elif isinstance(error, ssl.SSLError) and error.reason == "WRONG_VERSION_NUMBER":
         reason = "no HTTPS there: try http://"
     else:

@@ -12,11 +12,12 @@ import socket
 import time
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
+from kraft_log.core.access.addresses import Server
 from kraft_log.core.cluster_check import ClusterCheck
 from kraft_log.core.requester import Requester
 from kraft_log.core.retries import WRITE_ATTEMPT_S
 from kraft_log.core.routes import Routes
-from kraft_log.core.settings import LOOPBACK_HOSTS, Server, Settings
+from kraft_log.core.settings import LOOPBACK_HOSTS, Settings
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused
 
 if TYPE_CHECKING:
@@ -121,13 +122,19 @@ class Session:
             # Try again after `TOPIC_AGE_S`, instead of a whole `NODES_AGE_S`.
             self._nodes_read_s = time.monotonic() - NODES_AGE_S + TOPIC_AGE_S
             return  # the caller's own request reports the failure if it lasts
-        listeners = {
-            broker["broker_id"]: (broker["http"]["host"], broker["http"]["port"]) for broker in brokers["data"]
-        }
-        self._nodes = usable_nodes(self._settings.servers, listeners, has_login=self._settings.has_login) or self._nodes
+        try:
+            listeners = {row["broker_id"]: (row["http"]["host"], row["http"]["port"]) for row in brokers["data"]}
+        except (LookupError, TypeError):
+            self._nodes_read_s = -math.inf
+            server = self._requester.servers[0]
+            raise Refused(
+                f"{server} answered with JSON that is not the answer of a Kraft node: check the address"
+            ) from None
+        given = [*map(self._requester.cluster.with_known_port, self._settings.servers)]
+        self._nodes = usable_nodes(given, listeners, has_login=self._settings.has_login) or self._nodes
         if brokers["data"]:
             self._requester.cluster.learn(brokers["data"][0]["cluster_id"], self._nodes.values())
-        wanted = [*self._settings.servers, *self._nodes.values()]
+        wanted = [*given, *self._nodes.values()]
         kept = [server for server in self._requester.servers if server in wanted]
         self._requester.servers = list(dict.fromkeys([*kept, *wanted]))
 

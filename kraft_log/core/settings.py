@@ -13,7 +13,9 @@ import os
 import re
 import ssl
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
+
+from kraft_log.core.access.addresses import FIRST_HTTP_PORT, Server, parse_server
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -21,7 +23,6 @@ if TYPE_CHECKING:
 File: TypeAlias = str | os.PathLike[str]
 
 LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
-FIRST_HTTP_PORT: Final = 8082
 FIRST_KAFKA_PORT: Final = 9092
 PORTS_A_NODE: Final = 10
 TOKENS_KEPT: Final = 8
@@ -34,38 +35,6 @@ _SYNONYMS: Final = {
     "ssl.cafile": "ssl.ca.location",
     "ssl.truststore.location": "ssl.ca.location",
 }
-
-
-class Server(NamedTuple):
-    """The address of an HTTP listener. An IPv6 `host` is written without brackets."""
-
-    scheme: str
-    host: str
-    port: int
-
-    def __str__(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"{'https://' if self.scheme == 'https' else ''}{host}:{self.port}"
-
-
-def parse_server(text: str, default_scheme: str = "http") -> Server:
-    """Parse `host`, `host:port`, `[v6]:port`, `http://host:port/` or `https://...`; raises ValueError."""
-    scheme, separator, rest = text.partition("://")
-    if not separator:
-        scheme, rest = default_scheme, text
-    if "@" in rest:  # not repeated in the message, since it may be a password
-        raise ValueError("an address takes no login: give user and password by themselves")
-    rest = rest.rstrip("/")
-    host, colon, port = rest.rpartition(":")
-    if not colon or rest.endswith("]"):
-        host, port = rest, str(FIRST_HTTP_PORT)
-    if host.startswith("[") and host.endswith("]"):
-        host = host[1:-1]
-    elif ":" in host:
-        host = ""  # IPv6 without brackets, or a second port
-    if scheme not in ("http", "https") or not host or "/" in host or not port.isdecimal() or not 0 < int(port) <= 65535:
-        raise ValueError(f"{text}: expected host[:port] of an HTTP listener, such as 127.0.0.1:8082")
-    return Server(scheme, host, int(port))
 
 
 class BaseClient:

@@ -23,13 +23,17 @@ from tests.cli.closed_port import closed_port
         ("https://a:1", Server("https", "a", 1)),
         ("[::1]:8082", Server("http", "::1", 8082)),
         ("[::1]", Server("http", "::1", 8082)),
+        ("[::1]:80/a/b%20c/", Server("http", "::1", 80, prefix="/a/b%20c")),
+        ("https://a/kafka", Server("https", "a", 8082, prefix="/kafka", guesses_port=True)),
     ],
 )
 def test_all_formats_of_servers_are_parsed(text, expected):
     assert expected == parse_server(text)
 
 
-@pytest.mark.parametrize("text", ["ftp://a:1", "a:b", ":8082", "a:0", "a:70000", "::1:8082", "a/b:1"])
+@pytest.mark.parametrize(
+    "text", ["ftp://a:1", "a:b", ":8082", "a:0", "a:70000", "::1:8082", "a/b:1", "a/../b", "a//b", "a/b?c", "a/ä"]
+)
 def test_an_invalid_server_is_a_usage_error(text):
     with pytest.raises(Failure) as caught:
         parse_server(text)

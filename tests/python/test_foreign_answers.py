@@ -107,3 +107,25 @@ def test_no_page_confirms_a_lock(balancer, status):
     balancer.answers, balancer.now_s = [page(status)], 60
     run(locks._acknowledge([HeldJob(job, "receipt", lock_s=3)]))
     assert not job.has_lock
+
+
+def test_the_json_of_another_program_is_refused_at_every_call(balancer):
+    balancer.session._settings.finds_nodes = True
+    for _ in range(2):
+        with pytest.raises(Refused, match="not the answer of a Kraft node"):
+            balancer.request(WRITE, DONE)
+
+
+def test_the_log_shows_each_attempt_and_no_content(balancer, caplog):
+    caplog.set_level("DEBUG", "kraft_log")
+    refusal = Answer(503, {}, b'{"error_code": 50003, "message": "about the content"}')
+    call = IDEMPOTENT._replace(target="/t?key=content")
+    balancer.request(call, page(502, b"<title>sesame"), FROZEN, refusal, DONE)
+    assert [
+        "DEBUG POST 127.0.0.1:1/t: 502 after 0 ms",
+        "INFO 127.0.0.1:1 does not answer: a proxy answered 502",
+        "DEBUG POST 127.0.0.1:1/t: timed out after 15000 ms",
+        "DEBUG POST 127.0.0.1:1/t: 503 with error_code 50003 after 0 ms",
+        "INFO 127.0.0.1:1 answers again after 15.1 s",
+        "DEBUG POST 127.0.0.1:1/t: 200 after 0 ms",
+    ] == [f"{record.levelname} {record.message}" for record in caplog.records]

@@ -14,13 +14,13 @@ import pytest
 
 import kraft_log
 from kraft_log import AsyncClient, Client, Message, OutcomeUnknown, Refused, Unavailable
+from kraft_log.core.access.addresses import parse_server
 from kraft_log.core.async_runtime import AsyncRuntime
 from kraft_log.core.calls import Answer, Call
 from kraft_log.core.producer import Producer
 from kraft_log.core.requester import read_answer
 from kraft_log.core.retries import Attempts, NoAnswerError
 from kraft_log.core.session import Session, usable_nodes
-from kraft_log.core.settings import parse_server
 from scripts.python_api import generated
 
 
@@ -107,7 +107,7 @@ def test_only_the_last_failure_ends_a_request_and_doubt_is_never_forgotten(call,
     ],
 )
 def test_a_login_goes_only_to_addresses_that_surely_are_this_clusters(given, advertised, expected):
-    listeners = {node_id: parse_server(address)[1:] for node_id, address in enumerate(advertised)}
+    listeners = {node_id: parse_server(address)[1:3] for node_id, address in enumerate(advertised)}
     assert expected == [*map(str, usable_nodes([parse_server(given)], listeners, has_login=True).values())]
 
 
@@ -129,8 +129,13 @@ def test_bad_arguments_are_refused_without_their_secret(arguments):
 
 async def test_a_list_lacks_what_any_of_its_pages_lacks():
     pages = {
-        "/": {"data": [1], "metadata": {"next": "/2"}, "unanswered": ["a"], "is_complete": True},
-        "/2": {"data": [2], "metadata": {"next": None}, "unanswered": ["a", "b"], "is_complete": False},
+        "/": {
+            "data": [1],
+            "metadata": {"next": "https://proxy/kafka/?after=1"},
+            "unanswered": ["a"],
+            "is_complete": True,
+        },
+        "/?after=1": {"data": [2], "metadata": {"next": None}, "unanswered": ["a", "b"], "is_complete": False},
     }
 
     async def request(call):

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from api.http.protocol.errors import THROTTLED, ApiError
 
 if TYPE_CHECKING:
-
     from api.connection_count import ConnectionCount, Slot
     from api.http.routing.route import Route
 

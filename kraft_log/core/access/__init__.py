@@ -1,0 +1,1 @@
+"""Where a client finds its cluster, and how it logs in there."""

@@ -1,0 +1,60 @@
+"""Parses and prints the address of an HTTP listener, or of a proxy in front of the listeners."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from kraft_log.core.runtime import Address
+
+FIRST_HTTP_PORT: Final = 8082
+PUBLIC_PORT: Final = 443
+"""The port at which a client looks for a node if `https://NAME` has none at `FIRST_HTTP_PORT`."""
+_PREFIX: Final = r"(/(?!\.\.?(/|$))([A-Za-z0-9._~+=-]|%[0-9A-Fa-f]{2})+)*"
+
+
+class Server(NamedTuple):
+    """The address of an HTTP listener. An IPv6 `host` is written without brackets."""
+
+    scheme: str
+    host: str
+    port: int
+    prefix: str = ""
+    """The path under which a proxy publishes the API, such as `/kafka`. It does not end with a slash."""
+    guesses_port: bool = False
+    """Whether the address was `https://NAME` without a port, and neither of its possible ports has answered yet."""
+
+    def __str__(self) -> str:
+        return address_text(self)
+
+
+def address_text(server: Address) -> str:
+    """Return the address as a user would type it, which is without `http://`."""
+    host = f"[{server.host}]" if ":" in server.host else server.host
+    return f"{'https://' if server.scheme == 'https' else ''}{host}:{server.port}{server.prefix}"
+
+
+def parse_server(text: str, default_scheme: str = "http") -> Server:
+    """Parse `[http[s]://]host[:port][/path]`, where an IPv6 host is in brackets. Raises ValueError."""
+    scheme, separator, rest = text.partition("://")
+    if not separator:
+        scheme, rest = default_scheme, text
+    # These two messages do not repeat the text, because it may have a password or a token.
+    if "@" in rest:
+        raise ValueError("an address takes no login: give user and password by themselves")
+    if "?" in rest or "#" in rest:
+        raise ValueError("an address ends with its path: leave out the ? or # and what follows")
+    endpoint, slash, path = rest.rstrip("/").partition("/")
+    host, colon, port = endpoint.rpartition(":")
+    if lacks_port := not colon or endpoint.endswith("]"):
+        host, port = endpoint, str(FIRST_HTTP_PORT)
+    if host.startswith("[") and host.endswith("]"):
+        host = host[1:-1]
+    elif ":" in host:
+        host = ""  # IPv6 without brackets, or a second port
+    if scheme not in ("http", "https") or not host or not port.isdecimal() or not 0 < int(port) <= 65535:
+        raise ValueError(f"{text}: expected host[:port] of an HTTP listener, such as 127.0.0.1:8082")
+    if not re.fullmatch(_PREFIX, slash + path):
+        raise ValueError(f"{text}: expected host[:port] and then a plain path, such as https://example.com:443/kafka")
+    return Server(scheme, host, int(port), slash + path, guesses_port=lacks_port and scheme == "https")
