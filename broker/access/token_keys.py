@@ -53,6 +53,10 @@ class SigningKey(NamedTuple):
     public_key: Any
 
 
+class KeysNotReadError(Exception):
+    """The key is unknown, but the key set could not be read since the token arrived, so the key may be new."""
+
+
 class TokenKeys:
     def __init__(
         self,
@@ -81,14 +85,17 @@ class TokenKeys:
     async def find(self, key_id: str | None) -> SigningKey | None:
         """Return the key with this id, or None. For an unknown id, the key set is read again if the rate limit allows.
 
-        A token without a key id gets the set's key if the set has exactly one.
+        A token without a key id gets the set's key if the set has exactly one. Raises KeysNotReadError.
         """
         if (found := self._known(key_id)) is not None:
             return found
+        has_read = False
         with suppress(TimeoutError):
             async with asyncio.timeout(UNKNOWN_KEY_WAIT_S):
-                await self._look_for(key_id)
-        return self._known(key_id)
+                has_read = await self._look_for(key_id)
+        if (found := self._known(key_id)) is None and not has_read:
+            raise KeysNotReadError
+        return found
 
     def close(self) -> None:
         for work in (self._reading, self._next_read):
@@ -100,17 +107,20 @@ class TokenKeys:
             return self._keys[0] if len(self._keys) == 1 else None
         return next((key for key in self._keys if key.key_id == key_id), None)
 
-    async def _look_for(self, key_id: str | None) -> None:
+    async def _look_for(self, key_id: str | None) -> bool:
         """Wait for a read of the key set that could bring this key, unless the rate limit forbids another read.
 
         A read that is under way may have begun before the key was published, so a second read may follow it.
+        Return whether a read that began after this call has succeeded.
         """
         if self._reading is not None:
             await asyncio.wait({self._reading})
             if self._known(key_id) is not None or not self.are_current:
-                return
-        if self._reading is not None or self._take_read():
-            await asyncio.wait({self._start_read()})
+                return False
+        if self._reading is None and not self._take_read():
+            return False
+        await asyncio.wait({self._start_read()})
+        return self.are_current
 
     def _take_read(self) -> bool:
         now_ms = self._clock.monotonic_ms()

@@ -14,7 +14,7 @@ from jwt import PyJWS
 from jwt.exceptions import PyJWTError
 
 from broker.access.identity import user_principal
-from broker.access.token_keys import ALGORITHMS, SigningKey, TokenKeys
+from broker.access.token_keys import ALGORITHMS, KeysNotReadError, SigningKey, TokenKeys
 from broker.access.token_settings import ANY_AUDIENCE, AUDIENCE_KEY, WITHOUT_AUDIENCE, TokenSettings
 from broker.clock import Clock
 from broker.event_log import logger
@@ -87,9 +87,13 @@ class Tokens:
             raise TokenError("this is no signed token (JWT)") from None
         if header.get("alg") not in ALGORITHMS:
             raise TokenError(f"the token is not signed with a private key: use one of {', '.join(ALGORITHMS)}")
-        key = await self._keys.find(header.get("kid"))
-        if key is None and not self._keys.are_current:
-            raise UndecidedTokenError("the keys that sign tokens can't be read now: try again, or ask the operator")
+        try:
+            key = await self._keys.find(header.get("kid"))
+        except KeysNotReadError:
+            reason = "the keys that sign tokens can't be read now: try again, or ask the operator"
+            if self._keys.are_current:
+                reason = "the token is signed with an unknown key, and the node must wait to look for it: try again"
+            raise UndecidedTokenError(reason) from None
         if key is None:
             raise TokenError("the token is signed with an unknown key")
         return key

@@ -57,13 +57,16 @@ class OAuthBearerExchange:
     async def respond(self, message: bytes) -> tuple[bytes, Proof | None]:
         if self._tokens is None:
             raise LoginError("this node has no keys for tokens: set sasl.oauthbearer.jwks.endpoint.url")
-        from broker.access.tokens import TokenError  # noqa: PLC0415 - imported only by nodes that accept tokens
+        from broker.access.tokens import TokenError, UndecidedTokenError  # noqa: PLC0415 - it imports PyJWT
 
         if self._refusal:
             raise LoginError(self._refusal)
         authorization_id, token = _parse(message)
         try:
             verified = await self._tokens.verify(token)
+        except UndecidedTokenError as error:
+            # SASL has no temporary error, and a failed login stops many clients. But they retry a closed connection.
+            raise DecodeError(str(error)) from None
         except TokenError as error:
             self._refusal = str(error)
             return json.dumps({"status": "invalid_token"}).encode(), None

@@ -178,6 +178,18 @@ async def test_unknown_keys_cause_few_reads_and_do_not_keep_a_new_one_out(tokens
     assert 3 + 2 == issuer.reads
 
 
+async def test_a_key_is_refused_for_good_only_after_a_look_for_it(tokens, issuer, clock):
+    for _ in range(3):
+        with pytest.raises(TokenError) as refused:
+            await tokens.verify(signed(EC, "foreign", "ES256"))
+        assert TokenError is refused.type
+    issuer.keys = key_set(("new", EC))
+    with pytest.raises(UndecidedTokenError):
+        await tokens.verify(signed(EC, "new", "ES256"))
+    clock.ms += 10_000
+    await tokens.verify(signed(EC, "new", "ES256"))
+
+
 async def test_known_keys_do_not_wait_for_an_issuer_that_hangs(make_tokens, issuer):
     tokens = make_tokens(refresh_ms=1)
     await tokens.verify(signed())

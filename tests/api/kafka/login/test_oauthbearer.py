@@ -14,6 +14,7 @@ from tests.clusters import RealCluster
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.describe_cluster import DescribeClusterRequest
+from wire.messages.sasl_authenticate import SaslAuthenticateRequest
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 SECURITY = ListenerSecurity(mechanisms=(SaslMechanism.OAUTHBEARER,), failure_delay_ms=5)
@@ -53,6 +54,12 @@ async def test_a_token_proves_its_user_for_its_lifetime(cluster, client):
     (connection,) = cluster.nodes[0].clients._connections
     assert "User:alice" == connection.identity.principal
     assert ErrorCode.NONE == (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
+
+
+async def test_a_token_that_cannot_be_checked_yet_closes_the_connection_instead_of_failing(client, tmp_path):
+    (tmp_path / "keys.json").unlink()
+    client.send(ApiKey.SASL_AUTHENTICATE, SaslAuthenticateRequest(message(token())))
+    assert b"" == await client.closed()
 
 
 async def test_a_new_cluster_refuses_the_token_of_another_application(client):
