@@ -19,6 +19,15 @@ class CommittedPosition(TypedDict):
     """The offset that the group has committed for the partition, or null if it has committed none."""
 
 
+class PositionReset(TypedDict):
+    topic: str
+    partition: int
+    offset: int
+    """The position of the consumer instance, which is outside the partition."""
+    next_offset: int
+    """Where `auto.offset.reset` would move the position."""
+
+
 class Error(TypedDict):
     """The answer to a request that failed; `message` says what to do."""
 
@@ -56,6 +65,8 @@ class Error(TypedDict):
     """The last sequence that this writer has committed, if an atomic batch was refused for its sequence."""
     offsets: NotRequired[list[CommittedPosition]]
     """The group's committed offsets, if an atomic batch was refused because it does not begin at these offsets."""
+    resets: NotRequired[list[PositionReset]]
+    """The positions that are outside their partitions, if a poll with `auto_reset=false` was refused for that."""
 
 
 class OrphanToAbort(TypedDict):
@@ -640,6 +651,7 @@ NewInstance = TypedDict(
         "consumer.instance.timeout.ms": NotRequired[int | str],
         "isolation.level": NotRequired[str],
         "rebalance.timeout.ms": NotRequired[int | str | None],
+        "numbered.requests": NotRequired[bool | str],
     },
 )
 
@@ -648,6 +660,8 @@ class CreatedInstance(TypedDict):
     instance_id: str
     base_uri: str
     """The URL with which all further requests to the instance begin."""
+    incarnation: NotRequired[str]
+    """With `numbered.requests`: the value of the parameter `incarnation` for all further requests."""
 
 
 class KnownProducer(TypedDict):
@@ -2821,6 +2835,20 @@ class Verifier(TypedDict):
 class RestoredUser(TypedDict):
     user_name: str
     verifiers: Mapping[str, Verifier]
+
+
+class Resumption(TypedDict):
+    settings: NewInstance
+    """The settings with which the instance was created."""
+    topics: Sequence[str]
+    """The topics to which the instance is subscribed."""
+    offsets: Sequence[InstanceOffset]
+    """The next offset to read, for each partition of which the client has received records that are not committed."""
+
+
+class ResumedInstance(TypedDict):
+    incarnation: str
+    """The value of the parameter `incarnation` for all further requests."""
 
 
 class ChosenLetter(TypedDict):

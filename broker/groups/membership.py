@@ -9,6 +9,7 @@ error code in `refusal` and tries again, because the incompatible members may le
 - A member with a release timeout joins again only after `release`. If that call does not come in time, or the group
   removes the member first, the member is over (G3, G5).
 - `is_over` becomes true for good once this broker has stopped coordinating the group.
+- A member with a claim stays in its group when the coordinator changes, so that its consumer can resume it (G7).
 """
 
 import asyncio
@@ -29,6 +30,7 @@ from broker.groups.consumer_protocol import (
 )
 from broker.groups.group import CONSUMER
 from broker.groups.host import GroupHost
+from broker.groups.stored_members import Claim, StoredMember
 from broker.node_context import NodeContext
 from broker.now_or_later import NowOrLater, result_of
 from wire.codec import DecodeError
@@ -44,6 +46,7 @@ from wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignmen
 
 if TYPE_CHECKING:
     from broker.groups.offsets import TopicPartition
+    from broker.groups.shard import GroupShard
 
 HEARTBEAT_S: Final = 0.5
 """The heartbeat interval, within which the member notices a rebalance. It can be short, because a heartbeat is only a
@@ -51,6 +54,8 @@ function call within the process."""
 RETRY_S: Final = 0.5
 SESSION_TIMEOUT_MS: Final = 6_000
 """The member's session timeout: how long the next coordinator waits for it after this process has died or stopped."""
+RESUME_TIMEOUT_MS: Final = 15_000
+"""The session timeout of a member that can be resumed. Its client may first wait out a request to a frozen node."""
 
 _REJOIN_AT_ONCE: Final = frozenset({ErrorCode.NONE, ErrorCode.REBALANCE_IN_PROGRESS})
 _NEEDS_NEW_ID: Final = frozenset(
@@ -74,16 +79,18 @@ class Membership:
         self,
         node: NodeContext,
         groups: GroupHost,
+        shard: "GroupShard",
         identity: Identity,
         *,
         revoking: Callable[[], Awaitable[None]],
         changed: Callable[[], None],
         release_timeout_ms: int | None = None,
+        claim: Claim | None = None,
     ) -> None:
         """The member awaits `revoking` before it gives up its partitions, and calls `changed` after each change.
 
         With `release_timeout_ms`, the member keeps its partitions in a rebalance until `release` is called, for at most
-        that time. Without it, the member gives them up at once.
+        that time. Without it, the member gives them up at once. With a `claim`, a later coordinator can resume it.
         """
         self.member_id = NO_MEMBER
         self.generation_id = NO_GENERATION
@@ -96,6 +103,8 @@ class Membership:
         self.refusal: ErrorCode | None = None
         self._release_timeout_ms = release_timeout_ms
         self._released = asyncio.Event()
+        self._claim = claim
+        self._new_member_id = NO_MEMBER
         self._groups = groups
         self._node = node
         self._identity = identity
@@ -105,22 +114,43 @@ class Membership:
         self._counts: dict[str, int] = {}
         """The number of partitions of each topic when this member assigned them. Empty unless it is the leader."""
         self._task: asyncio.Task[None] | None = None
+        self._shard = shard
+
+    @property
+    def known_id(self) -> str:
+        """The id under which the group may know the member, also while its first join waits for an answer."""
+        return self.member_id or self._new_member_id
 
     def subscribe(self, topics: frozenset[str]) -> None:
-        """Subscribe to exactly these topics; the group rebalances."""
+        """Subscribe to exactly these topics; the group rebalances if they are other topics than before."""
+        if topics == self.topics:
+            return
         self.topics = topics
         self._must_rejoin.set()
         if self._task is None:
             self._task = self._node.tasks.start(self._run(), f"member of {self._identity.group_id}")
 
+    def resume(self, stored: StoredMember, topics: frozenset[str]) -> None:
+        """Go on as this member of the group, without a rebalance. Call it in place of the first `subscribe`."""
+        self.member_id, self.generation_id, self.assignment, self._counts = stored
+        self.is_joined = True
+        self.subscribe(topics)
+
+    def detach(self) -> None:
+        """End without leaving the group, so that another `Membership` can resume the member."""
+        if self._task is not None:
+            self._task.cancel()
+        self.is_over = True
+        self._clear_assignment()
+
     async def leave(self) -> None:
         """Leave the group, so that the group need not wait for the session timeout. Does nothing before `subscribe`."""
         if self._task is None:
             return
-        self._task.cancel()
-        await asyncio.gather(self._task, return_exceptions=True)
-        self._task = None
-        self._leave_group()
+        task, self._task = self._task, None
+        task.cancel()
+        self._leave_group()  # before the wait, so that no request can resume the member meanwhile
+        await asyncio.gather(task, return_exceptions=True)
 
     def release(self) -> None:
         """Give up the partitions and let the rebalance go on. Does nothing unless `must_release` is true."""
@@ -129,10 +159,15 @@ class Membership:
             self._released.set()
 
     def _leave_group(self) -> None:
-        if self.member_id and not self.is_over:
-            with contextlib.suppress(RefusedError):
-                self._groups.leave(self._identity.group_id, [(self.member_id, None)])
+        # This leave is not passed on to a successor, because the client may still be working on its records.
+        if self.known_id and not self.is_over and not self._is_left_to_successor:
+            self._groups.leave(self._identity.group_id, [(self.known_id, None)])
         self._clear_assignment()
+
+    @property
+    def _is_left_to_successor(self) -> bool:
+        """Whether the member is now for the next coordinator to resume. That may be this broker, in a later epoch."""
+        return self._claim is not None and not self._shard.leads
 
     # ---- in the group
 
@@ -149,9 +184,12 @@ class Membership:
     async def _take_part(self) -> None:
         while not self.is_over:
             self._must_rejoin.clear()
-            code = await self._join()
+            is_resumed = self.is_joined
+            code = ErrorCode.NONE if is_resumed else await self._join()
             if code is ErrorCode.NONE:
-                code = await self._stay_until_rebalance()
+                if is_resumed:  # its session may be about to end, or a rebalance may wait for it
+                    code = self._send_heartbeat()
+                code = code or await self._stay_until_rebalance()
                 if self._release_timeout_ms is not None and not await self._await_release(code):
                     self._leave_group()
                     self.is_over = True
@@ -183,6 +221,9 @@ class Membership:
 
     async def _join(self) -> ErrorCode:
         """Send JoinGroup and SyncGroup. Return NONE if the member has got its assignment, or else the error code."""
+        if self._is_left_to_successor:
+            return ErrorCode.NOT_COORDINATOR
+        self._choose_id()
         joined = await result_of(self._ask_to_join())
         if joined.error_code:
             return ErrorCode(joined.error_code)
@@ -197,6 +238,16 @@ class Membership:
         self.generation_id, self.is_joined, self.refusal = joined.generation_id, True, None
         self._changed()
         return ErrorCode.NONE
+
+    def _choose_id(self) -> None:
+        """Choose the id that the member gets if it joins as a new member."""
+        if self._claim is None:
+            self._new_member_id = f"{self._identity.client_id}-{uuid.uuid4()}"
+            return
+        prefix = self._claim.id_prefix(self._node.image, self.topics)
+        if not self.member_id.startswith(prefix):
+            self._leave_group()  # an earlier id describes other logs, so it could not be resumed
+            self.member_id, self._new_member_id = NO_MEMBER, prefix + uuid.uuid4().hex[:8]
 
     async def _stay_until_rebalance(self) -> ErrorCode:
         """Send heartbeats until the member must join again, and return the error code that says why.
@@ -240,6 +291,8 @@ class Membership:
     # ---- requests
 
     def _send_heartbeat(self) -> ErrorCode:
+        if self._is_left_to_successor:
+            return ErrorCode.NOT_COORDINATOR
         try:
             return self._groups.heartbeat(self._identity.group_id, self.member_id, None, self.generation_id)
         except RefusedError as refused:
@@ -247,7 +300,8 @@ class Membership:
 
     def _ask_to_join(self) -> NowOrLater[JoinGroupResponse]:
         identity, settings = self._identity, self._groups.settings
-        session_ms = max(settings.session_timeout_ms_min, min(SESSION_TIMEOUT_MS, settings.session_timeout_ms_max))
+        wanted_ms = SESSION_TIMEOUT_MS if self._claim is None else RESUME_TIMEOUT_MS
+        session_ms = max(settings.session_timeout_ms_min, min(wanted_ms, settings.session_timeout_ms_max))
         subscription = encode_subscription(sorted(self.topics))
         request = JoinGroupRequest(
             group_id=identity.group_id,
@@ -262,7 +316,7 @@ class Membership:
             request,
             client_id=identity.client_id,
             client_host=identity.client_host,
-            new_member_id=f"{identity.client_id}-{uuid.uuid4()}",
+            new_member_id=self._new_member_id,
             requires_member_id=False,  # the answer with the id can't get lost, because no connection carries it
         )
         return self._groups.join(joining)

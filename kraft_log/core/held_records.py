@@ -44,7 +44,7 @@ class HeldRecords:
         """How often finished records were dropped without a commit."""
         self._auto_commit = auto_commit
         self._skipped: dict[Partition, list[int]] = {}
-        """The first offset of each damaged range that was skipped, and that no finished record follows yet."""
+        """The first offset of each skipped range, damaged or deleted, that no finished record follows yet."""
         self._mutex = threading.Lock()
 
     @property
@@ -63,8 +63,8 @@ class HeldRecords:
         with self._mutex:
             self.polled.extend(records)
 
-    def add_damage(self, partition: Partition, first: int) -> None:
-        """Remember that the member has skipped a damaged range that begins at the offset `first`."""
+    def add_gap(self, partition: Partition, first: int) -> None:
+        """Remember that the member has skipped a damaged or deleted range that begins at the offset `first`."""
         with self._mutex:
             self._skipped.setdefault(partition, []).append(first)
 
@@ -98,7 +98,7 @@ class HeldRecords:
             self.in_hand = ()
 
     def _start_of(self, record: Record) -> int:
-        """Return the record's offset, or the start of the damage before it, since an atomic commit may leave no gap."""
+        """Return the record's offset, or the start of the gap before it, which an atomic commit must cover too."""
         partition = record.topic, record.partition
         skipped = self._skipped.pop(partition, [])
         if later := [first for first in skipped if first > record.offset]:
@@ -116,6 +116,12 @@ class HeldRecords:
         """Return all finished records."""
         with self._mutex:
             return dict(self.finished)
+
+    def positions(self) -> dict[Partition, int]:
+        """Return the offset after the last polled record, for each partition that has uncommitted records."""
+        with self._mutex:
+            ends = {partition: end for partition, (_, end) in self.finished.items()}
+            return ends | {(one.topic, one.partition): one.offset + 1 for one in (*self.in_hand, *self.polled)}
 
     def ranges_due(self) -> Ranges:
         """Return the finished records that the member may commit by itself."""

@@ -1,7 +1,11 @@
 """A member's consumer instance at its group's coordinator: the requests to it, and what their answers have shown.
 
-Invariant: the instance moves its positions past every record that it sends. So a request that reads or moves those
-positions is never sent twice, and after its answer was lost the member must use a new instance.
+The instance moves its positions past every record that it sends. So the requests are numbered, and each names the last
+answer that has arrived. The coordinator then takes back the records of a lost answer, and any request may be sent again
+(P3). If the coordinator changes, the instance is resumed at the next one, and the request goes on there (G7).
+
+A cluster below metadata version 7 offers neither. There, a request that reads or moves the positions is never sent
+twice, and after its answer was lost the member must use a new instance.
 """
 
 from __future__ import annotations
@@ -15,19 +19,19 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Unpack
 import msgspec
 
 from kraft_log.core.calls import MSGPACK
-from kraft_log.core.error_codes import CONSUMER_CONFIG, INSTANCE_EXISTS, INSTANCE_NOT_FOUND
+from kraft_log.core.error_codes import CONSUMER_CONFIG, INSTANCE_EXISTS, INSTANCE_NOT_FOUND, OLD_REQUEST
 from kraft_log.core.reader import partitions_in
 from kraft_log.core.retries import PAUSE_S
 from kraft_log.core.session import CALLS
-from kraft_log.errors import KraftError, OutcomeUnknown, Refused
+from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 from kraft_log.records import Record
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from kraft_log.api_types import InstanceOffset, NewInstance
+    from kraft_log.api_types import InstanceOffset, NewInstance, Resumption
     from kraft_log.core.calls import Answer, Call, Options
-    from kraft_log.core.held_records import Ranges
+    from kraft_log.core.held_records import Partition, Ranges
     from kraft_log.core.runtime import Runtime
 
 INSTANCE_TIMEOUT_MS: Final = 30_000
@@ -35,13 +39,20 @@ INSTANCE_TIMEOUT_MS: Final = 30_000
 REBALANCE_TIMEOUT_S: Final = 300.0
 """How long a rebalance waits for a member by default. It is the default of Kafka's `max.poll.interval.ms`."""
 REBALANCE_TIMEOUT_S_MAX: Final = 3_600
-DELETE_S: Final = 3.0
+DELETE_S: Final = 5.0
+PROBE_S: Final = 2.0
+HURRIED_RETRIES_S: Final = 0.5
+"""How long a stopped member tries again without any answer, so that a proxy's failure does not cost its last commit."""
 
 _decode_packed: Final = msgspec.msgpack.Decoder(list[Record]).decode
 
 
 def _decode_json(body: bytes) -> list[Record]:
     return [record.record(part.topic_name) for part in partitions_in(body) for record in part.records]
+
+
+def _offsets(offsets: dict[Partition, int]) -> list[InstanceOffset]:
+    return [{"topic": topic, "partition": partition, "offset": at} for (topic, partition), at in offsets.items()]
 
 
 class Cluster(Protocol):
@@ -91,7 +102,8 @@ class Reading(NamedTuple):
 class Instance:
     """The instance that a member uses at present, if it has one. All methods that send a request raise KraftError."""
 
-    def __init__(self, cluster: Cluster, reading: Reading) -> None:
+    def __init__(self, cluster: Cluster, reading: Reading, positions: Callable[[], dict[Partition, int]]) -> None:
+        """`positions` returns the offsets after the member's uncommitted records, where a resumed instance goes on."""
         self.name: str | None = None
         self.can_release = True
         """Whether a rebalance waits for this instance. A cluster below metadata version 6 does not offer that."""
@@ -107,27 +119,42 @@ class Instance:
         self._cluster = cluster
         self._reading = reading
         self._group = reading.group
+        self._positions = positions
+        self._incarnation: str | None = None
+        """The coordinator's id for the instance, or None if the cluster does not offer numbered requests."""
+        self._sequence = self._received = 0
+
+    @property
+    def is_numbered(self) -> bool:
+        """Whether the requests are numbered, so that a request whose answer was lost can't act after the next one."""
+        return self._incarnation is not None
 
     async def join(self, is_wanted: Callable[[], bool]) -> None:
         """Create an instance and subscribe it, unless there is one or `is_wanted` returns False."""
-        deadline_s, asks_to_release = time.monotonic() + self._cluster.timeout_s, True
+        deadline_s = time.monotonic() + self._cluster.timeout_s
+        releases = numbers = True
         while self.name is None and is_wanted():
             name = f"{self._reading.name_prefix}-{os.getpid()}-{os.urandom(4).hex()}"
             try:
                 # An instance that a lost answer leaves behind has no subscription, and so holds no partition.
-                creation = CALLS.create_consumer_instance(self._group, self._settings(name, releases=asks_to_release))
-                await self._send(creation._replace(is_write=False, is_repeatable=True), deadline_s - time.monotonic())
-                self.name, self.can_release, self.has_partitions = name, asks_to_release, False
+                settings = self._settings(name, releases=releases, numbers=numbers)
+                creation = CALLS.create_consumer_instance(self._group, settings)
+                creation = creation._replace(is_write=False, is_repeatable=True)
+                created = (await self._deliver(creation, deadline_s - time.monotonic())).document()
+                self._incarnation = created.get("incarnation")
+                self.name, self.can_release, self.has_partitions = name, releases, False
                 subscription = CALLS.subscribe_consumer_instance(self._group, name, {"topics": [*self._reading.topics]})
                 await self._send(subscription._replace(is_write=False), deadline_s - time.monotonic())
             except KraftError as error:
                 await self.delete()
-                if error.code == CONSUMER_CONFIG and asks_to_release:
-                    asks_to_release = False
+                if error.code == CONSUMER_CONFIG and numbers:
+                    numbers = False
+                elif error.code == CONSUMER_CONFIG and releases:
+                    releases = False
                 elif error.code not in (INSTANCE_EXISTS, INSTANCE_NOT_FOUND) or time.monotonic() > deadline_s:
                     raise
 
-    def _settings(self, name: str, *, releases: bool) -> NewInstance:
+    def _settings(self, name: str, *, releases: bool, numbers: bool) -> NewInstance:
         reading = self._reading
         settings: NewInstance = {
             "name": name,
@@ -138,7 +165,28 @@ class Instance:
             settings["isolation.level"] = reading.isolation
         if releases:
             settings["rebalance.timeout.ms"] = round(reading.rebalance_timeout_s * 1000)
+        if numbers:
+            settings["numbered.requests"] = True
         return settings
+
+    async def resume(self, error: KraftError, timeout_s: float | None = None) -> bool:
+        """If `error` says that the instance is gone, resume it at the present coordinator. Return True on success."""
+        if error.code != INSTANCE_NOT_FOUND or not self.is_numbered or (name := self.name) is None:
+            return False
+        resumption: Resumption = {
+            "settings": self._settings(name, releases=True, numbers=True),
+            "topics": [*self._reading.topics],
+            "offsets": _offsets(self._positions()),
+        }
+        call = CALLS.resume_consumer_instance(self._group, name, resumption)
+        try:
+            answer = await self._send(call._replace(is_write=False), timeout_s, may_resume=False)
+        except KraftError as refusal:
+            if refusal.code != INSTANCE_NOT_FOUND:
+                raise
+            return False
+        self._incarnation, self.has_partitions = answer.document()["incarnation"], False
+        return True
 
     async def poll(self, wait_s: float, max_records: int | None) -> list[Record]:
         """Return the next records, or an empty list after `wait_s`."""
@@ -149,10 +197,13 @@ class Instance:
             max_records=max_records,
             max_bytes=reading.poll_bytes,
             format="schema" if reading.schema else None,
+            auto_reset=False if self.is_numbered else None,
         )
+        # A numbered poll that fails has changed nothing, because the next request takes its records back.
+        call = call._replace(accept=call.accept if reading.schema else MSGPACK, is_write=not self.is_numbered)
         self.is_polling = True
         try:
-            answer = await self._send(call if reading.schema else call._replace(accept=MSGPACK))
+            answer = await self._send(call)
         finally:
             self.is_polling = False
         records = reading.decode_json(answer.body) if reading.schema else _decode_packed(answer.body)
@@ -169,11 +220,8 @@ class Instance:
 
     async def commit(self, ranges: Ranges, timeout_s: float | None = None) -> None:
         """Commit the ends of these ranges."""
-        offsets: list[InstanceOffset] = [
-            # This route takes the offset of the last processed record, and not the next offset.
-            {"topic": topic, "partition": partition, "offset": end - 1}
-            for (topic, partition), (_, end) in ranges.items()
-        ]
+        # This route takes the offset of the last processed record, and not the next offset.
+        offsets = _offsets({partition: end - 1 for partition, (_, end) in ranges.items()})
         await self._send(CALLS.commit_consumer_instance_offsets(*self._path, {"offsets": offsets}), timeout_s)
 
     async def commit_positions(self) -> None:
@@ -181,9 +229,9 @@ class Instance:
         call = CALLS.commit_consumer_instance_offsets(*self._path)
         await self._send(call._replace(is_repeatable=False), retry=False)
 
-    async def seek(self, position: InstanceOffset) -> None:
-        """Set the next offset that the instance reads in a partition."""
-        call = CALLS.seek_consumer_instance(*self._path, {"offsets": [position]})
+    async def seek(self, positions: dict[Partition, int]) -> None:
+        """Set the next offsets that the instance reads in these partitions."""
+        call = CALLS.seek_consumer_instance(*self._path, {"offsets": _offsets(positions)})
         await self._send(call._replace(is_repeatable=False))
 
     async def release(self) -> None:
@@ -196,15 +244,51 @@ class Instance:
         name, self.name = self.name, None
         if name is not None:
             with contextlib.suppress(KraftError):
-                call = CALLS.delete_consumer_instance(self._group, name)
-                await self._send(call._replace(is_repeatable=True), DELETE_S)
+                call = CALLS.delete_consumer_instance(self._group, name, incarnation=self._incarnation)
+                await self._deliver(call._replace(is_repeatable=True), DELETE_S)
+
+    async def probe(self) -> None:
+        """Ask whether any node answers, to distinguish a request that waits for a coordinator from a silent cluster."""
+        await self._cluster.request(CALLS.list_clusters(), patient=False, retry=False, timeout_s=PROBE_S)
+        self.silent_since_s = time.monotonic()
 
     @property
     def _path(self) -> tuple[str, str]:
         # A member that leaves may delete its instance at any moment. The node answers that the instance "-" is gone.
         return self._group, self.name or "-"
 
-    async def _send(self, call: Call[Any], timeout_s: float | None = None, *, retry: bool = True) -> Answer:
+    async def _send(
+        self, call: Call[Any], timeout_s: float | None = None, *, retry: bool = True, may_resume: bool = True
+    ) -> Answer:
+        """Send a call to the instance with the next number, and follow the instance to a new coordinator."""
+        if not self.is_numbered:
+            return await self._deliver(call, timeout_s, retry=retry)
+        deadline_s = time.monotonic() + (self._cluster.timeout_s if timeout_s is None else timeout_s)
+        target, is_in_doubt = call.target + ("&" if "?" in call.target else "?"), False
+        try:
+            while True:
+                self._sequence += 1
+                numbers = f"incarnation={self._incarnation}&sequence={self._sequence}&received={self._received}"
+                numbered = call._replace(target=target + numbers, is_repeatable=True)
+                try:
+                    answer = await self._deliver(numbered, deadline_s - time.monotonic(), retry=retry)
+                except KraftError as error:
+                    # A number is used up if another copy of the request has succeeded, and that answer was lost.
+                    is_lost, left_s = error.code == OLD_REQUEST, deadline_s - time.monotonic()
+                    is_in_doubt |= is_lost or isinstance(error, OutcomeUnknown)
+                    if not is_lost and not (may_resume and await self.resume(error, left_s)):
+                        raise
+                    if left_s + call.wait_s <= 0:
+                        raise Unavailable(f"no answer from the coordinator of group {self._group} in time") from None
+                else:
+                    self._received = self._sequence
+                    return answer
+        except (Refused, Unavailable) as error:
+            if is_in_doubt and call.is_write:  # the last error speaks only for the last copy (S15)
+                raise OutcomeUnknown(str(error), error.status, error.details) from error
+            raise
+
+    async def _deliver(self, call: Call[Any], timeout_s: float | None = None, *, retry: bool = True) -> Answer:
         """Send a call, and try again while no node is reachable.
 
         The requester could do that too, but it would not give up when the application stops its consumer.
@@ -225,7 +309,10 @@ class Instance:
             except KraftError as error:
                 doubt = error if isinstance(error, OutcomeUnknown) else doubt
                 may_repeat = error.status is None and (call.is_repeatable or doubt is None)
-                if not may_repeat or not self.is_patient or time.monotonic() + PAUSE_S > deadline_s:
+                # A deletion never gives up early, because the group would wait for the instance's timeout.
+                is_patient = self.is_patient or call.method == "DELETE"
+                until_s = deadline_s if is_patient else min(deadline_s, self.silent_since_s + HURRIED_RETRIES_S)
+                if not may_repeat or time.monotonic() + PAUSE_S > until_s:
                     if doubt is None or doubt is error:
                         raise
                     raise doubt from doubt.__cause__

@@ -4,13 +4,14 @@ Invariants:
 - Only records that the application has finished are committed.
 - No record is skipped. The instance moves its position past every record that it sends. So the member drops a polled
   record only if that position is given up too: when the instance or the partition is lost, or the coordinator has
-  rewound the position. For the same reason, an instance is never polled again after an answer was lost.
+  rewound the position. `instance.py` says what becomes of the records of a lost answer.
 - A partition changes hands between two records (G5). In a rebalance the member lets the application finish what it has
   in hand, commits, drops the other records, and only then releases its partitions.
 """
 
 from __future__ import annotations
 
+import contextlib
 import math
 import os
 import time
@@ -27,8 +28,8 @@ from kraft_log.errors import KraftError, OutcomeUnknown, Unavailable
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Sequence
 
-    from kraft_log.api_types import AtomicBatchRequestEntry, AtomicBatchResponse, ConsumedOffsets, Error
-    from kraft_log.core.held_records import Ranges
+    from kraft_log.api_types import AtomicBatchRequestEntry, AtomicBatchResponse, ConsumedOffsets, Error, PositionReset
+    from kraft_log.core.held_records import Partition, Ranges
     from kraft_log.core.instance import Cluster, Reading
     from kraft_log.core.writers import Writers
     from kraft_log.records import Record
@@ -37,8 +38,8 @@ HEARTBEAT_S: Final = 1.0
 CONFIRMED_S: Final = 5.0
 """For how long after the coordinator's last confirmation the member hands out polled records.
 
-A new coordinator waits 6 s for the members of the old one. So a member that was paused or cut off stops before another
-member gets its partitions.
+A new coordinator waits at least 6 s for the members of the old one. So a member that was paused or cut off stops before
+another member gets its partitions.
 """
 POLL_S: Final = 1.0
 POLL_RECORDS: Final = 2_000
@@ -48,6 +49,8 @@ HURRY_S: Final = 1.0
 """How long a member that was stopped, or whose block has raised, tries to leave a cluster that does not answer."""
 LEAVE_S: Final = 5.0
 """How long such a member tries to commit and leave if the cluster has answered until just now."""
+LAST_COMMIT_S: Final = 20.0
+"""How long it tries to commit while nodes answer, as when a new coordinator loads. Kubernetes kills after 30 s."""
 
 
 def check_timeout(name: str, seconds: float) -> None:
@@ -108,10 +111,10 @@ class Member:
         self._skips_damage = skip_damaged
         self._notices = notices or Notices(reading.group)
         self._pid = os.getpid()
-        self._instance = Instance(cluster, reading)
         self._requests = self.runtime.lock()
         """The lock that lets only one request at a time use the consumer instance."""
         self._held = HeldRecords(auto_commit=auto_commit)
+        self._instance = Instance(cluster, reading, self._held.positions)
         self._holder: Holder | None = None
         self._step: Background[None] | None = None
         """The background work that gets the next records, until a `take` has seen its result."""
@@ -164,7 +167,11 @@ class Member:
             self._held.finish()
         self._left.set()
         leaving, began_s = Background(self.runtime, self._leave()), time.monotonic()
+        probe: Background[None] | None = None
+        await leaving.ended.wait(LOOK_S)
         while not leaving.ended.is_set() and not self._has_waited_enough(began_s):
+            if self._is_hurried and (probe is None or probe.ended.is_set()):
+                probe = Background(self.runtime, self._instance.probe())  # its failure only means more silence
             await leaving.ended.wait(LOOK_S)
         try:
             if leaving.ended.is_set():
@@ -182,8 +189,8 @@ class Member:
         if not self._is_hurried or now_s < began_s + HURRY_S:
             return False
         # A slow commit is worth a longer wait, because the next member would process its records again.
-        patience_s = LEAVE_S if self._held.ranges_due() else 2 * HURRY_S
-        return now_s > min(began_s + LEAVE_S, self._instance.silent_since_s + patience_s)
+        total_s, silence_s = (LAST_COMMIT_S, LEAVE_S) if self._held.ranges_due() else (LEAVE_S, 2 * HURRY_S)
+        return now_s > min(began_s + total_s, self._instance.silent_since_s + silence_s)
 
     # ---- the application's records
 
@@ -347,7 +354,7 @@ class Member:
             ],
         }
         try:
-            answer = await self._writers.write(entries, offsets if ranges else None, timeout_s)
+            answer = await self._writers.write(entries, offsets if ranges else None, timeout_s, self._instance.resume)
         except KraftError as error:
             # A repetition of a written batch gets its first answer, so these refusals hold after a lost answer too.
             if error.code == INSTANCE_NOT_FOUND:
@@ -377,7 +384,7 @@ class Member:
     async def _refill(self, until_s: float) -> None:
         """Commit the finished records, take part in a rebalance, and poll once, at most until `until_s`.
 
-        If the instance is gone or the answer is lost, it tries again with a new instance, until the client's timeout.
+        If the instance is gone or its positions are uncertain, it goes on with a new one, until the client's timeout.
         """
         deadline_s = time.monotonic() + self._cluster.timeout_s
         while not self.is_stopped:
@@ -418,37 +425,56 @@ class Member:
                 held.must_release = True
             elif error.code == DAMAGED and self._skips_damage and "partition" in error.details:
                 await self._skip_damage(error.details)
+            elif "resets" in error.details:
+                await self._skip_deleted(error.details["resets"])
             else:
                 raise
 
     async def _skip_damage(self, damage: Error) -> None:
-        topic, partition = damage["topic"], damage["partition"]
-        try:
-            await self._instance.seek({"topic": topic, "partition": partition, "offset": damage["next_offset"]})
-        except KraftError as error:
-            if error.code != NOT_ASSIGNED:  # else the partition's new owner meets the damage
-                raise
-        else:
-            self._held.add_damage((topic, partition), damage["offset"])
+        partition = damage["topic"], damage["partition"]
+        if await self._seek({partition: damage["next_offset"]}):
+            self._held.add_gap(partition, damage["offset"])
             self._notices.warn_of_damage(damage)
+
+    async def _skip_deleted(self, resets: Sequence[PositionReset]) -> None:
+        if await self._seek({(one["topic"], one["partition"]): one["next_offset"] for one in resets}):
+            for one in resets:
+                if one["offset"] < one["next_offset"]:
+                    self._held.add_gap((one["topic"], one["partition"]), one["offset"])
+                self._notices.warn_of_reset(one)
+
+    async def _seek(self, positions: dict[Partition, int]) -> bool:
+        """Move past records that can't be read. Return False if that is now up to a partition's new owner."""
+        try:
+            await self._instance.seek(positions)
+        except KraftError as error:
+            if error.code != NOT_ASSIGNED:
+                raise
+            return False
+        return True
 
     async def _keep_alive(self) -> None:
         """While the application works on a record, commit every `HEARTBEAT_S`, and look out for a rebalance."""
-        instance, timeout_s = self._instance, self._cluster.attempt_s
         while True:
             await self._left.wait(HEARTBEAT_S)
             async with self._requests:
                 if self._left.is_set():
                     return
-                try:
-                    self._put_back_abandoned(only_if_ended=True)
-                    if instance.name is not None and time.monotonic() > instance.confirmed_s + HEARTBEAT_S / 2:
-                        self._held.must_release = await instance.ask_for_rebalance(timeout_s)
-                    await self._commit(self._held.ranges_due(), timeout_s)
-                    await self._release_if_due()
-                except Exception as error:  # noqa: BLE001 - the next poll raises what lasts
-                    if isinstance(error, KraftError) and error.code == INSTANCE_NOT_FOUND:
-                        await self._replace_instance(error)
+                with contextlib.suppress(Exception):  # the next poll raises what lasts
+                    await self._beat(self._cluster.attempt_s)
+
+    async def _beat(self, timeout_s: float) -> None:
+        instance = self._instance
+        try:
+            self._put_back_abandoned(only_if_ended=True)
+            if instance.name is not None and time.monotonic() > instance.confirmed_s + HEARTBEAT_S / 2:
+                self._held.must_release = await instance.ask_for_rebalance(timeout_s)
+            await self._commit(self._held.ranges_due(), timeout_s)
+            await self._release_if_due()
+        except KraftError as error:
+            if error.code != INSTANCE_NOT_FOUND:
+                raise
+            await self._replace_instance(error)
 
     async def _commit(self, ranges: Ranges, timeout_s: float | None = None) -> None:
         """Commit these finished records, as far as this member still has their partitions."""
@@ -498,12 +524,13 @@ class Member:
     async def _send_once(self, request: Awaitable[None], *, may_fail: bool) -> None:
         """Await a request about the instance's positions, and give the instance up if they are uncertain afterwards.
 
-        `may_fail` says that the instance stays usable if the request has certainly not been carried out.
+        `may_fail` says that the instance stays usable after a failure, unless the request may still arrive late.
         """
         try:
             await request
         except KraftError as error:
-            if not may_fail or error.code == INSTANCE_NOT_FOUND or isinstance(error, OutcomeUnknown):
+            may_come_late = isinstance(error, OutcomeUnknown) and not self._instance.is_numbered
+            if not may_fail or error.code == INSTANCE_NOT_FOUND or may_come_late:
                 await self._replace_instance(error)
 
     async def _leave(self) -> None:
@@ -522,8 +549,7 @@ class Member:
         """Give up the instance because of this error, and say why. The next poll creates a new instance."""
         why = str(error)
         if error.code == INSTANCE_NOT_FOUND:
-            self._instance.name = None
-            why = "the group's coordinator has changed"
+            why = "the group's coordinator has changed, or has removed this member"
             if self._held.must_release:
                 why = f"a rebalance has waited {self._reading.rebalance_timeout_s:g} s for this member, or {why}"
         if self._held.in_hand or self._held.finished:

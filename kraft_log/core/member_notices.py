@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from kraft_log.api_types import Error
+    from kraft_log.api_types import Error, PositionReset
     from kraft_log.records import Record
 
 REPEATS_MAX: Final = 10
@@ -36,6 +36,17 @@ class Notices:
         """Say that the damaged records that a node's error names were skipped."""
         offsets = f"offsets {error['offset']} to {error['next_offset'] - 1}"
         self.warn(f"skipped {offsets} of {error['topic']}-{error['partition']}: {error['message']}")
+
+    def warn_of_reset(self, reset: PositionReset) -> None:
+        """Say that the member has moved on, because its partition does not have the offset that it had reached."""
+        partition, offset, next_offset = f"{reset['topic']}-{reset['partition']}", reset["offset"], reset["next_offset"]
+        if offset < next_offset:
+            self.warn(
+                f"skipped offsets {offset} to {next_offset - 1} of {partition}, because retention or a trim has"
+                " deleted records that the group had not read"
+            )
+        else:
+            self.warn(f"offset {offset} is beyond the end of {partition}; going on at {next_offset}")
 
     def warn_of_old_cluster(self) -> None:
         """Say once that this cluster's rebalances do not wait for their members."""

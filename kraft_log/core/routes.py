@@ -86,9 +86,22 @@ class Routes:
         return build("POST /v3/clusters/-/remote-storage:adopt", body=body)
 
     @route
-    def assign_consumer_instance(self, group: str, instance: str, body: api_types.InstancePartitions) -> Call[None]:
+    def assign_consumer_instance(
+        self,
+        group: str,
+        instance: str,
+        body: api_types.InstancePartitions,
+        *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
+    ) -> Call[None]:
         """Choose the partitions that an instance reads, without the group."""
-        return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/assignments", body=body)
+        return build(
+            f"POST /consumers/{segment(group)}/instances/{segment(instance)}/assignments",
+            {"incarnation": incarnation, "sequence": sequence, "received": received},
+            body=body,
+        )
 
     @route
     def batch_create_acls(self, body: api_types.NewAcls) -> Call[None]:
@@ -167,14 +180,25 @@ class Routes:
 
     @route
     def commit_consumer_instance_offsets(
-        self, group: str, instance: str, body: api_types.InstanceOffsets | None = None
+        self,
+        group: str,
+        instance: str,
+        body: api_types.InstanceOffsets | None = None,
+        *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
     ) -> Call[None]:
         """Commit the records that an instance has processed.
 
         `offset` names the last processed record, so the group continues at the next record. Without a body, the
         request commits all records that the instance has returned.
         """
-        return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/offsets", body=body)
+        return build(
+            f"POST /consumers/{segment(group)}/instances/{segment(instance)}/offsets",
+            {"incarnation": incarnation, "sequence": sequence, "received": received},
+            body=body,
+        )
 
     @route
     def commit_named_group_offsets(self, body: api_types.NamedOffsetCommit) -> Call[None]:
@@ -373,9 +397,13 @@ class Routes:
         )
 
     @route
-    def delete_consumer_instance(self, group: str, instance: str) -> Call[None]:
+    def delete_consumer_instance(self, group: str, instance: str, *, incarnation: str | None = None) -> Call[None]:
         """Delete a consumer instance; its partitions go to the other members."""
-        return build(f"DELETE /consumers/{segment(group)}/instances/{segment(instance)}", is_repeatable=False)
+        return build(
+            f"DELETE /consumers/{segment(group)}/instances/{segment(instance)}",
+            {"incarnation": incarnation},
+            is_repeatable=False,
+        )
 
     @route
     def delete_global_config(self) -> Call[api_types.CurrentLevel]:
@@ -613,24 +641,57 @@ class Routes:
         return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/lag-summary")
 
     @route
-    def get_consumer_instance_assignment(self, group: str, instance: str) -> Call[api_types.Assignment]:
+    def get_consumer_instance_assignment(
+        self,
+        group: str,
+        instance: str,
+        *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
+    ) -> Call[api_types.Assignment]:
         """List the partitions that an instance reads."""
-        return build(f"GET /consumers/{segment(group)}/instances/{segment(instance)}/assignments")
+        return build(
+            f"GET /consumers/{segment(group)}/instances/{segment(instance)}/assignments",
+            {"incarnation": incarnation, "sequence": sequence, "received": received},
+        )
 
     @route
     def get_consumer_instance_offsets(
-        self, group: str, instance: str, body: api_types.InstancePartitions | None = None
+        self,
+        group: str,
+        instance: str,
+        body: api_types.InstancePartitions | None = None,
+        *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
     ) -> Call[api_types.InstanceCommits]:
         """List committed offsets of an instance's group.
 
         Without a body, the answer covers the partitions that the instance reads.
         """
-        return build(f"GET /consumers/{segment(group)}/instances/{segment(instance)}/offsets", body=body)
+        return build(
+            f"GET /consumers/{segment(group)}/instances/{segment(instance)}/offsets",
+            {"incarnation": incarnation, "sequence": sequence, "received": received},
+            body=body,
+        )
 
     @route
-    def get_consumer_instance_subscription(self, group: str, instance: str) -> Call[api_types.Subscription]:
+    def get_consumer_instance_subscription(
+        self,
+        group: str,
+        instance: str,
+        *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
+    ) -> Call[api_types.Subscription]:
         """List the topics that an instance is subscribed to."""
-        return build(f"GET /consumers/{segment(group)}/instances/{segment(instance)}/subscription")
+        return build(
+            f"GET /consumers/{segment(group)}/instances/{segment(instance)}/subscription",
+            {"incarnation": incarnation, "sequence": sequence, "received": received},
+        )
 
     @route
     def get_consumer_lag(self, group: str, topic: str, partition: int) -> Call[api_types.ConsumerLagData]:
@@ -1318,10 +1379,14 @@ class Routes:
         group: str,
         instance: str,
         *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
         format: Literal["auto", "binary", "json", "schema", "string"] | None = None,
         timeout: int | None = None,
         max_bytes: int | None = None,
         max_records: int | None = None,
+        auto_reset: bool | None = None,
     ) -> Call[api_types.PolledPartitions]:
         """Poll a consumer instance for its next records.
 
@@ -1331,7 +1396,16 @@ class Routes:
         """
         return build(
             f"GET /consumers/{segment(group)}/instances/{segment(instance)}/records",
-            {"format": format, "timeout": timeout, "max_bytes": max_bytes, "max_records": max_records},
+            {
+                "incarnation": incarnation,
+                "sequence": sequence,
+                "received": received,
+                "format": format,
+                "timeout": timeout,
+                "max_bytes": max_bytes,
+                "max_records": max_records,
+                "auto_reset": auto_reset,
+            },
             is_write=True,
             is_repeatable=False,
             wait_s=(timeout or 0) / 1000,
@@ -1524,13 +1598,25 @@ class Routes:
         return build(f"POST /subjects/{segment(subject)}/versions", {"format": format}, body=body)
 
     @route
-    def release_consumer_instance(self, group: str, instance: str) -> Call[None]:
+    def release_consumer_instance(
+        self,
+        group: str,
+        instance: str,
+        *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
+    ) -> Call[None]:
         """Give back an instance's uncommitted records, and let a waiting rebalance go on.
 
         Every partition continues at its committed offset, at this instance or at its next owner. An instance with
         `rebalance.timeout.ms` keeps its partitions in a rebalance until this request.
         """
-        return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/release", is_repeatable=False)
+        return build(
+            f"POST /consumers/{segment(group)}/instances/{segment(instance)}/release",
+            {"incarnation": incarnation, "sequence": sequence, "received": received},
+            is_repeatable=False,
+        )
 
     @route
     def remove_voter(self, broker_id: int) -> Call[api_types.VoterChangeData]:
@@ -1592,6 +1678,28 @@ class Routes:
         return build("POST /v3/clusters/-/users:restore", body=body, is_repeatable=False)
 
     @route
+    def resume_consumer_instance(
+        self,
+        group: str,
+        instance: str,
+        body: api_types.Resumption,
+        *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
+    ) -> Call[api_types.ResumedInstance]:
+        """Take an instance with `numbered.requests` to its group's new coordinator.
+
+        Send this after the error 40403. The instance keeps its partitions, and the group does not rebalance.
+        """
+        return build(
+            f"POST /consumers/{segment(group)}/instances/{segment(instance)}/resume",
+            {"incarnation": incarnation, "sequence": sequence, "received": received},
+            body=body,
+            is_repeatable=False,
+        )
+
+    @route
     def retry_share_group_dead_letters(self, group: str, body: api_types.RetryRequest) -> Call[api_types.RetryResponse]:
         """Retry all or chosen dead letters: their original records become jobs again.
 
@@ -1602,24 +1710,56 @@ class Routes:
         )
 
     @route
-    def seek_consumer_instance(self, group: str, instance: str, body: api_types.InstanceOffsets) -> Call[None]:
+    def seek_consumer_instance(
+        self,
+        group: str,
+        instance: str,
+        body: api_types.InstanceOffsets,
+        *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
+    ) -> Call[None]:
         """Set the next offsets that an instance reads."""
-        return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions", body=body)
+        return build(
+            f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions",
+            {"incarnation": incarnation, "sequence": sequence, "received": received},
+            body=body,
+        )
 
     @route
     def seek_consumer_instance_to_beginning(
-        self, group: str, instance: str, body: api_types.InstancePartitions
+        self,
+        group: str,
+        instance: str,
+        body: api_types.InstancePartitions,
+        *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
     ) -> Call[None]:
         """Move an instance to the beginning of partitions."""
-        return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions/beginning", body=body)
+        return build(
+            f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions/beginning",
+            {"incarnation": incarnation, "sequence": sequence, "received": received},
+            body=body,
+        )
 
     @route
     def seek_consumer_instance_to_end(
-        self, group: str, instance: str, body: api_types.InstancePartitions
+        self,
+        group: str,
+        instance: str,
+        body: api_types.InstancePartitions,
+        *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
     ) -> Call[None]:
         """Move an instance to the end of partitions."""
         return build(
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions/end",
+            {"incarnation": incarnation, "sequence": sequence, "received": received},
             body=body,
             is_repeatable=False,
         )
@@ -1710,12 +1850,25 @@ class Routes:
         )
 
     @route
-    def subscribe_consumer_instance(self, group: str, instance: str, body: api_types.NewSubscription) -> Call[None]:
+    def subscribe_consumer_instance(
+        self,
+        group: str,
+        instance: str,
+        body: api_types.NewSubscription,
+        *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
+    ) -> Call[None]:
         """Subscribe an instance to topics, replacing its earlier subscription.
 
         The group shares the partitions of the topics among its members.
         """
-        return build(f"POST /consumers/{segment(group)}/instances/{segment(instance)}/subscription", body=body)
+        return build(
+            f"POST /consumers/{segment(group)}/instances/{segment(instance)}/subscription",
+            {"incarnation": incarnation, "sequence": sequence, "received": received},
+            body=body,
+        )
 
     @route
     def take_over_store(self, body: api_types.NewestCheckpoint) -> Call[api_types.OwnershipData]:
@@ -1746,9 +1899,20 @@ class Routes:
         )
 
     @route
-    def unsubscribe_consumer_instance(self, group: str, instance: str) -> Call[None]:
+    def unsubscribe_consumer_instance(
+        self,
+        group: str,
+        instance: str,
+        *,
+        incarnation: str | None = None,
+        sequence: int | None = None,
+        received: int | None = None,
+    ) -> Call[None]:
         """End the subscription or the assignment of an instance."""
-        return build(f"DELETE /consumers/{segment(group)}/instances/{segment(instance)}/subscription")
+        return build(
+            f"DELETE /consumers/{segment(group)}/instances/{segment(instance)}/subscription",
+            {"incarnation": incarnation, "sequence": sequence, "received": received},
+        )
 
     @route
     def update_access_control(self, body: api_types.NewAccessControl) -> Call[api_types.AccessControlData]:

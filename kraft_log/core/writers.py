@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import base64
 import os
+import time
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from kraft_log.core.rows import check_topic, to_row
 from kraft_log.core.session import CALLS
-from kraft_log.errors import Refused
+from kraft_log.errors import KraftError, Refused
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from kraft_log.api_types import AtomicBatchRequest, AtomicBatchRequestEntry, AtomicBatchResponse, ConsumedOffsets
     from kraft_log.core.session import Session
     from kraft_log.records import Message
@@ -65,8 +68,13 @@ class Writers:
         entries: list[AtomicBatchRequestEntry],
         offsets: ConsumedOffsets | None = None,
         timeout_s: float | None = None,
+        recover: Callable[[KraftError, float], Awaitable[bool]] | None = None,
     ) -> AtomicBatchResponse:
-        """Write the entries and commit the `offsets`, all or nothing, and only once. Raises KraftError."""
+        """Write the entries and commit the `offsets`, all or nothing, and only once. Raises KraftError.
+
+        `recover` gets an error and the seconds that are left. If it returns True, the batch is sent again. The batch
+        keeps its sequence then, because a late copy of the refused request may succeed too.
+        """
         if not entries and offsets is None:
             return {"successes": [], "duplicate": False, "is_readable": True}
         try:
@@ -85,11 +93,18 @@ class Writers:
             {"atomic": True, "entries": []}, timeout=max(1, int(session.attempt_s * 900))
         )
         call = call._replace(body=msgspec.json.encode(request), is_repeatable=True)
-        # After any other end the batch may still be under way, so its writer gets no further one.
-        try:
-            answer = await session.ask(call, attempt_s=session.attempt_s, timeout_s=timeout_s or session.timeout_s)
-        except Refused:
-            self._idle.append((writer, sequence + 1))
-            raise
+        deadline_s = time.monotonic() + (timeout_s or session.timeout_s)
+        while True:
+            try:
+                answer = await session.ask(call, attempt_s=session.attempt_s, timeout_s=deadline_s - time.monotonic())
+                break
+            except KraftError as error:
+                left_s = deadline_s - time.monotonic()
+                if recover is not None and left_s > 0 and await recover(error, left_s):
+                    continue
+                # After any other error the batch may still be under way, so its writer gets no further one.
+                if isinstance(error, Refused):
+                    self._idle.append((writer, sequence + 1))
+                raise
         self._idle.append((writer, sequence + 1))
         return answer

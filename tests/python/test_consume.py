@@ -21,7 +21,7 @@ def committed(kraft, group):
 
 
 def lose_instances(kraft, group):
-    """As a change of the coordinator does."""
+    """Remove the members, so that they can't be resumed."""
     for member in kraft.api.list_consumers(group)["data"]:
         kraft.api.delete_consumer_instance(group, member["client_id"])
 
@@ -63,6 +63,33 @@ def test_no_record_is_skipped_after_a_lost_answer_or_a_lost_instance(connect, pr
         kraft.send(topic, "d")
         assert ["c", "d"] == values(itertools.islice(records, 2))
     assert ([], [4]) == (proxy.losses, committed(kraft, topic))
+
+
+def test_lost_answers_cost_neither_the_membership_nor_uncommitted_records(connect, proxy, topic, caplog):
+    """The client numbers its requests (P3)."""
+    kraft = connect(proxy.address)
+    kraft.send(topic, "a")
+    with kraft.consume(topic, group=topic, auto_commit=False) as records:
+        next(records)
+        kraft.send(topic, "b")
+        proxy.losses += ["/records?", "/offsets"]
+        assert "b" == records.poll(30).text
+        assert records.commit()
+    assert ([], [2], []) == (proxy.losses, committed(kraft, topic), caplog.messages)
+
+
+@pytest.mark.parametrize(("start", "last_skipped"), [("earliest", 2), ("latest", 3)])
+def test_deleted_records_are_skipped_with_a_warning(kraft_client, topic, caplog, start, last_skipped):
+    kraft = kraft_client
+    kraft.send_many(topic, list("abcd"))
+    kraft.api.commit_consumer_group_offsets(topic, {"offsets": [{"topic_name": topic, "partition_id": 0, "offset": 1}]})
+    kraft.api.trim_partition(topic, 0, {"before_offset": 3})
+    with kraft.consume(topic, group=topic, start=start) as records, kraft.atomic(commit=records) as batch:
+        wait_until(lambda: records.poll(0.05) or caplog.messages)
+        kraft.send(topic, "e")
+        assert "e" in (record.text for record in records)
+    assert (True, [5]) == (batch.is_written, committed(kraft, topic))
+    assert 1 == caplog.text.count(f"skipped offsets 1 to {last_skipped} of {topic}-0")
 
 
 def test_stop_ends_a_waiting_loop_and_a_missing_topic_is_refused(kraft, topic):
@@ -196,8 +223,10 @@ def test_bad_arguments_are_refused_at_once(kraft):
 def test_a_cluster_that_refuses_the_rebalance_timeout_is_used_without_it(kraft, topic, monkeypatch, caplog):
     settings = Instance._settings
 
-    def unknown(*arguments, releases):
-        return settings(*arguments, releases=False) | ({"a.setting.of.the.future": 1} if releases else {})
+    def unknown(*arguments, releases, numbers):
+        return settings(*arguments, releases=False, numbers=False) | (
+            {"a.setting.of.the.future": 1} if releases else {}
+        )
 
     monkeypatch.setattr(Instance, "_settings", unknown)
     kraft.send(topic, "a")

@@ -8,7 +8,8 @@ partition that it does not own, because after a rebalance another member continu
 commit must not move that offset.
 
 Invariants:
-- A position moves only past delivered records, or by a seek.
+- A position moves only past delivered records, or by a seek. With `numbered.requests`, it moves back if the
+  client has not received those records (P3).
 - A partition that the instance gets again in the very next generation keeps its position, because no other member had
   it. Otherwise the partition starts at the committed offset.
 - If there is no committed offset, `latest` means the end offset at the time of the subscription, however late the first
@@ -25,6 +26,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from api.http.consumers.request_order import RequestOrder
 from api.http.protocol.errors import RETRIABLE, ApiError, bad_request, topic_not_found
 from api.http.protocol.group_errors import (
     MUST_RELEASE,
@@ -37,6 +39,7 @@ from api.http.protocol.group_errors import (
 from api.http.topics.partitions import offsets_at_leader
 from broker.groups.membership import Identity, Membership
 from broker.groups.offsets import ChangeResult, Codes, CommittedOffset, OffsetsToCommit, TopicPartition, first_error
+from broker.groups.stored_members import Claim, StoredMember
 from broker.now_or_later import result_of
 from broker.steps import gather
 from wire.errors import ErrorCode
@@ -75,18 +78,22 @@ class ConsumerInstance:
         self,
         context: Context,
         identity: Identity,
-        instance_id: str,
         settings: InstanceSettings,
         now_s: float,
         *,
         owner: str,
+        origin: str | None = None,
     ) -> None:
-        """Create an instance that reads nothing yet. `owner` is the principal whose request creates it."""
+        """Create an instance that reads nothing yet. `owner` is the principal whose request creates it.
+
+        `origin` is that of the earlier instance which this instance is going to resume.
+        """
         self.owner = owner
         self.group_id = identity.group_id
-        self.instance_id = instance_id
+        self.instance_id = identity.client_id
         self.settings = settings
         self.last_used_s = now_s
+        self.order = RequestOrder(origin, take_back=self._take_back, wake=self.wake) if settings.is_numbered else None
         self.polling = asyncio.Lock()
         self.changed = asyncio.Event()
         """The event that wakes a waiting poll after a new assignment, a seek or the end of the instance.
@@ -131,6 +138,11 @@ class ConsumerInstance:
         return self._assigned if self._membership is None else self._membership.assignment
 
     @property
+    def member_ids(self) -> list[str]:
+        """The id of the instance's member in its group, or nothing if the instance has not joined."""
+        return [] if self._membership is None or not self._membership.known_id else [self._membership.known_id]
+
+    @property
     def _generation(self) -> tuple[str, int] | None:
         """The instance's member id and generation in its group, or None if the instance is not subscribed."""
         return None if self._membership is None else (self._membership.member_id, self._membership.generation_id)
@@ -152,6 +164,11 @@ class ConsumerInstance:
         is_cut = self._shard.offsets.cuts.restarts[self.group_id] != self._restarts_count
         return moved or is_cut or not self._shard.leads
 
+    @property
+    def is_overtaken(self) -> bool:
+        """Whether the client has given up the numbered request that is running, and waits for a later one."""
+        return self.order is not None and self.order.is_overtaken
+
     async def record_end_offsets(self, partitions: Iterable[TopicPartition]) -> None:
         """Remember the current end offsets of these partitions, if `auto.offset.reset` is `latest`.
 
@@ -170,17 +187,27 @@ class ConsumerInstance:
     def subscribe(self, topics: Iterable[str]) -> None:
         if self._assigned:
             raise self._conflict("was assigned its partitions: POST assignments with none first")
-        if self._membership is None:
-            node = self._context.node
-            self._membership = Membership(
-                node,
-                node.groups,
-                self._identity,
-                revoking=self._on_revoke,
-                changed=self._on_membership_change,
-                release_timeout_ms=self.settings.rebalance_timeout_ms,
-            )
+        self._membership = self._membership or self._new_membership()
         self._membership.subscribe(frozenset(topics))
+
+    def resume(self, stored: StoredMember, topics: Iterable[str], positions: Mapping[TopicPartition, int]) -> None:
+        """Go on as this member of the group (G7). A partition without a position starts at its committed offset."""
+        self._membership = self._new_membership()
+        self._membership.resume(stored, frozenset(topics))
+        self.seek(positions)
+
+    def _new_membership(self) -> Membership:
+        node = self._context.node
+        return Membership(
+            node,
+            node.groups,
+            self._shard,
+            self._identity,
+            revoking=self._on_revoke,
+            changed=self._on_membership_change,
+            release_timeout_ms=self.settings.rebalance_timeout_ms,
+            claim=None if self.order is None else Claim(self.instance_id, self.owner, self.order.origin),
+        )
 
     async def unsubscribe(self) -> None:
         """End the subscription or the assignment, after an automatic commit if enabled, and forget all positions."""
@@ -235,6 +262,13 @@ class ConsumerInstance:
         self.is_over = True
         self.wake()
 
+    def detach(self) -> None:
+        """End the instance, but leave its member in the group, for the instance that resumes it."""
+        if self._membership is not None:
+            self._membership.detach()
+        self.is_over = True
+        self.wake()
+
     def wake(self) -> None:
         """Wake a waiting poll, so that it checks the assignment and the positions again."""
         self.changed.set()
@@ -282,7 +316,7 @@ class ConsumerInstance:
             if membership.refusal is not None:
                 raise self._refusal_error(membership.refusal)
             left_s = until_s - loop.time()
-            if left_s <= 0:
+            if left_s <= 0 or self.is_overtaken:
                 return False
             changed = self.changed
             try:
@@ -314,6 +348,17 @@ class ConsumerInstance:
         self.first_positions.update(offsets)
         self._consumed.update(offsets)
         self.wake()
+
+    def deliver(self, partition: TopicPartition, next_offset: int) -> None:
+        """Move a position past the records that go into the answer of a poll."""
+        if self.order is not None:
+            self.order.delivered[partition] = self.positions[partition], next_offset
+        self.positions[partition] = next_offset
+
+    def _take_back(self, partition: TopicPartition, before: int, after: int) -> None:
+        """Undo `deliver`, because the client has not received the answer (P3)."""
+        if self.positions.get(partition) == after:  # otherwise an atomic batch has rewound the partition
+            self.positions[partition] = before
 
     def rewind(self, partitions: Iterable[TopicPartition]) -> None:
         """Forget the positions of these partitions, so that the next poll starts again at their committed offsets.
@@ -494,12 +539,16 @@ class ConsumerInstance:
         return dict(zip(wanted, await gather(map(ask, wanted)), strict=True))
 
     def reset_position(self, one: TopicPartition, error: ApiError) -> None:
-        """Move a position that is out of range as `auto.offset.reset` says. Raise `error` if that setting is `none`."""
+        """Move a position that is out of range to its `reset_offset`."""
+        self.positions[one] = self.first_positions[one] = self._consumed[one] = self.reset_offset(one, error)
+
+    def reset_offset(self, one: TopicPartition, error: ApiError) -> int:
+        """Return where `auto.offset.reset` moves a position that is out of range. Raise `error` if it is `none`."""
         where = self.settings.auto_offset_reset
         if where == "none" or f"{where}_offset" not in error.details:
             error.details |= {"topic": one.topic, "partition": one.partition}
             raise error
-        self.positions[one] = self.first_positions[one] = self._consumed[one] = int(error.details[f"{where}_offset"])
+        return int(error.details[f"{where}_offset"])
 
     # ---- commits
 

@@ -22,10 +22,17 @@ from msgspec import Meta
 
 from api.http.access.rights import client_rights
 from api.http.consumers.consumer_instances import at_instance
-from api.http.protocol.errors import DAMAGED, PASSING_STATUSES, ApiError, bad_request, topic_not_found
+from api.http.consumers.request_order import NumberedQuery
+from api.http.protocol.errors import (
+    DAMAGED,
+    OFFSET_OUT_OF_RANGE,
+    PASSING_STATUSES,
+    ApiError,
+    bad_request,
+    topic_not_found,
+)
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, WITH_SCHEMA_V2, negotiate
-from api.http.protocol.query import Query
 from api.http.protocol.replies import body_reply
 from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.leader_reads import RecordsLeft
@@ -61,7 +68,7 @@ _encode_msgpack: Final = msgspec.msgpack.Encoder().encode
 PullResult = dict["TopicPartition", "Batches | ApiError"]
 
 
-class PollQuery(Query):
+class PollQuery(NumberedQuery):
     format: FormatName | None = None
     """The format of keys and values. With it, the answer has the form of `records:consume`.
 
@@ -71,6 +78,11 @@ class PollQuery(Query):
     """How many milliseconds to wait for records. The default is the instance's `consumer.request.timeout.ms`."""
     max_bytes: Annotated[int, Meta(ge=1)] = MAX_BYTES_DEFAULT
     max_records: Annotated[int, Meta(ge=1, le=MAX_INT32)] = MAX_INT32
+    auto_reset: bool = True
+    """Whether a position outside its partition, as after retention, moves silently as `auto.offset.reset` says.
+
+    With false, the poll gets 416 instead. The error lists such positions in `resets`, and the client must seek.
+    """
 
 
 class AnswerFormat(NamedTuple):
@@ -81,6 +93,7 @@ class AnswerFormat(NamedTuple):
     max_bytes: int
     max_records: int
     timeout_ms: int | None
+    auto_reset: bool
 
 
 class Part(NamedTuple):
@@ -103,14 +116,14 @@ async def get_records(request: web.Request) -> web.StreamResponse:
     query = query_of(request, PollQuery)
     media_type = negotiate(request, JSON, JSON_V2, BINARY_V2, MSGPACK, *WITH_SCHEMA_V2)
     max_bytes = min(query.max_bytes, context.settings.fetch_bytes_max)
-    shape = AnswerFormat(media_type, query.format, max_bytes, query.max_records, query.timeout)
+    shape = AnswerFormat(media_type, query.format, max_bytes, query.max_records, query.timeout, query.auto_reset)
 
     async def poll(received: GroupRequest, instance: ConsumerInstance) -> web.StreamResponse:
         return await _poll(received, instance, shape)
 
     # The instance's own timeout is known only at the coordinator, so a forwarding node allows for the longest.
     wait_s = (POLL_TIMEOUT_MS_MAX if query.timeout is None else query.timeout) / 1000
-    return await at_instance(request, poll, is_repeatable=False, wait_s=wait_s)
+    return await at_instance(request, poll, query=query, is_repeatable=False, wait_s=wait_s)
 
 
 async def _poll(received: GroupRequest, instance: ConsumerInstance, shape: AnswerFormat) -> web.StreamResponse:
@@ -145,7 +158,7 @@ async def _next_records(
         await instance.commit_if_due()
         blocked: dict[TopicPartition, ApiError] = {}
         while True:
-            if not await instance.wait_until_assigned(until_s - loop.time()):
+            if instance.is_overtaken or not await instance.wait_until_assigned(until_s - loop.time()):
                 return []
             instance.check_not_rebalancing()
             client_rights().check(ResourceType.TOPIC, {one.topic for one in instance.assignment})
@@ -236,6 +249,8 @@ async def _sort_out(
     taken: AnswerRecords,
 ) -> PollResult:
     """Convert the pulled records into the requested format, and find the partitions that are blocked."""
+    if not shape.auto_reset:
+        _check_in_range(instance, pulled, positions)
     result = PollResult([], {})
     for partition, batches in pulled.items():
         if instance.positions.get(partition) != positions[partition] or taken.records_left == 0:
@@ -255,6 +270,20 @@ async def _sort_out(
         elif instance.positions.get(partition) == positions[partition]:
             instance.positions[partition] = max(positions[partition], next_offset)  # skip markers and aborted records
     return result
+
+
+def _check_in_range(instance: ConsumerInstance, pulled: PullResult, positions: dict[TopicPartition, int]) -> None:
+    """Raise 416 if positions are out of range. The error lists them all, so that the client needs only one seek."""
+    resets = [
+        {**one._asdict(), "offset": positions[one], "next_offset": instance.reset_offset(one, error)}
+        for one, error in pulled.items()
+        if isinstance(error, ApiError)
+        and error.status == OUT_OF_RANGE
+        and instance.positions.get(one) == positions[one]
+    ]
+    if resets:
+        message = "the instance is at offsets that its partitions do not have: POST positions for those in `resets`"
+        raise ApiError(OUT_OF_RANGE, OFFSET_OUT_OF_RANGE, message, details={"resets": resets})
 
 
 def _note_failure(instance: ConsumerInstance, one: TopicPartition, error: ApiError, found: PollResult) -> None:
@@ -307,7 +336,7 @@ def _reply(instance: ConsumerInstance, shape: AnswerFormat, parts: list[Part]) -
         answer = {"partition_data_list": [_in_v3(part) for part in parts]}
     body: bytes = (_encode_msgpack if shape.media_type == MSGPACK else _encode)(answer)
     for part in parts:
-        instance.positions[part.partition] = part.next_offset
+        instance.deliver(part.partition, part.next_offset)
     return body_reply(body, content_type=shape.media_type)
 
 

@@ -52,6 +52,11 @@ class NewInstance(Struct, forbid_unknown_fields=True):
 
     An instance that takes longer is deleted. Without this setting, an instance gives up its partitions at once.
     """
+    is_numbered: bool | str = field(default=False, name="numbered.requests")
+    """Whether the client numbers its requests, so that a lost, repeated or late request does no harm.
+
+    Such an instance can also be resumed at the group's next coordinator. It needs `rebalance.timeout.ms`.
+    """
 
 
 class InstanceSettings(Struct, frozen=True):
@@ -67,16 +72,20 @@ class InstanceSettings(Struct, frozen=True):
     instance_timeout_ms: int
     isolation: Isolation
     rebalance_timeout_ms: int | None = None
+    is_numbered: bool = False
 
 
 _decoder: Final = msgspec.json.Decoder(NewInstance)
 
 
-async def instance_settings(body: bytes) -> InstanceSettings:
+async def parse_settings(body: bytes) -> NewInstance:
     try:
-        wanted = await json_guard.decode(_decoder, body or b"{}")
+        return await json_guard.decode(_decoder, body or b"{}")
     except ApiError as error:
         raise consumer_config_error(error.message) from None
+
+
+def check_settings(wanted: NewInstance) -> InstanceSettings:
     name = wanted.name
     if name is not None and not (0 < len(name) <= NAME_LENGTH_MAX and name.isprintable() and "/" not in name):
         raise consumer_config_error(f"name must have 1 to {NAME_LENGTH_MAX} printable characters and no slash")
@@ -88,6 +97,9 @@ async def instance_settings(body: bytes) -> InstanceSettings:
                 "rebalance.timeout.ms does not go with auto.commit.enable, because only the client knows which records"
                 " it has finished: commit them with POST offsets"
             )
+    is_numbered = _flag("numbered.requests", wanted.is_numbered)
+    if is_numbered and rebalance_ms is None:
+        raise consumer_config_error("numbered.requests needs rebalance.timeout.ms: set that too, and POST release")
     return InstanceSettings(
         name,
         _choice("format", wanted.format, FORMATS),
@@ -103,6 +115,7 @@ async def instance_settings(body: bytes) -> InstanceSettings:
         ),
         _choice("isolation.level", wanted.isolation, ISOLATIONS),
         rebalance_ms,
+        is_numbered,
     )
 
 

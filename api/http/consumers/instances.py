@@ -2,7 +2,8 @@
 
 An instance belongs to the principal that created it. It ends when its client deletes it, when it gets no request within
 its timeout, or when this node no longer coordinates its group. Instances are not replicated. After a change of
-coordinator the client gets 404 and creates a new instance, which continues at the committed offsets.
+coordinator the client gets 404. It then resumes its instance if that has `numbered.requests` (G7). Otherwise it creates
+a new instance, which continues at the committed offsets.
 
 Invariant: an instance does not expire while a request uses it.
 """
@@ -45,7 +46,10 @@ class Instances:
         """For each instance that is in use, the number of requests that use it."""
         self._sweeping: asyncio.Task[None] | None = None
 
-    def make(self, group_id: str, settings: InstanceSettings, client_host: str) -> ConsumerInstance:
+    def make(
+        self, group_id: str, settings: InstanceSettings, client_host: str, *, origin: str | None = None
+    ) -> ConsumerInstance:
+        """Create an instance. `origin` is that of the earlier instance which it is going to resume."""
         from api.http.consumers.consumer_instance import ConsumerInstance  # noqa: PLC0415 - most nodes never have one
         from broker.groups.membership import Identity  # noqa: PLC0415 - as above
 
@@ -54,13 +58,13 @@ class Instances:
         if there is not None and not there.is_lost:
             message = f"group {group_id!r} has a consumer instance {instance_id!r} already: use it, or another name"
             raise ApiError(409, INSTANCE_EXISTS, message)
-        if len(self._by_name) >= INSTANCES_MAX:
+        if there is None and len(self._by_name) >= INSTANCES_MAX:
             message = f"this node holds {INSTANCES_MAX} consumer instances, which is the limit: delete unused ones"
             raise ApiError(429, THROTTLED, message)
         loop = asyncio.get_running_loop()
         identity = Identity(group_id, instance_id, client_host)
         owner = client_rights().identity.principal
-        made = ConsumerInstance(self._context, identity, instance_id, settings, loop.time(), owner=owner)
+        made = ConsumerInstance(self._context, identity, settings, loop.time(), owner=owner, origin=origin)
         self._by_name[group_id, instance_id] = made
         if self._sweeping is None:
             self._sweeping = self._context.tasks.start(self._sweep(), "consumer instances")
@@ -97,9 +101,11 @@ class Instances:
         await instance.close()
 
     async def close(self) -> None:
-        """End all instances without a commit."""
+        """End all instances without a commit. Those that can be resumed stay members of their groups."""
         instances, self._by_name = list(self._by_name.values()), {}
         for instance in instances:
+            if instance.order is not None:
+                instance.detach()
             await instance.abandon()
 
     async def _sweep(self) -> None:

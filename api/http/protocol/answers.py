@@ -60,6 +60,15 @@ class CommittedPosition(Answer):
     """The offset that the group has committed for the partition, or null if it has committed none."""
 
 
+class PositionReset(Answer):
+    topic: str
+    partition: int
+    offset: int
+    """The position of the consumer instance, which is outside the partition."""
+    next_offset: int
+    """Where `auto.offset.reset` would move the position."""
+
+
 class Error(Answer):
     """The answer to a request that failed; `message` says what to do."""
 
@@ -97,3 +106,5 @@ class Error(Answer):
     """The last sequence that this writer has committed, if an atomic batch was refused for its sequence."""
     offsets: list[CommittedPosition] | UnsetType = UNSET
     """The group's committed offsets, if an atomic batch was refused because it does not begin at these offsets."""
+    resets: list[PositionReset] | UnsetType = UNSET
+    """The positions that are outside their partitions, if a poll with `auto_reset=false` was refused for that."""

@@ -5,6 +5,7 @@ from typing import Any, Final
 from api.http.access.needs import JOIN_GROUP, READ_IN_GROUP
 from api.http.access.quotas import READS
 from api.http.consumers import consumer_instances, instance_records, instance_settings, polled_records
+from api.http.consumers.request_order import IncarnationQuery, NumberedQuery
 from api.http.routing.path_templates import INSTANCE
 from api.http.routing.route import Route, SecondCopy
 
@@ -13,7 +14,7 @@ NOT_ASSIGNED: Final = {409: "a partition is not assigned to the instance"}
 
 
 def routes() -> list[Route]:
-    return [*_instances(), *_subscriptions(), *_assignments(), *_positions(), *_offsets()]
+    return [*_instances(), _resumption(), *_subscriptions(), *_assignments(), *_positions(), *_offsets()]
 
 
 def _instances() -> list[Route]:
@@ -35,6 +36,7 @@ def _instances() -> list[Route]:
             answers={200: polled_records.CONTENT},
             errors={
                 409: "a rebalance waits for the instance (40911): commit what is finished, and call `release`",
+                416: "a position is outside its partition, and may not move by itself: seek",
                 422: "the next record does not fit the format: take another format, or seek to `next_offset`",
                 500: "the next record is damaged: seek to `next_offset`",
             },
@@ -67,11 +69,38 @@ def _instances() -> list[Route]:
             consumer_instances.delete_instance,
             needs=JOIN_GROUP,
             name="deleteConsumerInstance",
+            query=IncarnationQuery,
             second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Delete a consumer instance; its partitions go to the other members.",
             answers={204: None},
         ),
     ]
+
+
+def _resumption() -> Route:
+    return Route(
+        "POST",
+        INSTANCE + "/resume",
+        consumer_instances.post_resume,
+        needs=READ_IN_GROUP,
+        name="resumeConsumerInstance",
+        query=NumberedQuery,
+        second_copy=SecondCopy.RECOGNIZED_BY_ID,
+        summary="Take an instance with `numbered.requests` to its group's new coordinator.",
+        about="Send this after the error 40403. The instance keeps its partitions, and the group does not rebalance.",
+        body=consumer_instances.Resumption,
+        example={
+            "settings": {"numbered.requests": True, "rebalance.timeout.ms": 60000},
+            "topics": ["orders"],
+            "offsets": [{**ORDERS, "offset": 1}],
+        },
+        answers={200: consumer_instances.ResumedInstance},
+        errors={
+            404: "the instance has lost its partitions: delete it, drop its records, and create a new instance",
+            409: "the sequence is used up (40912): send the request again with a higher sequence",
+            422: "the value of a setting is invalid",
+        },
+    )
 
 
 def _subscriptions() -> list[Route]:
@@ -82,6 +111,7 @@ def _subscriptions() -> list[Route]:
             consumer_instances.get_subscription,
             needs=JOIN_GROUP,
             name="getConsumerInstanceSubscription",
+            query=NumberedQuery,
             summary="List the topics that an instance is subscribed to.",
             answers={200: consumer_instances.Subscription},
         ),
@@ -91,6 +121,7 @@ def _subscriptions() -> list[Route]:
             consumer_instances.post_subscription,
             needs=READ_IN_GROUP,
             name="subscribeConsumerInstance",
+            query=NumberedQuery,
             second_copy=SecondCopy.HARMLESS,
             summary="Subscribe an instance to topics, replacing its earlier subscription.",
             about="The group shares the partitions of the topics among its members.",
@@ -105,6 +136,7 @@ def _subscriptions() -> list[Route]:
             consumer_instances.delete_subscription,
             needs=JOIN_GROUP,
             name="unsubscribeConsumerInstance",
+            query=NumberedQuery,
             second_copy=SecondCopy.HARMLESS,
             summary="End the subscription or the assignment of an instance.",
             answers={204: None},
@@ -120,6 +152,7 @@ def _assignments() -> list[Route]:
             consumer_instances.get_assignments,
             needs=JOIN_GROUP,
             name="getConsumerInstanceAssignment",
+            query=NumberedQuery,
             summary="List the partitions that an instance reads.",
             answers={200: consumer_instances.Assignment},
         ),
@@ -129,6 +162,7 @@ def _assignments() -> list[Route]:
             consumer_instances.post_assignments,
             needs=READ_IN_GROUP,
             name="assignConsumerInstance",
+            query=NumberedQuery,
             second_copy=SecondCopy.HARMLESS,
             summary="Choose the partitions that an instance reads, without the group.",
             body=consumer_instances.InstancePartitions,
@@ -142,6 +176,7 @@ def _assignments() -> list[Route]:
             consumer_instances.post_release,
             needs=JOIN_GROUP,
             name="releaseConsumerInstance",
+            query=NumberedQuery,
             second_copy=SecondCopy.RECOGNIZED_BY_ID,
             summary="Give back an instance's uncommitted records, and let a waiting rebalance go on.",
             about=(
@@ -161,6 +196,7 @@ def _positions() -> list[Route]:
             consumer_instances.post_positions,
             needs=READ_IN_GROUP,
             name="seekConsumerInstance",
+            query=NumberedQuery,
             second_copy=SecondCopy.HARMLESS,
             summary="Set the next offsets that an instance reads.",
             body=consumer_instances.InstanceOffsets,
@@ -174,6 +210,7 @@ def _positions() -> list[Route]:
             consumer_instances.post_beginning,
             needs=READ_IN_GROUP,
             name="seekConsumerInstanceToBeginning",
+            query=NumberedQuery,
             second_copy=SecondCopy.HARMLESS,
             summary="Move an instance to the beginning of partitions.",
             body=consumer_instances.InstancePartitions,
@@ -187,6 +224,7 @@ def _positions() -> list[Route]:
             consumer_instances.post_end,
             needs=READ_IN_GROUP,
             name="seekConsumerInstanceToEnd",
+            query=NumberedQuery,
             second_copy=SecondCopy.RECOGNIZED_BY_ID,
             summary="Move an instance to the end of partitions.",
             body=consumer_instances.InstancePartitions,
@@ -205,6 +243,7 @@ def _offsets() -> list[Route]:
             consumer_instances.get_offsets,
             needs=READ_IN_GROUP,
             name="getConsumerInstanceOffsets",
+            query=NumberedQuery,
             summary="List committed offsets of an instance's group.",
             about="Without a body, the answer covers the partitions that the instance reads.",
             body=consumer_instances.InstancePartitions,
@@ -218,6 +257,7 @@ def _offsets() -> list[Route]:
             consumer_instances.post_offsets,
             needs=READ_IN_GROUP,
             name="commitConsumerInstanceOffsets",
+            query=NumberedQuery,
             second_copy=SecondCopy.HARMLESS,
             summary="Commit the records that an instance has processed.",
             about=(

@@ -62,25 +62,30 @@ def start_producers(lanes: Lanes, settings: dict[str, Any]) -> None:
         lanes.start(partial(produce, producer, [lanes.add(row) for _ in range(3)]))
 
 
-def start_coordinated(lanes: Lanes, settings: dict[str, Any]) -> None:
-    """Start groups, queues and transactions. Each kind has a coordinator on each node, so every kill hits one."""
+def offsets_topic(settings: dict[str, Any]) -> Any:
+    """Return the description of the offsets topic, whose leaders coordinate the groups."""
     with contextlib.closing(Consumer(settings | {"group.id": "first"})) as first, contextlib.suppress(KafkaException):
         # This creates the offsets topic. Kafka may answer with an error while its coordinator still starts.
         first.committed([TopicPartition(TOPIC, 0)], PATIENCE_S)
+    return AdminClient(settings).list_topics(timeout=PATIENCE_S).topics["__consumer_offsets"]
+
+
+def start_coordinated(lanes: Lanes, settings: dict[str, Any]) -> None:
+    """Start groups, queues and transactions. Each kind has a coordinator on each node, so every kill hits one."""
     Producer(settings | {"transactional.id": "first"}).init_transactions(PATIENCE_S)
     topics = AdminClient(settings).list_topics(timeout=PATIENCE_S).topics
-    groups, transactions = topics["__consumer_offsets"], topics["__transaction_state"]
-    for name in _one_for_each_node("readers", groups):
+    groups, transactions = offsets_topic(settings), topics["__transaction_state"]
+    for name in one_for_each_node("readers", groups):
         lanes.start(partial(_consume, lanes, settings | {"group.id": name}, [lanes.add(GROUP) for _ in range(3)]))
-    for name in _one_for_each_node("committers", groups):
+    for name in one_for_each_node("committers", groups):
         lanes.start(partial(_commit, lanes, settings | {"group.id": name}, lanes.add(COMMIT)))
-    for name in _one_for_each_node("workers", groups):
+    for name in one_for_each_node("workers", groups):
         lanes.start(partial(_work, lanes, settings | {"group.id": name}, [lanes.add(QUEUE) for _ in range(3)]))
-    for name in _one_for_each_node("writer", transactions):
+    for name in one_for_each_node("writer", transactions):
         lanes.start(partial(_transact, lanes, settings | {"transactional.id": name}, lanes.add(TRANSACTION)))
 
 
-def _one_for_each_node(prefix: str, coordinators: Any) -> list[str]:
+def one_for_each_node(prefix: str, coordinators: Any) -> list[str]:
     shards, names = coordinators.partitions, dict[int, str]()
     for name in (f"{prefix}-{number}" for number in range(1000)):
         names.setdefault(shards[key_hash(name) % len(shards)].replicas[0], name)

@@ -53,10 +53,10 @@ def create_topics(settings: dict[str, Any], *, other_partitions: int = 3) -> Non
     topics = [NewTopic(name, count, 3) for name, count in partitions.items()]
     for creation in admin.create_topics(topics, request_timeout=PATIENCE_S, operation_timeout=PATIENCE_S).values():
         creation.result()
-    _settle(settings)
+    settle(settings)
 
 
-def _settle(settings: dict[str, Any]) -> None:
+def settle(settings: dict[str, Any]) -> None:
     """Return when all replicas are in sync and the preferred ones lead, so that each kill hits a leader."""
     admin, deadline_s = AdminClient(settings), time.monotonic() + PATIENCE_S
     while time.monotonic() < deadline_s:
@@ -84,7 +84,7 @@ def of_kraft(rounds: int, *, directory: str | None, settings: Sequence[str], par
 
         def restore() -> None:
             made.start()
-            _settle(client)
+            settle(client)
 
         return kill_in_turn(
             lanes, rounds, kill=lambda index: made.signal(signal.SIGKILL, [made.nodes[index]]), restore=restore
@@ -137,6 +137,6 @@ def of_kafka(rounds: int, *, directory: str | None) -> Pauses:
 
         def restore() -> None:
             servers.start_killed()
-            _settle(client)
+            settle(client)
 
         return kill_in_turn(lanes, rounds, kill=servers.kill, restore=restore)

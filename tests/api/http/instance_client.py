@@ -4,6 +4,7 @@ import asyncio
 import base64
 
 from api.http.consumers.instances import INSTANCES
+from tests.waiting import until
 
 
 class Client:
@@ -54,6 +55,67 @@ class Client:
     async def assigned(self):
         answer = await self("GET", "/assignments")
         return {one["partition"] for one in answer.body["partitions"]}
+
+
+class NumberedClient:
+    """An instance with `numbered.requests`. A test sets `received` back to pretend that an answer was lost."""
+
+    def __init__(self, api, group="g", topics=("t",), name="i", **options):
+        self.api, self.group, self.path = api, group, f"/consumers/{group}/instances/{name}"
+        self.settings = {
+            "name": name,
+            "auto.offset.reset": "earliest",
+            "rebalance.timeout.ms": 60_000,
+            "numbered.requests": True,
+        }
+        self.incarnation, self.sequence, self.received = None, 0, 0
+        self._topics, self._options = list(topics), options
+
+    def prepare(self, method, path, query=(), **options):
+        """Number a request, and return a function that sends a copy of it."""
+        self.sequence += 1
+        query = dict(query, incarnation=self.incarnation, sequence=self.sequence, received=self.received)
+        return lambda: self.api(method, self.path + path, params=query, **self._options | options)
+
+    async def __call__(self, *request, **options):
+        self.send_copy = self.prepare(*request, **options)
+        if (answer := await self.send_copy()).status < 300:
+            self.received = self.sequence
+        return answer
+
+    async def make(self, *, waits=True):
+        answer = await self.api("POST", f"/consumers/{self.group}", json=self.settings, **self._options)
+        self.incarnation = answer.body["incarnation"]
+        assert 204 == (await self("POST", "/subscription", json={"topics": self._topics})).status
+        await until(lambda: not waits or instance_of(self.api, self).assignment)
+        return self
+
+    async def offsets(self, count):
+        answer = await self("GET", "/records", {"timeout": 30_000, "max_records": count})
+        assert 200 == answer.status, answer
+        return [record["offset"] for record in answer.body]
+
+    async def resume(self, *offsets, **options):
+        """Resume with a position for each of the first partitions."""
+        named = [{"topic": self._topics[0], "partition": index, "offset": at} for index, at in enumerate(offsets)]
+        answer = await self(
+            "POST", "/resume", json={"settings": self.settings, "topics": self._topics, "offsets": named}, **options
+        )
+        self.incarnation = answer.body.get("incarnation", self.incarnation)
+        return answer
+
+    async def delete(self, **options):
+        answer = await self.api(
+            "DELETE", self.path, params={"incarnation": self.incarnation}, **self._options | options
+        )
+        assert 204 == answer.status, answer
+
+
+async def reload_coordinator(api, group):
+    """Have the coordinator forget all that is not in its log, so that it knows as much as a successor would."""
+    groups = api.cluster.members[api.coordinator(group)].node.groups
+    await groups.shard(group).wait_until_written()
+    groups._resign(groups.partition_of(group))
 
 
 def instance_of(api, client):

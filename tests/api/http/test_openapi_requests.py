@@ -43,6 +43,7 @@ REFUSED |= dict.fromkeys(("createKraftCheckpoint", "adoptKraftStoredTopics", "ta
 """Only a broker that has stopped for good can be deleted; a healthy cluster has nothing to recover; a small partition
 has moved before one can look; and the nodes know no store."""
 REFUSED["restoreKraftSchedules"] = 400  # its body comes from a checkpoint, so the document has no example of it
+REFUSED["resumeConsumerInstance"] = 400  # its query comes from an earlier answer
 EXAMPLES = 12
 """Requests of each kind that are made up for an operation."""
 QUICK = {"timeout": 0}

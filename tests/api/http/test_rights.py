@@ -19,6 +19,7 @@ from broker.groups.share.state import SharedPartition
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
+from tests.api.http.instance_client import NumberedClient, reload_coordinator
 from tests.api.http.open_transactions import Transactions
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.http.route_requests import Names, body_of, name_of, path_of
@@ -289,7 +290,22 @@ async def test_a_super_user_may_do_everything(world, route):
         assert need.place is not Place.ANSWER or shown_by(need) in str(answer.body), answer
 
 
-@pytest.mark.parametrize("route", [route for route in routes() if "{instance}" in route.path], ids=name_of)
+async def test_only_its_creator_resumes_an_instance_or_removes_its_stored_member(world):
+    """Not even a super user who knows the incarnation can (G7)."""
+    await world.restore(routes()[0])
+    await set_acls(world.node, allow("alice", Operation.READ, ResourceType.GROUP, "resumed"), READ_TOPIC)
+    member = await NumberedClient(world.api, "resumed", [NAMES.topic], headers=ALICE).make()
+    await reload_coordinator(world.api, "resumed")
+    assert 404 == (await member.resume(headers=ROOT)).status
+    await member.delete(headers=ROOT)
+    assert 200 == (await member.resume()).status
+    await member.delete()
+    await world.api("DELETE", f"{C}/consumer-groups/resumed", headers=ROOT)
+
+
+@pytest.mark.parametrize(
+    "route", [one for one in routes() if "{instance}" in one.path and not one.path.endswith("/resume")], ids=name_of
+)
 async def test_an_instance_is_unknown_to_all_but_its_creator(world, route):
     await world.restore(route)
     others = await world.ask(route, ROOT)
