@@ -188,6 +188,7 @@ class Reconciler:
         Remove the folders that the image does not assign to this broker, and give all other replicas their roles.
         """
         self._broker_epoch = broker_epoch
+        self._directories.on_registered(self._image)
         for log in self._directories.logs():
             state = self._image.partition(*log.key)
             if state is None or self._broker_id not in state.replicas:

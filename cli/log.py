@@ -325,7 +325,17 @@ def _logs_of_topic(
 
 def _storage() -> Storage:
     """Return the storage of this run of the command, which shows the files as they are after a replay."""
-    storage: Storage = click.get_current_context().meta.setdefault(__name__, RedoneStorage(PosixStorage()))
+    context = click.get_current_context()
+    if __name__ not in context.meta:
+        redone = context.meta[__name__] = RedoneStorage(PosixStorage())
+        notice = current().notice
+
+        @context.call_on_close
+        def print_notes() -> None:
+            for note in redone.notes():
+                notice(note)
+
+    storage: Storage = context.meta[__name__]
     return storage
 
 

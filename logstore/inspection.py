@@ -30,7 +30,7 @@ from logstore.segments.gaps import load_gaps, next_intact
 from logstore.segments.offset_index import OffsetIndex
 from logstore.segments.segment import LOG_SUFFIX
 from logstore.segments.time_index import TimeIndex
-from logstore.set_aside import CUT_TAILS, SET_ASIDE, places
+from logstore.set_aside import CUT_TAILS, SET_ASIDE, UNPLACED, places
 from wire.errors import RefusedError
 from wire.markers import read_marker
 
@@ -55,7 +55,11 @@ class FolderState(StrEnum):
     CUT_TAIL = "cut-tail"
 
 
-_STATES_BY_FOLDER: Final = {SET_ASIDE: FolderState.SET_ASIDE, CUT_TAILS: FolderState.CUT_TAIL}
+_STATES_BY_FOLDER: Final = {
+    SET_ASIDE: FolderState.SET_ASIDE,
+    CUT_TAILS: FolderState.CUT_TAIL,
+    UNPLACED: FolderState.SET_ASIDE,
+}
 
 
 class Finding(NamedTuple):
@@ -181,7 +185,7 @@ def iterate_folder(storage: Storage, folder: str, *, from_offset: int = 0) -> It
 def state_of(directory: str) -> FolderState:
     """Return the state of the partition folders in `directory`, judging by its path.
 
-    The folders are live, unless `directory` is a folder under `set-aside/` or `cut-tails/`.
+    The folders are live, unless `directory` is a folder under `set-aside/`, `cut-tails/` or `unplaced/`.
     """
     return _STATES_BY_FOLDER.get(directory.rpartition("/")[0].rpartition("/")[2], FolderState.LIVE)
 
@@ -214,7 +218,7 @@ def list_logs(storage: Storage, directory: str) -> list[InspectedLog]:
         folder = f"{directory}/{name}"
         paths = segment_paths(storage, folder)
         sizes = [status.size_bytes for path in paths if (status := storage.status(path)) is not None]
-        first = segment_base_offset(paths[0]) if paths else 0
+        start_offset = max(segment_base_offset(paths[0]) if paths else 0, *starts.get(key, (0,)))
         point = points.get(key, ())
         redo_loss = storage.find_loss(directory, key) if paths and isinstance(storage, RedoneStorage) else None
         found.append(
@@ -226,8 +230,8 @@ def list_logs(storage: Storage, directory: str) -> list[InspectedLog]:
                 partition=partition.partition,
                 size_bytes=sum(sizes),
                 segments=len(paths),
-                log_start_offset=max(first, *starts.get(key, (0,))),
-                log_end_offset=_log_end(storage, paths, sizes, point),
+                log_start_offset=start_offset,
+                log_end_offset=max(start_offset, _log_end(storage, paths, sizes, point)),
                 recovery_point=point[0] if point else -1,
                 high_watermark=high_watermarks[key][0] if high_watermarks.get(key) else -1,
                 is_damaged=bool(load_gaps(storage, folder) or redo_loss),

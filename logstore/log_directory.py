@@ -89,7 +89,7 @@ class LogDirectory:
         """Logs that have synced records according to the checkpoints, but no folder (S18)."""
         self.was_clean_shutdown = False
         self.scanned_bytes = 0
-        self._storage = storage
+        self.storage = storage
         self._flusher = flusher
         self._lock_handle = -1
         self._deletions = 0
@@ -136,7 +136,7 @@ class LogDirectory:
 
     @property
     def free_bytes(self) -> int:
-        return self._storage.free_bytes(self.path)
+        return self.storage.free_bytes(self.path)
 
     @property
     def is_nearly_full(self) -> bool:
@@ -147,6 +147,12 @@ class LogDirectory:
         """Return a `Shortage` if the disk is full, and otherwise None. Raises OSError."""
         return self._disk.shortage()
 
+    def may_retry_after(self, error: OSError) -> bool:
+        """Return whether an error of `storage` will pass. A failure of the disk takes the directory offline (S19)."""
+        if error.errno not in TRANSIENT_ERRORS and not isinstance(error, FileNotFoundError):
+            self._disk.fail(error)
+        return error.errno in TRANSIENT_ERRORS
+
     # ---- opening
 
     def open(self, config_of: Callable[[UUID, str], LogConfig] | None = None) -> None:
@@ -154,27 +160,39 @@ class LogDirectory:
 
         RefusedError(KAFKA_STORAGE_ERROR) if another process has the lock. Raises OSError.
         """
-        if self._storage.status(self.path) is None:
-            self._storage.make_directory(self.path)
-            self._storage.fsync_directory(parent_directory(self.path))
+        if self.storage.status(self.path) is None:
+            self.storage.make_directory(self.path)
+            self.storage.fsync_directory(parent_directory(self.path))
         try:
-            self._lock_handle = self._storage.lock(f"{self.path}/{LOCK_FILE}")
+            self._lock_handle = self.storage.lock(f"{self.path}/{LOCK_FILE}")
         except BlockingIOError as error:
             raise storage_refusal(
                 f"log directory {self.path} is in use by another process: stop that one, or choose another log.dirs"
             ) from error
-        names = self._storage.list_directory(self.path)
+        names = self.storage.list_directory(self.path)
         self._note_last_change(names)
-        self.redo.replay(names, was_clean_shutdown=CLEAN_SHUTDOWN_FILE in names)
-        points, producers, tail_may_be_torn = self._read_recovery_points(names)
         start_offsets = self._read_offsets(LOG_START_FILE)
+        with self.redo.explaining_full_disk():
+            self.redo.replay(names, start_offsets, was_clean_shutdown=CLEAN_SHUTDOWN_FILE in names)
+            self._load_all(names, start_offsets, config_of)
+            self._note_lost_redo()
+            self.redo.empty()
+        self._begin_unclean(names)
+
+    def _load_all(
+        self,
+        names: list[str],
+        start_offsets: dict[PartitionKey, int],
+        config_of: Callable[[UUID, str], LogConfig] | None,
+    ) -> None:
+        points, producers, tail_may_be_torn = self._read_recovery_points(names)
         high_watermarks = self._read_offsets(HIGH_WATERMARK_FILE)
         clean_ends = self._read_clean_ends(names)
         for name in names:
             if name.endswith(DELETED_SUFFIX):
                 self._remove_later(f"{self.path}/{name}")
                 continue
-            found = read_partition_name(self._storage, self.path, name)
+            found = read_partition_name(self.storage, self.path, name)
             if found is None:
                 continue
             key = found.topic_id, found.partition
@@ -192,9 +210,6 @@ class LogDirectory:
             )
         self.missing_logs = tuple(key for key, point in points.items() if point.offset and key not in self.logs)
         self._checkpoints.keys = frozenset({*points, *start_offsets, *high_watermarks, *(clean_ends or ())})
-        self._note_lost_redo()
-        self.redo.empty()
-        self._begin_unclean(names)
         self.shortened_logs = frozenset(
             key
             for key, log in self.logs.items()
@@ -202,16 +217,25 @@ class LogDirectory:
         )
 
     def _note_lost_redo(self) -> None:
-        """Mark the logs as damaged, durably, that may lack acknowledged records although the redo log was replayed.
+        """Mark the logs that may lack acknowledged records although the redo log was replayed."""
+        replayed = self.redo.replayed
+        self.mark_ends_missing(
+            replayed.lacking | {key for key, log in self.logs.items() if replayed.damage and log.segments}
+        )
+
+    def mark_ends_missing(self, keys: Collection[PartitionKey]) -> None:
+        """Mark those of these logs that lie here as damaged, durably, before they are used. Raises OSError.
 
         Their recovery points are put beyond their ends. Every later start then finds that synced records are missing,
         as in a folder from a backup (S3, S18, S26).
         """
-        replayed = self.redo.replayed
-        logs = [log for key, log in self.logs.items() if key in replayed.lacking or (replayed.damage and log.segments)]
-        for log in logs:
-            log.mark_end_missing()
-        if logs or any(log.recovery_point != log.checkpointed_point for log in self.logs.values()):
+        here = self.logs.keys() & keys
+        self.shortened_logs |= frozenset(here)
+        for key in here:
+            self.logs[key].mark_end_missing()
+        if here or any(
+            log.is_end_marked_missing and log.recovery_point != log.checkpointed_point for log in self.logs.values()
+        ):
             self._checkpoints.write_now()
 
     def _note_last_change(self, names: list[str]) -> None:
@@ -220,7 +244,7 @@ class LogDirectory:
         Retention can then notice a clock that was set back while the node was down (S20).
         """
         for name in {*CHECKPOINT_FILES, CLEAN_SHUTDOWN_FILE}.intersection(names):
-            status = self._storage.status(f"{self.path}/{name}")
+            status = self.storage.status(f"{self.path}/{name}")
             if status is not None:
                 self._disk.note_clock(status.modified_ms)
 
@@ -231,10 +255,10 @@ class LogDirectory:
         """
         self.was_clean_shutdown = CLEAN_SHUTDOWN_FILE in names
         if self.was_clean_shutdown:
-            self._storage.unlink(f"{self.path}/{CLEAN_SHUTDOWN_FILE}")
+            self.storage.unlink(f"{self.path}/{CLEAN_SHUTDOWN_FILE}")
         if RECOVERY_POINT_FILE not in names:
             self._checkpoints.write_now()
-        self._storage.fsync_directory(self.path)
+        self.storage.fsync_directory(self.path)
 
     def _read_recovery_points(
         self, names: list[str]
@@ -247,7 +271,7 @@ class LogDirectory:
         """
         is_missing = RECOVERY_POINT_FILE not in names
         try:
-            points = read_offsets(self._storage, f"{self.path}/{RECOVERY_POINT_FILE}")
+            points = read_offsets(self.storage, f"{self.path}/{RECOVERY_POINT_FILE}")
             recovery_points = {key: RecoveryPoint(*numbers[:3]) for key, numbers in points.items()}
             return recovery_points, {key: numbers[3:] for key, numbers in points.items()}, not is_missing
         except (CheckpointError, TypeError):
@@ -255,7 +279,7 @@ class LogDirectory:
 
     def _read_offsets(self, file_name: str) -> dict[PartitionKey, int]:
         try:
-            return {key: numbers[0] for key, numbers in read_offsets(self._storage, f"{self.path}/{file_name}").items()}
+            return {key: numbers[0] for key, numbers in read_offsets(self.storage, f"{self.path}/{file_name}").items()}
         except (CheckpointError, IndexError):
             return {}
 
@@ -267,7 +291,7 @@ class LogDirectory:
         if CLEANER_FILE not in names and RECOVERY_POINT_FILE in names:
             return None  # lost, since both files are always written together
         try:
-            found = read_offsets(self._storage, f"{self.path}/{CLEANER_FILE}")
+            found = read_offsets(self.storage, f"{self.path}/{CLEANER_FILE}")
             return {key: numbers[0] for key, numbers in found.items()}
         except (CheckpointError, IndexError):
             return None
@@ -367,13 +391,7 @@ class LogDirectory:
         if log is not None:
             log.config = config
             return log
-        if self._disk.failure is not None:
-            self._disk.refuse_offline()
-        if (topic_id, partition) in self._checkpoints.keys:
-            # The checkpoints still have the offsets of an earlier, deleted log of this partition. Remove them first, or
-            # a recovery would apply them to the new log (S3, S18).
-            self._disk.write_checkpoints(must_succeed=True)
-        self._disk.void_redo((topic_id, partition))  # the entries of an earlier log would fit the new files (S27)
+        self.forget_deleted_log((topic_id, partition))
         name = PartitionName(topic_id, topic_name, partition)
         folder = f"{self.path}/{folder_name(topic_id, topic_name, partition)}"
         metadata_path = self._make_folder(folder, name)
@@ -384,11 +402,22 @@ class LogDirectory:
         self.logs[log.key] = log
         return log
 
+    def forget_deleted_log(self, key: PartitionKey) -> None:
+        """Remove the traces of a partition's earlier log, before any directory gets a new one. Raises as `create_log`.
+
+        After a crash, its checkpointed offsets and its entries in the redo log would count for the new log (S18, S27).
+        """
+        if self._disk.failure is not None:
+            self._disk.refuse_offline()
+        if key in self._checkpoints.keys:
+            self._disk.write_checkpoints(must_succeed=True)
+        self._disk.void_redo(key)
+
     def _make_folder(self, folder: str, name: PartitionName) -> str:
         try:
             with contextlib.suppress(FileExistsError):
-                self._storage.make_directory(folder)
-            return write_metadata(self._storage, folder, name)
+                self.storage.make_directory(folder)
+            return write_metadata(self.storage, folder, name)
         except OSError as error:
             self._disk.refuse_or_fail(error, f"no space for the folder {folder}: free space and try again")
 
@@ -416,28 +445,28 @@ class LogDirectory:
             self._disk.refuse_offline()
         self._disk.void_redo(log.key)  # this syncs the log, which no replay will complete in its new place
         try:
-            path = free_path(self._storage, self.path, place, log.folder.rpartition("/")[2])
-            self._storage.rename(log.folder, path)
+            path = free_path(self.storage, self.path, place, log.folder.rpartition("/")[2])
+            self.storage.rename(log.folder, path)
         except OSError as error:
             self._disk.refuse_or_fail(error, f"no space to set {log.name} aside")
         del self.logs[log.key]
         log.close()
         for folder in (parent_directory(path), self.path):
-            self._disk.attempt(partial(self._storage.fsync_directory, folder))
+            self._disk.attempt(partial(self.storage.fsync_directory, folder))
         return path
 
     def measure_set_aside(self) -> tuple[int, list[SegmentFile]]:
         """Return the size of everything in `set-aside/`, and the segment files there. Raises OSError."""
-        return measure(self._storage, f"{self.path}/{SET_ASIDE}")
+        return measure(self.storage, f"{self.path}/{SET_ASIDE}")
 
     def _hide(self, log: PartitionLog) -> None:
         topic_id, partition = log.key
         self._deletions += 1
         hidden = f"{self.path}/{uuid_to_text(topic_id)}-{partition}.{self._deletions}{DELETED_SUFFIX}"
-        while self._storage.status(hidden) is not None:
+        while self.storage.status(hidden) is not None:
             self._deletions += 1
             hidden = f"{self.path}/{uuid_to_text(topic_id)}-{partition}.{self._deletions}{DELETED_SUFFIX}"
-        self._storage.rename(log.folder, hidden)
+        self.storage.rename(log.folder, hidden)
         self._remove_later(hidden)
 
     def _remove_later(self, folder: str) -> None:
@@ -450,12 +479,12 @@ class LogDirectory:
         part of its files, which would look like a damaged log (S18).
         """
         try:
-            self._storage.fsync_directory(self.path)
+            self.storage.fsync_directory(self.path)
         except OSError as error:
             if error.errno not in TRANSIENT_ERRORS:
                 self._flusher.post(partial(self._disk.fail, error))
         else:
-            remove_folder(self._storage, folder)
+            remove_folder(self.storage, folder)
 
     # ---- the proof (S22)
 
@@ -508,14 +537,14 @@ class LogDirectory:
         """
         if not self.is_offline:
             with contextlib.suppress(OSError):  # the next call tries again
-                if folders := expired_tails(self._storage, self.path, now_ms):
-                    self._flusher.submit(partial(_remove_folders, self._storage, folders))
+                if folders := expired_tails(self.storage, self.path, now_ms):
+                    self._flusher.submit(partial(_remove_folders, self.storage, folders))
         return expire_segments(self.logs.values(), now_ms) if not self.is_offline else 0
 
     def remove_tail(self, folder: str) -> None:
         """Delete a partition folder under `cut-tails/` in the background, without waiting until it expires."""
         if not self.is_offline:
-            self._flusher.submit(partial(remove_folder, self._storage, folder))
+            self._flusher.submit(partial(remove_folder, self.storage, folder))
 
     def prepare_checkpoint(self, keys: Iterable[tuple[UUID, int]]) -> None:
         """Flush the indexes of these logs, so that the next checkpoint of very many logs takes less time."""
@@ -557,7 +586,7 @@ class LogDirectory:
             self._disk.open_files.close_all()
             self._disk.proof.close()
             if self._lock_handle >= 0:
-                self._storage.close(self._lock_handle)
+                self.storage.close(self._lock_handle)
                 self._lock_handle = -1
 
     def _close_cleanly(self, *, writes_marker: bool) -> None:
@@ -573,7 +602,7 @@ class LogDirectory:
             log.producers.take_snapshot_if_new(log.segments, log.log_end_offset, batches_min=SNAPSHOT_BATCHES_AT_CLOSE)
         self._checkpoints.write_now()
         if writes_marker:
-            replace_file(self._storage, f"{self.path}/{CLEAN_SHUTDOWN_FILE}", b"")
+            replace_file(self.storage, f"{self.path}/{CLEAN_SHUTDOWN_FILE}", b"")
 
 
 def _remove_folders(storage: Storage, folders: Sequence[str]) -> None:

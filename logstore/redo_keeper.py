@@ -12,14 +12,16 @@ from __future__ import annotations
 
 import errno
 import re
+import shlex
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logstore.files.disk import unlink_all
-from logstore.storage import TRANSIENT_ERRORS, read_whole_file, write_fully
+from logstore.storage import OUT_OF_SPACE, TRANSIENT_ERRORS, read_whole_file, write_fully
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator, Mapping
 
     from logstore.files.checkpoints import PartitionKey
     from logstore.files.disk import Disk
@@ -27,10 +29,15 @@ if TYPE_CHECKING:
     from logstore.redo.frame_write import WriteQueue
     from logstore.redo.frames import Header
     from logstore.redo.redo_log import RedoLog
+    from logstore.redo.ring_reader import Ring
     from logstore.storage import DurableFile, Storage
 
 FILE_NAME: Final = "redo-log"
 IDENTITY_FILE: Final = "meta.properties"
+DOUBT_FILE: Final = ".kraft_doubtful_frame"
+"""An empty file that keeps `has_doubtful_frame` from the replay until the controller knows of it."""
+START_BYTES: Final = 2 << 20
+"""The space that a start may need beyond the replay, for checkpoints and other small files."""
 MISSING: Final = "it is missing"
 AUTOMATIC: Final = -1
 AUTOMATIC_BYTES: Final = 64 << 20
@@ -41,6 +48,8 @@ SIZE_BYTES_MIN: Final = 64 << 10
 RETRY_AFTER_TICKS: Final = 60
 _NOT_ALLOWED: Final = frozenset({errno.EACCES, errno.EPERM, errno.EINVAL})
 """The errors of a healthy disk that allows no ring: `meta.properties` is read-only, or direct writes are refused."""
+_HARMLESS: Final = TRANSIENT_ERRORS | _NOT_ALLOWED | {errno.ENOENT}
+"""The errors after which the directory goes on without a ring. The next tick looks after a file that is missing."""
 _VERSION: Final = re.compile(rb"^[ \t]*version[ \t]*[=:][ \t]*([12])[ \t]*\r?$", re.MULTILINE)
 
 
@@ -58,6 +67,8 @@ class Replayed(NamedTuple):
     size_bytes: int = 0
     lacking: frozenset[PartitionKey] = frozenset()
     damage: str | None = None
+    unreadable: tuple[int, ...] = ()
+    """The positions of the blocks that the disk could not read. No needed frame can have been there."""
 
 
 def is_marked(storage: Storage, directory: str) -> bool:
@@ -106,11 +117,17 @@ class RedoKeeper:
         self.is_allowed = False
         """Whether the cluster's metadata version allows the mark, after which there is no way back to 0.3.0."""
         self.replayed = Replayed()
+        self.has_doubtful_frame = False
+        """Whether a replay since the last `forget_doubt` has found a doubtful frame (`ring_reader.py`)."""
+        self.on_replaced: Callable[[], object] = bool
+        """Called when the file was deleted or cut under the running node, and a new one is in its place."""
+        self._needed_bytes = 0
+        self._has_holes = self._is_lost = False
         self._disk = disk
         self._flusher = flusher
         self._settings = settings or RedoSettings(0, bytes)
         self._size_bytes = 0
-        """The size of the file, or 0 if there is none or it must be replaced."""
+        """The size of the file, or 0 if the directory has never had one."""
         self._headers: tuple[Header | None, Header | None] | None = None
         """The copies of the header that the start has found, or None if the directory has never had a redo log."""
         self._salt = b""
@@ -131,12 +148,13 @@ class RedoKeeper:
 
     # ---- opening
 
-    def replay(self, names: list[str], *, was_clean_shutdown: bool) -> None:
+    def replay(self, names: list[str], start_offsets: Mapping[PartitionKey, int], *, was_clean_shutdown: bool) -> None:
         """Write the ring's entries into the segments, and set `replayed`. Call it before anything reads a segment.
 
-        The ring stays as it is until `empty`. Raises OSError.
+        The ring keeps its entries until `empty`. Raises OSError.
         """
         storage, directory = self._disk.storage, self._disk.path
+        self.has_doubtful_frame = DOUBT_FILE in names
         if f"{FILE_NAME}.tmp" in names:
             unlink_all(storage, [f"{self.path}.tmp"])
         if FILE_NAME not in names:
@@ -144,19 +162,51 @@ class RedoKeeper:
                 self._headers = None, None
                 self.replayed = Replayed(damage=None if was_clean_shutdown else MISSING)
             return
-        from logstore.redo import replay  # noqa: PLC0415 - only a directory with a redo log pays for it
+        from logstore.redo import ring_reader  # noqa: PLC0415 - only a directory with a redo log pays for it
 
-        ring = replay.read_ring(storage, self.path)
-        self._headers = ring.headers
+        ring = ring_reader.read_ring(storage, self.path)
+        self._headers, self.replayed = ring.headers, Replayed(unreadable=ring.unreadable)
         if was_clean_shutdown and not any(ring.headers):
             return  # a clean stop has emptied the ring, so its damage has cost nothing
-        folders = replay.partition_folders(storage, directory) if ring.entries else {}
-        lacking = replay.replay(storage, folders, ring.entries)
+        if ring.unreadable and ring.damage:
+            # The error may pass, so only an operator may give these blocks up.
+            raise OSError(_unreadable_message(self.path, ring.unreadable[0]))
+        if ring.frames or ring.damage:
+            self._write_entries(ring, start_offsets)
+        if ring.doubtful_position is not None:
+            self.has_doubtful_frame = True
+            storage.close(storage.open(f"{directory}/{DOUBT_FILE}", create=True))  # `empty` syncs the name
+
+    def _write_entries(self, ring: Ring, start_offsets: Mapping[PartitionKey, int]) -> None:
+        """Replay a ring. On a full disk, first free the parts of its file that no replay needs."""
+        from logstore.redo import replay, ring_file  # noqa: PLC0415 - only a directory with a redo log pays for them
+
+        storage, directory = self._disk.storage, self._disk.path
+        plan = replay.plan_replay(storage, directory, ring, start_offsets)
+        self._needed_bytes = plan.needed_bytes + START_BYTES
+        if storage.free_bytes(directory) < self._needed_bytes and (status := storage.status(self.path)) is not None:
+            self._has_holes = True
+            ring_file.release_space(storage, self.path, ring.unneeded_ranges(status.size_bytes))
+        replay.replay(storage, directory, plan)
         size_bytes = sum(len(entry.content) for entries in ring.entries.values() for entry in entries)
-        self.replayed = Replayed(size_bytes, frozenset(lacking), ring.damage)
+        self.replayed = Replayed(size_bytes, frozenset(plan.lacking), ring.damage, ring.unreadable)
+
+    @contextmanager
+    def explaining_full_disk(self) -> Iterator[None]:
+        """Give advice for a lack of space from `replay` to `empty`, because the large file invites its deletion."""
+        try:
+            yield
+        except OSError as error:
+            if error.errno not in OUT_OF_SPACE or not self._needed_bytes:
+                raise
+            raise OSError(
+                f"the disk of {self._disk.path} is full ({error.strerror}): free {-(-self._needed_bytes >> 20)} MiB "
+                f"there, then start the node again. The file {self.path} must stay, because it has acknowledged "
+                "records that the partitions' files may lack"
+            ) from None
 
     def empty(self) -> None:
-        """Empty the ring after `replay`, and free its space if the redo log is turned off. Raises OSError.
+        """Empty the ring after `replay`, and free its space if it is not to be used again. Raises OSError.
 
         What the replay has found lacking must be on disk before, because the next start can't find it again.
         """
@@ -166,17 +216,25 @@ class RedoKeeper:
 
         storage, (first, second) = self._disk.storage, self._headers
         header, status = first or second, storage.status(self.path)
-        if header is None or status is None or status.size_bytes != header.size_bytes:
+        # A killed process may have left the unsynced deletion of a log, which must not return without its entries.
+        storage.fsync_directory(self._disk.path)
+        self._size_bytes = frames.RING_START
+        if header is None or status is None or status.size_bytes < header.size_bytes or self.replayed.unreadable:
             ring_file.create_ring(storage, self.path, frames.RING_START)
             return
         if first != second or header.salt != frames.NO_SALT:
-            # A killed process may have left the unsynced deletion of a log, whose entries the replay has skipped.
-            storage.fsync_directory(self._disk.path)
             ring_file.end_use(storage, self.path, header.size_bytes, second_first=first is not None and first != second)
-        if self._settings.size_bytes or header.size_bytes == frames.RING_START:
+        is_whole = status.size_bytes == header.size_bytes and not self._has_holes
+        if is_whole and (self._settings.size_bytes or header.size_bytes == frames.RING_START):
             self._size_bytes = header.size_bytes
         else:
             ring_file.shrink_ring(storage, self.path)
+
+    def forget_doubt(self) -> None:
+        """Clear `has_doubtful_frame`, because the cluster's metadata has it now."""
+        if self.has_doubtful_frame:
+            self.has_doubtful_frame = False
+            unlink_all(self._disk.storage, [f"{self._disk.path}/{DOUBT_FILE}"])
 
     # ---- while the node runs
 
@@ -185,12 +243,43 @@ class RedoKeeper:
         disk = self._disk
         if disk.failure is not None:
             return
-        if self._in_use is not None:
+        if self._notices_loss():
+            if self._in_use is None or self._in_use.retire():
+                with suppress(OSError):  # the directory is offline
+                    self.drain()
+        elif self._in_use is not None:
             self._in_use.tick()
         elif self._pause_ticks:
             self._pause_ticks -= 1
         elif self.is_allowed and self._settings.size_bytes and disk.small_appends and self._preparation is None:
             self._prepare_if_worthwhile()
+
+    def _notices_loss(self) -> bool:
+        """Return whether the file was deleted or cut. Writes to it still succeed, but no replay would find them."""
+        if self._size_bytes and self._preparation is None and not self._is_lost:
+            try:
+                status = self._disk.storage.status(self.path)
+            except OSError as error:
+                self._disk.fail(error)
+            else:
+                self._is_lost = status is None or status.size_bytes != self._size_bytes
+        return self._is_lost
+
+    def _replace_lost_file(self) -> None:
+        """Put an empty file in the place of a lost one, which a later tick enlarges. The segments must be synced."""
+        from logstore.redo import frames, ring_file  # noqa: PLC0415 - only a directory with a redo log pays for them
+
+        disk = self._disk
+        if disk.storage.status(identity := f"{disk.path}/{IDENTITY_FILE}") is None:
+            raise FileNotFoundError(errno.ENOENT, "the log directory has lost its files", identity)
+        try:
+            ring_file.create_ring(disk.storage, self.path, frames.RING_START)
+        except OSError as error:
+            if error.errno in TRANSIENT_ERRORS:
+                return  # the next tick tries again
+            raise
+        self._size_bytes, self._salt, self._is_lost = frames.RING_START, b"", False
+        self.on_replaced()
 
     def _prepare_if_worthwhile(self) -> None:
         size_bytes = self._settings.size_bytes
@@ -239,7 +328,7 @@ class RedoKeeper:
         self._preparation = None
         if preparation.file is None:
             self._pause_ticks = RETRY_AFTER_TICKS
-            if preparation.error is not None and preparation.error.errno not in TRANSIENT_ERRORS | _NOT_ALLOWED:
+            if preparation.error is not None and preparation.error.errno not in _HARMLESS:
                 self._disk.fail(preparation.error)
             return
         from logstore.redo.redo_log import RedoLog  # noqa: PLC0415 - only a directory with a redo log pays for it
@@ -257,15 +346,25 @@ class RedoKeeper:
             preparation.is_cancelled = True
             preparation.job.result()
             self._on_prepared(preparation)
-        disk = self._disk
-        if self._in_use is None:
-            return True
-        is_drained = self._in_use.drain()
+        disk, was_in_use = self._disk, self._in_use is not None
+        is_drained = self._in_use is None or self._in_use.drain()
         disk.redo = self._in_use = None
-        if is_drained:
+        is_lost = self._notices_loss()
+        if is_drained and disk.failure is None and (was_in_use or is_lost):
             from logstore.redo.ring_file import end_use  # noqa: PLC0415 - only a directory with a redo log pays for it
 
             # The directory is synced first, because it may have the unsynced deletion of a log with entries.
             disk.attempt(partial(disk.storage.fsync_directory, disk.path))
-            disk.attempt(partial(end_use, disk.storage, self.path, self._size_bytes))
+            disk.attempt(
+                self._replace_lost_file if is_lost else partial(end_use, disk.storage, self.path, self._size_bytes)
+            )
         return is_drained
+
+
+def _unreadable_message(path: str, position: int) -> str:
+    old, new = shlex.quote(path), shlex.quote(f"{path}.new")
+    return (
+        f"the disk can't read {path} at byte {position}, and acknowledged records may be there. Repair the disk, then "
+        "start the node again. Do not delete the file. To give up only its unreadable parts, run "
+        f"`dd if={old} of={new} bs=4096 conv=noerror,sync,fsync; mv {new} {old}` as the node's user"
+    )

@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from logstore.files.checkpoints import CLEAN_SHUTDOWN_FILE
-from logstore.redo.replay import Patch, joined, partition_folders, place_entries, read_ring
+from logstore.redo.replay import Patch, joined, plan_replay
+from logstore.redo.ring_reader import read_ring
 from logstore.redo_keeper import FILE_NAME, MISSING, is_marked
 from logstore.segments.segment import LOG_SUFFIX
 from logstore.storage import parent_directory
@@ -25,6 +26,7 @@ class _DueReplay(NamedTuple):
     patches: dict[str, list[Patch]]
     lacking: frozenset[PartitionKey] = frozenset()
     damage: str | None = None
+    notes: tuple[str, ...] = ()
 
 
 class RedoneStorage:
@@ -46,6 +48,10 @@ class RedoneStorage:
         if key in replay.lacking:
             return "the redo log continues the log beyond the end of its files: synced records are missing"
         return None
+
+    def notes(self) -> list[str]:
+        """Return what a reader should know about the redo logs that have been read so far."""
+        return [note for replay in self._replays.values() for note in replay.notes]
 
     def status(self, path: str) -> FileStatus | None:
         found, patches = self._storage.status(path), self._patches_of(path)
@@ -89,23 +95,23 @@ def _find_due_replay(storage: Storage, directory: str) -> _DueReplay:
     ring = read_ring(storage, path)
     if was_clean_shutdown and not any(ring.headers):
         return _DueReplay({})
-    patches: dict[str, list[Patch]] = {}
-    lacking = set()
-    folders = partition_folders(storage, directory)
-    for key in filter(folders.__contains__, ring.entries):
-        try:
-            found, is_whole = place_entries(storage, folders[key], ring.entries[key])
-            patches |= {file: lost for file in found if (lost := _lost_patches(storage, file, found[file]))}
-        except FileNotFoundError:
-            continue  # a running node has just deleted the file
-        if not is_whole:
-            lacking.add(key)
-    if patches or lacking or ring.damage:
+    try:
+        plan = plan_replay(storage, directory, ring, {})
+        patches = {file: lost for file, due in plan.patches.items() if (lost := _lost_patches(storage, file, due))}
+    except FileNotFoundError:
+        return _DueReplay({})  # a running node has just deleted a file
+    if patches or plan.runs or ring.damage:
         # A node that runs changes the ring and the files while they are read, and then they seem to disagree.
         again = read_ring(storage, path)
-        if again._replace(entries={}) != ring._replace(entries={}):
+        if (again.headers, again.frames) != (ring.headers, ring.frames):
             return _DueReplay({})
-    return _DueReplay(patches, frozenset(lacking), ring.damage)
+    notes = [f"The disk can't read {path} at byte {position:,}." for position in ring.unreadable[:1]]
+    if plan.runs:
+        notes.append(
+            f"{path} has records that continue no folder beside it. Unless their partition was deleted, the node's "
+            "next start sets them aside, and --set-aside then reads them."
+        )
+    return _DueReplay(patches, frozenset(plan.lacking), ring.damage, tuple(notes))
 
 
 def _lost_patches(storage: Storage, path: str, patches: list[Patch]) -> list[Patch]:

@@ -2,6 +2,7 @@
 
 `set-aside/<time>-<reason>/` holds records that may have been acknowledged, and only an operator deletes them.
 `cut-tails/<time>/` holds the truncated ends of logs that were not known to be committed, for `TAILS_KEPT_MS`.
+`unplaced/<run>/` holds records of the redo log until the broker sets them aside or deletes them (`unplaced.py`).
 
 Such a folder is called a place. It has partition folders with their usual names and no checkpoints, so it can be read
 like a log directory.
@@ -19,20 +20,22 @@ from wire.record_batch import HEADER_BYTES, RecordBatch
 
 SET_ASIDE: Final = "set-aside"
 CUT_TAILS: Final = "cut-tails"
+UNPLACED: Final = "unplaced"
 TAILS_KEPT_MS: Final = 7 * 24 * 3600 * 1000
 COUNTED_AT_ONCE: Final = 1_000
 
-Reason = Literal["cut", "unknown", "duplicate"]
+Reason = Literal["cut", "unknown", "duplicate", "redo"]
 """Why records are set aside, as the name of their folder shows it.
 
 - `cut`: the leader lacks these records.
 - `unknown`: the metadata has no such replica on this broker.
 - `duplicate`: another log directory of this broker has the same partition.
+- `redo`: the redo log had these records, but the log that they continue is missing or too short.
 """
 
 
 class Place(NamedTuple):
-    """A folder under `set-aside/` (if `is_permanent`) or under `cut-tails/`, which contains partition folders."""
+    """A folder under `set-aside/` (if `is_permanent`), `cut-tails/` or `unplaced/`, with partition folders."""
 
     path: str
     is_permanent: bool
@@ -61,11 +64,11 @@ def time_label(now_ms: int) -> str:
 
 
 def places(storage: Storage, directory: str) -> list[Place]:
-    """Return the folders under `set-aside/` and then those under `cut-tails/` of a log directory, each oldest first."""
+    """Return the folders under `set-aside/`, `cut-tails/` and `unplaced/`, each in the order of their names."""
     return [
         Place(path, is_permanent=parent == SET_ASIDE)
-        for parent in (SET_ASIDE, CUT_TAILS)
-        for path in _folders_in(storage, f"{directory}/{parent}")
+        for parent in (SET_ASIDE, CUT_TAILS, UNPLACED)
+        for path in folders_in(storage, f"{directory}/{parent}")
     ]
 
 
@@ -75,8 +78,8 @@ def expired_tails(storage: Storage, directory: str, now_ms: int) -> list[str]:
     Each dated folder comes after the partition folders that it contains.
     """
     oldest = f"{directory}/{CUT_TAILS}/{time_label(max(0, now_ms - TAILS_KEPT_MS))}"
-    expired = [path for path in _folders_in(storage, f"{directory}/{CUT_TAILS}") if path < oldest]
-    return [folder for path in expired for folder in (*_folders_in(storage, path), path)]
+    expired = [path for path in folders_in(storage, f"{directory}/{CUT_TAILS}") if path < oldest]
+    return [folder for path in expired for folder in (*folders_in(storage, path), path)]
 
 
 def measure(storage: Storage, path: str) -> tuple[int, list[SegmentFile]]:
@@ -129,7 +132,8 @@ def free_path(storage: Storage, directory: str, place: str, folder_name: str) ->
     return f"{path}/{folder_name}"
 
 
-def _folders_in(storage: Storage, path: str) -> list[str]:
+def folders_in(storage: Storage, path: str) -> list[str]:
+    """Return the paths of the folders in a folder, which need not exist."""
     paths = (f"{path}/{name}" for name in sorted(_names_in(storage, path)))
     return [path for path in paths if (status := storage.status(path)) is not None and status.is_directory]
 

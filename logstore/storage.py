@@ -33,6 +33,8 @@ _SYNC_FILE_RANGE_WRITE: Final = 2
 The flags that wait must not be added, because such a call would consume a write error that the next fdatasync has to
 report (S19).
 """
+_PUNCH_HOLE: Final = 3
+"""FALLOC_FL_PUNCH_HOLE with FALLOC_FL_KEEP_SIZE, for fallocate(2)."""
 _PAGES_BYTES: Final = 1 << 16
 """A multiple of every page size, so that rounding down to it gives a page boundary on any system."""
 
@@ -94,6 +96,10 @@ class Storage(Protocol):
         ...
 
     def truncate(self, handle: int, size_bytes: int, /) -> None: ...
+
+    def punch_hole(self, handle: int, size_bytes: int, position: int, /) -> None:
+        """Free the space of these bytes, which then read as zeros. Do nothing if the system can't."""
+        ...
 
     def start_writeback(self, handle: int, /) -> None:
         """Start writing the file's changed pages to the disk, if the system can. Any thread may call this.
@@ -228,8 +234,14 @@ class PosixStorage:
             os.posix_fadvise(handle, position // _PAGES_BYTES * _PAGES_BYTES, 0, os.POSIX_FADV_DONTNEED)
 
     def start_writeback(self, handle: int, /) -> None:
-        if (sync_file_range := _sync_file_range()) is not None:
+        if (sync_file_range := _linux_call("sync_file_range", 32, 64, 64, 32)) is not None:
             sync_file_range(handle, 0, 0, _SYNC_FILE_RANGE_WRITE)
+
+    def punch_hole(self, handle: int, size_bytes: int, position: int, /) -> None:
+        # The offsets of glibc's `fallocate` have 32 bits on some machines, and musl may have only that name.
+        fallocate = _linux_call("fallocate64", 32, 32, 64, 64) or _linux_call("fallocate", 32, 32, 64, 64)
+        if fallocate is not None:
+            fallocate(handle, _PUNCH_HOLE, position, size_bytes)
 
     make_directory = staticmethod(os.mkdir)
 
@@ -269,15 +281,15 @@ class PosixStorage:
 
 
 @functools.cache
-def _sync_file_range() -> Callable[[int, int, int, int], int] | None:
-    """Return Linux's sync_file_range(2), which `os` lacks, or None if it is not available."""
+def _linux_call(name: str, *argument_bits: int) -> Callable[[int, int, int, int], int] | None:
+    """Return a function of the C library that `os` lacks and that takes integers, or None if it is not available."""
     try:
         import ctypes  # noqa: PLC0415 - not needed for a start, and some builds of Python lack it
 
-        call = ctypes.CDLL(None).sync_file_range
+        call = ctypes.CDLL(None)[name]
     except (ImportError, OSError, AttributeError):
         return None
-    call.argtypes = ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint
+    call.argtypes = [{32: ctypes.c_int32, 64: ctypes.c_int64}[bits] for bits in argument_bits]
     return call
 
 

@@ -24,6 +24,7 @@ from broker.disks.kernel_syncs import KernelSyncs
 from broker.disks.proofs import Proofs
 from broker.disks.set_aside_counts import SetAsideCounts
 from broker.disks.sync_times import SyncTimes
+from broker.disks.unplaced_records import UnplacedRecords
 from broker.event_log import logger
 from broker.health.conditions import Condition, Finding
 from broker.machine import Machine
@@ -35,7 +36,6 @@ from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
 from logstore.redo_keeper import RedoSettings
 from logstore.set_aside import SET_ASIDE, Reason, permanent_place
-from logstore.storage import Storage  # noqa: TC001 - a type of the wiring, as the others here
 from metadata.broker_reports import DiskSpeed, SetAsideRecords
 from metadata.image import PROGRESS_METADATA_VERSION, Image
 from metadata.topic_names import INTERNAL_TOPICS
@@ -137,6 +137,7 @@ class LogDirectories:
         self._yields_if_slow = config.slow_disk_handover_enable
         self._measure_at_ms = 0.0
         self.set_aside_counts = SetAsideCounts(machine, on_counted=self._measure_set_aside)
+        self._unplaced = UnplacedRecords(config.node_id, machine.clock, on_set_aside=self.on_set_aside)
         self._config = config
         self._cluster_id = cluster_id
         self._loop = loop
@@ -157,7 +158,6 @@ class LogDirectories:
         self._homes: dict[tuple[UUID, int], LogDirectory] = {}
         """The directory in which each partition lies."""
         self._opened: list[LogDirectory] = []
-        self._storages: dict[str, Storage] = {}
         self._sync_queues: list[KernelSyncs] = []
         self._directories = [self._directory(str(path)) for path in config.log_directories]
         self.space = DiskSpace(
@@ -181,10 +181,9 @@ class LogDirectories:
             now_ms=self._clock.monotonic_ms,
             on_synced=on_synced,
         )
-        storage = self._storages[path] = self._machine.storage()
         directory = LogDirectory(
             path,
-            storage=storage,
+            storage=self._machine.storage(),
             flusher=flusher,
             defaults=self.defaults,
             reserved_bytes=self._config.log_dir_reserved_bytes,
@@ -192,6 +191,9 @@ class LogDirectories:
             producer_id_expiration_ms=self._config.producer_id_expiration_ms,
             open_files_max=max(1, self._config.log_max_open_files // len(self._config.log_directories)),
             redo=RedoSettings(self._config.log_redo_bytes, lambda: self._machine.new_id().bytes, self._kernel_queue()),
+        )
+        directory.redo.on_replaced = partial(
+            self._log.error, "redo log deleted or cut: logs synced, file replaced", path=directory.redo.path
         )
         self._sync_times[directory] = times
         return directory
@@ -245,6 +247,11 @@ class LogDirectories:
                 self._log.error(
                     "redo log damaged, any partition may lack its end", path=directory.redo.path, why=damage
                 )
+            if unreadable := directory.redo.replayed.unreadable:
+                self._log.error(
+                    "redo log replaced, an unused part was unreadable", path=directory.redo.path, position=unreadable[0]
+                )
+        self._unplaced.on_opened(self._opened, self._homes)
         self._recovery.shutdown()
         self._owner_loop.begin()
         self._measure_set_aside()
@@ -264,6 +271,7 @@ class LogDirectories:
         """
         for key in list(directory.logs):
             self._set_aside(directory, key, "unknown")
+        self._unplaced.set_all_aside(directory)
         self.proofs.start_empty(directory)
         self.were_given_up = True
 
@@ -294,6 +302,7 @@ class LogDirectories:
                 self._time_syncs(directory, now_ms)
                 directory.tick(int(now_ms))
             self.space.check()
+            self._unplaced.finish()
             if now_ms >= self._measure_at_ms:
                 self._measure_set_aside()
             if now_ms - checkpoint_ms >= self._config.log_flush_offset_checkpoint_interval_ms:
@@ -360,6 +369,12 @@ class LogDirectories:
 
     # ---- for the reconciler
 
+    def on_registered(self, image: Image) -> None:
+        """Finish the replays, now that `image` is current and the controller knows what they have found."""
+        self._unplaced.judge(image, doubted=self.proofs.once_doubted)
+        for directory in self._directories:
+            directory.redo.forget_doubt()
+
     @property
     def was_clean_shutdown(self) -> bool:
         """Whether all directories were closed properly when they were last used."""
@@ -385,7 +400,8 @@ class LogDirectories:
 
     def vanished_partitions(self) -> list[tuple[UUID, int]]:
         """Partitions that had records here and whose folder is missing (S18)."""
-        return [key for directory in self._directories for key in directory.missing_logs if key not in self._homes]
+        missing = (key for directory in self._directories for key in directory.missing_logs)
+        return [key for key in dict.fromkeys((*missing, *self._unplaced.partitions())) if key not in self._homes]
 
     def damaged_partitions(self) -> list[tuple[UUID, int]]:
         """Partitions with unreadable records below the recovery point (S18)."""
@@ -400,6 +416,10 @@ class LogDirectories:
             if not usable:
                 raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, "every log directory of this broker is offline")
             home = min(usable, key=lambda directory: len(directory.logs))
+            for other in usable:
+                if other is not home:
+                    with contextlib.suppress(OSError, RefusedError):  # at worst, a crash causes a false alarm
+                        other.forget_deleted_log(key)
         try:
             log = home.create_log(topic_id, topic_name, partition, config)
         except OSError as error:
@@ -454,7 +474,7 @@ class LogDirectories:
             with contextlib.suppress(OSError):  # the next write or sync reports the error
                 size_bytes, files = directory.measure_set_aside()
                 if size_bytes:
-                    count = self.set_aside_counts.total(self._storages[directory.path], files)
+                    count = self.set_aside_counts.total(directory.storage, files)
                     found.append(
                         SetAsideRecords(
                             broker_id=self._config.node_id,
@@ -492,7 +512,7 @@ class LogDirectories:
         path, total_bytes, usable_bytes = directory.path, -1, -1
         if not directory.is_offline:
             with contextlib.suppress(OSError):  # the next write or sync reports the error
-                total_bytes, usable_bytes = self._storages[path].total_bytes(path), directory.free_bytes
+                total_bytes, usable_bytes = directory.storage.total_bytes(path), directory.free_bytes
         logs = tuple(directory.logs.values())
         set_aside_bytes = sum(one.size_bytes for one in self.set_aside if one.path == f"{path}/{SET_ASIDE}")
         is_slow = self._sync_times[directory].is_slow
@@ -505,7 +525,7 @@ class LogDirectories:
         percents = [0]
         for directory in self._opened:
             with contextlib.suppress(OSError):  # the next write or sync reports the error
-                if not directory.is_offline and (total := self._storages[directory.path].total_bytes(directory.path)):
+                if not directory.is_offline and (total := directory.storage.total_bytes(directory.path)):
                     percents.append(100 - 100 * directory.free_bytes // total)
         return max(percents)
 
@@ -526,8 +546,8 @@ class LogDirectories:
         if log.damaged_from != log.log_end_offset or any(segment.gaps for segment in log.segments):
             return reason
         return (
-            f"{reason}. Only its end is missing, as in a folder from a backup or after the loss of the redo log. If no "
-            f"other replica takes over, accept the loss: stop this node, delete "
+            f"{reason}. Only its end is missing, as in a folder that is from a backup or was moved after a crash, or "
+            f"after damage to the redo log. If no other replica takes over, accept the loss: stop this node, delete "
             f"{self._homes[log.key].recovery_points_path}, and start it"
         )
 

@@ -41,6 +41,8 @@ class Proofs:
         self.incarnation_id = incarnation_id
         self.has_registered = False
         """Whether this process was registered at some time."""
+        self.once_doubted: set[LogDirectory] = set()
+        """The directories whose verdict was not FITS when this process registered."""
         self._proofs: dict[LogDirectory, DirectoryProof] = {}
         self._doubted: dict[LogDirectory, set[Key]] = {}
         """For each directory whose verdict is not FITS, the logs for which `settle` has not been called yet."""
@@ -104,6 +106,8 @@ class Proofs:
         """
         self.has_registered = True
         for directory, proof in self._proofs.items():
+            if proof.verdict is not Verdict.FITS:
+                self.once_doubted.add(directory)
             verdict = min(proof.verdict, Verdict.RECOVERED) if directory.logs else Verdict.FITS
             if verdict is not Verdict.FITS:
                 self._doubted.setdefault(directory, set(directory.logs))

@@ -75,6 +75,11 @@ def whole_blocks(size_bytes: int) -> int:
     return -(-size_bytes // BLOCK_BYTES) * BLOCK_BYTES
 
 
+def frame_bytes_max(file_bytes: int) -> int:
+    """Return the size of the largest frame that is written to a file of this size."""
+    return min(FRAME_BYTES_MAX, (file_bytes - RING_START) // 4 // BLOCK_BYTES * BLOCK_BYTES)
+
+
 def encode_header(header: Header) -> bytes:
     """Return the block that holds one copy of the header."""
     fields = _HEADER.pack(_MAGIC, *header)

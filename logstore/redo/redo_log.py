@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from logstore.redo.coverage import NO_FRAME, Coverage
 from logstore.redo.deferred_syncs import DeferredSyncs
 from logstore.redo.frame_write import FrameWrite, WriteQueue
-from logstore.redo.frames import BLOCK_BYTES, ENTRY_HEAD_BYTES, FRAME_BYTES_MAX, FRAME_HEAD_BYTES, encode_frame
+from logstore.redo.frames import BLOCK_BYTES, ENTRY_HEAD_BYTES, FRAME_HEAD_BYTES, encode_frame, frame_bytes_max
 from logstore.redo.ring_space import RingSpace
 from logstore.storage import aligned_buffer, error_of
 
@@ -48,7 +48,7 @@ class RedoLog:
         self._salt = header.salt
         # The kernel would run a write through the page cache at once, on the node's loop.
         self._queue = queue if file.is_direct else None
-        self._frame_bytes_max = min(FRAME_BYTES_MAX, self.space.capacity_bytes // 4 // BLOCK_BYTES * BLOCK_BYTES)
+        self._frame_bytes_max = frame_bytes_max(header.size_bytes)
         self._buffer = aligned_buffer(self._frame_bytes_max)
         self._syncs = DeferredSyncs()
         self._coverages: dict[LogState, Coverage] = {}
@@ -85,7 +85,7 @@ class RedoLog:
         coverage = self._coverages.get(log)
         if coverage is None:
             coverage = self._coverages[log] = Coverage(log)
-        if coverage.add(segment, appended) and not log.has_unsynced_names:
+        if coverage.add(segment, appended) and not log.has_unsynced_names and not self._is_closing:
             self._wait_for_frame(coverage)
         else:
             self._sync_instead(coverage)
@@ -106,7 +106,7 @@ class RedoLog:
 
         A second sync is not requested at once, because a busy log would then never return to the redo log.
         """
-        if self._flusher.is_syncing(coverage.log):
+        if self._flusher.is_syncing(coverage.log) and not self._is_closing:
             coverage.waits_for_sync = True
         else:
             self._flusher.request(coverage.log)
@@ -332,7 +332,7 @@ class RedoLog:
     def on_closed(self, log: LogState) -> None:
         """Drop the requests and the hold of a log that is closed because its folder is being deleted or moved.
 
-        The entries need no void, because a replay skips a partition without a folder. But the ring must keep them until
+        The entries need no void, because a replay creates no folder for a partition. But the ring must keep them until
         the folder is gone for certain, or a power cut could bring it back with holes in its files.
         """
         coverage = self._coverages.pop(log, None)
@@ -345,6 +345,12 @@ class RedoLog:
         self._syncs.on_sync_ended(coverage)
 
     # ---- the end
+
+    def retire(self) -> bool:
+        """Make no more entries, and have all segments synced, without blocking. Return whether that is complete."""
+        self._is_closing = True
+        self._syncs.request_all()
+        return not self._syncs.holds
 
     def drain(self) -> bool:
         """Block until all segments are synced, and close the file. Return whether the ring is no longer needed."""

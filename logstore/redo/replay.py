@@ -1,54 +1,34 @@
-"""Read the entries that a crash has left in the redo log, and write them into the segments (S26, S27).
+"""Write the entries of the redo log into their segments, and keep those that have no place there (S26, S27).
 
-The newest intact frame names the tail, and all frames from the tail on are needed. Only one frame is written at a time,
-so only the frame after the newest one can be torn, and that frame was never acknowledged. Any needed frame that is not
-intact is damage (S18).
-
-A replay does not depend on the metadata or on the checkpoints. It can be cut off and repeated.
+A replay does not depend on the metadata. It can be cut off and repeated.
 """
 
 from __future__ import annotations
 
 from contextlib import ExitStack
+from itertools import groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from logstore.files.partition_folder import parse_folder_name
+from logstore.files.partition_folder import PartitionName, parse_folder_name
 from logstore.log.recovery import is_segment_name
-from logstore.redo.frames import (
-    BLOCK_BYTES,
-    FRAME_HEAD_BYTES,
-    NO_SALT,
-    RING_START,
-    Entry,
-    Frame,
-    Header,
-    decode_entries,
-    decode_frame_head,
-)
-from logstore.redo.ring_file import read_headers
+from logstore.redo.frames import BLOCK_BYTES
 from logstore.segments.segment import LOG_SUFFIX
 from logstore.storage import write_fully
+from logstore.unplaced import UNKNOWN_TOPIC, store_run
+from wire.record_batch import iterate_batches
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from logstore.files.checkpoints import PartitionKey
+    from logstore.redo.frames import Entry
+    from logstore.redo.ring_reader import Ring
     from logstore.storage import Storage
 
-SCAN_BYTES: Final = 1 << 20
 FILES_AT_ONCE: Final = 64
 """How many segments are written before they are synced. Their syncs then share one commit of the file system."""
-
-
-class Ring(NamedTuple):
-    """What the file of a redo log holds."""
-
-    headers: tuple[Header | None, Header | None]
-    entries: dict[PartitionKey, list[Entry]]
-    """The entries that count, in the order in which they were written."""
-    damage: str | None = None
-    """Why entries may be missing, or None if the ring is intact."""
-    newest_sequence: int = 0
+FILE_OVERHEAD_BYTES: Final = 4 * BLOCK_BYTES
+"""The space that a file may need beyond its records: a last block, and its indexes or folders."""
 
 
 class Patch(NamedTuple):
@@ -58,121 +38,110 @@ class Patch(NamedTuple):
     content: bytes
 
 
-def read_ring(storage: Storage, path: str) -> Ring:
-    """Read the file of a redo log. Raises OSError, which is FileNotFoundError if it is missing."""
-    handle = storage.open_read_only(path)
-    try:
-        # Read from the disk, because the page cache may hold a write that has failed.
-        storage.drop_clean_pages(handle, 0)
-        headers = read_headers(storage, handle)
-        header = headers[0] or headers[1]
-        if header is None:
-            return Ring(headers, {}, "both copies of its header are damaged")
-        if header.salt == NO_SALT:
-            return Ring(headers, {})
-        ring = _needed_entries(storage, handle, headers, _find_frames(storage, handle, header))
-    finally:
-        storage.close(handle)
-    status = storage.status(path)
-    if status is None or status.size_bytes < header.size_bytes:
-        # The lost part may have had the newest frames, and voids among them. So no entry can be trusted.
-        return Ring(headers, {}, f"it is shorter than its {header.size_bytes} bytes")
-    return ring
+class Plan(NamedTuple):
+    """What a replay has to write in one log directory."""
+
+    patches: dict[str, list[Patch]]
+    """The patches of each segment file. A file without any is only synced."""
+    runs: list[tuple[PartitionName, bytes]]
+    """The batches that have no place (`unplaced.py`)."""
+    lacking: set[PartitionKey]
+    """The partitions whose folders lack records even after the replay."""
+
+    @property
+    def needed_bytes(self) -> int:
+        """The most space that the replay can take."""
+        sizes = [sum(len(patch.content) for patch in of_file) for of_file in self.patches.values()]
+        return sum(size + FILE_OVERHEAD_BYTES for size in (*sizes, *(len(batches) for _, batches in self.runs)))
 
 
-def _find_frames(storage: Storage, handle: int, header: Header) -> list[Frame]:
-    """Return the heads of all frames with the header's salt, newest first. Their CRCs are not checked yet."""
-    frames: list[Frame] = []
-    for start in range(RING_START, header.size_bytes, SCAN_BYTES):
-        data = storage.pread(handle, SCAN_BYTES, start)
-        salted = [at for at in range(0, len(data), BLOCK_BYTES) if data.startswith(header.salt, at)]
-        frames += [frame for at in salted if (frame := decode_frame_head(data, at, start + at))]
-    return sorted(frames, key=lambda frame: -frame.sequence)
+def plan_replay(storage: Storage, directory: str, ring: Ring, start_offsets: Mapping[PartitionKey, int]) -> Plan:
+    """Find the place of each entry, without writing. `start_offsets` has the stored log starts. Raises OSError."""
+    plan = Plan({}, [], set())
+    names = {f"{directory}/{text}": parse_folder_name(text) for text in storage.list_directory(directory)}
+    folders = {(name.topic_id, name.partition): (path, name) for path, name in names.items() if name is not None}
+    for key in ring.uncertain | ring.entries:
+        uncertain, entries = ring.uncertain.get(key, []), ring.entries.get(key, [])
+        if key in folders:
+            path, name = folders[key]
+            folder = _Folder(storage, path, plan.patches)
+            unplaced = [entry for entry in uncertain if not folder.has(entry)]
+            unplaced += [entry for entry in entries if not folder.place(entry)]
+            if unplaced:
+                plan.lacking.add(key)
+        else:
+            name, unplaced = PartitionName(key[0], UNKNOWN_TOPIC, key[1]), uncertain + entries
+        plan.runs.extend((name, batches) for batches in _runs(unplaced, start_offsets.get(key, 0)))
+    return plan
 
 
-def _needed_entries(
-    storage: Storage, handle: int, headers: tuple[Header | None, Header | None], frames: list[Frame]
-) -> Ring:
-    """Collect the entries from the newest intact frame back to its tail, without those that a void has cancelled."""
-    found: dict[PartitionKey, list[Entry]] = {}
-    voided: set[PartitionKey] = set()
-    newest = later = None
-    intact_count = 0
-    for frame in frames:
-        if newest is not None and frame.sequence < newest.tail:
-            break
-        entries = decode_entries(storage.pread(handle, FRAME_HEAD_BYTES + frame.body_bytes, frame.position))
-        if entries is None:
-            continue
-        if later is not None and later.sequence > frame.sequence + 1 and later.last_void > frame.sequence:
-            break  # a damaged frame may have had a void, so the earlier entries might bring removed records back
-        newest, later = newest or frame, frame
-        intact_count += 1
-        for entry in reversed(entries):
-            if not entry.content:
-                voided.add(entry.key)
-            elif entry.key not in voided:
-                found.setdefault(entry.key, []).append(entry)
-    in_order = {key: entries[::-1] for key, entries in found.items()}
-    if newest is None:
-        return Ring(headers, {}, "it has no intact frame")
-    is_whole = intact_count == newest.sequence - newest.tail + 1
-    damage = None if is_whole else f"a frame between the frames {newest.tail} and {newest.sequence} is damaged"
-    return Ring(headers, in_order, damage, newest.sequence)
+class _Folder:
+    """Finds the places of one partition's entries, and adds them to `patches`.
 
-
-def partition_folders(storage: Storage, directory: str) -> dict[PartitionKey, str]:
-    """Return the path of each partition's folder in a log directory."""
-    names = {name: parse_folder_name(name) for name in storage.list_directory(directory)}
-    return {(found.topic_id, found.partition): f"{directory}/{name}" for name, found in names.items() if found}
-
-
-def place_entries(storage: Storage, folder: str, entries: list[Entry]) -> tuple[dict[str, list[Patch]], bool]:
-    """Return the patches for each segment file of one partition, and whether all entries have found their place.
-
-    An entry has no place if it begins beyond the end of its file, because the bytes before it were synced and are lost.
-    No file is created for an entry. A missing file was deleted by retention if a later segment exists, and is lost
+    No segment is created for an entry. A missing file was deleted by retention if a later segment exists, and is lost
     otherwise.
     """
-    last_name = max(filter(is_segment_name, storage.list_directory(folder)), default="")
-    patches: dict[str, list[Patch]] = {}
-    sizes: dict[str, int | None] = {}
-    is_whole = True
-    for entry in entries:
-        name = f"{entry.base_offset:020d}{LOG_SUFFIX}"
-        if name not in sizes:
-            status = storage.status(f"{folder}/{name}")
-            sizes[name] = None if status is None else status.size_bytes
-        size_bytes = sizes[name]
+
+    def __init__(self, storage: Storage, path: str, patches: dict[str, list[Patch]]) -> None:
+        self._storage = storage
+        self._path = path
+        self._patches = patches
+        self._last_path = f"{path}/{max(filter(is_segment_name, storage.list_directory(path)), default='')}"
+        self._sizes: dict[str, int | None] = {}
+
+    def _file_of(self, entry: Entry) -> tuple[str, int | None]:
+        path = f"{self._path}/{entry.base_offset:020d}{LOG_SUFFIX}"
+        if path not in self._sizes:
+            status = self._storage.status(path)
+            self._sizes[path] = None if status is None else status.size_bytes
+        return path, self._sizes[path]
+
+    def place(self, entry: Entry) -> bool:
+        """Make a patch of an entry. Return False if it has no place, because the bytes before it are lost."""
+        path, size_bytes = self._file_of(entry)
         if size_bytes is None:
-            is_whole &= name < last_name
-        elif entry.position > size_bytes:
-            is_whole = False
-        else:
-            patches.setdefault(f"{folder}/{name}", []).append(Patch(entry.position, entry.content))
-            sizes[name] = max(size_bytes, entry.position + len(entry.content))
-    return patches, is_whole
+            return path < self._last_path
+        if entry.position > size_bytes:
+            return False
+        self._patches.setdefault(path, []).append(Patch(entry.position, entry.content))
+        self._sizes[path] = max(size_bytes, entry.position + len(entry.content))
+        return True
+
+    def has(self, entry: Entry) -> bool:
+        """Return whether an entry that must not be replayed adds nothing to its segment, once that is synced."""
+        path, size_bytes = self._file_of(entry)
+        if size_bytes is None:
+            return path < self._last_path
+        handle = self._storage.open_read_only(path)
+        try:
+            if path not in self._patches:
+                self._patches[path] = []
+                self._storage.drop_clean_pages(handle, entry.position)  # they may show what a failed sync has lost
+            return entry.content == self._storage.pread(handle, len(entry.content), entry.position)
+        finally:
+            self._storage.close(handle)
 
 
-def replay(
-    storage: Storage, folders: Mapping[PartitionKey, str], entries: Mapping[PartitionKey, list[Entry]]
-) -> set[PartitionKey]:
-    """Write the entries into their segments and sync these. Return the partitions that lack records. Raises OSError.
+def _runs(entries: list[Entry], start_offset: int) -> Iterator[bytes]:
+    """Join the entries that follow each other in a segment, and leave out the batches below the log's start."""
+    for _, of_segment in groupby(entries, key=lambda entry: entry.base_offset):
+        for _, batches in joined([Patch(entry.position, entry.content) for entry in of_segment]):
+            deleted_bytes = sum(one.size_bytes for one in iterate_batches(batches) if one.next_offset <= start_offset)
+            if deleted_bytes < len(batches):
+                yield batches[deleted_bytes:]
 
-    Every entry is written without comparing, because after a failed sync the page cache shows bytes that the disk does
-    not have. The entries of a partition without a folder are skipped, because its log was deleted.
+
+def replay(storage: Storage, directory: str, plan: Plan) -> None:
+    """Write all that the plan has, durably. Raises OSError.
+
+    Every patch is written without comparing, because after a failed sync the page cache shows bytes that the disk does
+    not have.
     """
-    patches: dict[str, list[Patch]] = {}
-    lacking = set()
-    for key in filter(folders.__contains__, entries):
-        found, is_whole = place_entries(storage, folders[key], entries[key])
-        patches |= found
-        if not is_whole:
-            lacking.add(key)
-    paths = list(patches)
+    for name, batches in plan.runs:
+        store_run(storage, directory, name, batches)
+    paths = list(plan.patches)
     for first in range(0, len(paths), FILES_AT_ONCE):
-        _write_and_sync(storage, {path: patches[path] for path in paths[first : first + FILES_AT_ONCE]})
-    return lacking
+        _write_and_sync(storage, {path: plan.patches[path] for path in paths[first : first + FILES_AT_ONCE]})
 
 
 def _write_and_sync(storage: Storage, patches: Mapping[str, list[Patch]]) -> None:
@@ -190,7 +159,7 @@ def _write_and_sync(storage: Storage, patches: Mapping[str, list[Patch]]) -> Non
 
 def joined(patches: list[Patch]) -> Iterator[Patch]:
     """Join the patches that follow each other in their file."""
-    first, end = 0, patches[0].position
+    first, end = 0, patches[0].position if patches else -1
     for index, patch in enumerate([*patches, Patch(-1, b"")]):
         if patch.position != end:
             yield Patch(patches[first].position, b"".join(part.content for part in patches[first:index]))

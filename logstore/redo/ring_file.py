@@ -19,14 +19,13 @@ from logstore.redo.frames import (
     RING_START,
     Frame,
     Header,
-    decode_header,
     encode_frame,
     encode_header,
 )
 from logstore.storage import aligned_buffer, parent_directory, write_durably
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from logstore.storage import Storage
 
@@ -49,12 +48,6 @@ def _durable_writes(storage: Storage, path: str) -> Iterator[Callable[[bytes, in
         yield write
     finally:
         storage.close(file.handle)
-
-
-def read_headers(storage: Storage, handle: int) -> tuple[Header | None, Header | None]:
-    """Return both copies of the header, with None for a damaged copy."""
-    blocks = storage.pread(handle, RING_START, 0)
-    return decode_header(blocks[:BLOCK_BYTES]), decode_header(blocks[BLOCK_BYTES:])
 
 
 def create_ring(storage: Storage, path: str, size_bytes: int, is_cancelled: Callable[[], bool] = bool) -> bool:
@@ -96,6 +89,17 @@ def end_use(storage: Storage, path: str, size_bytes: int, *, second_first: bool 
     with _durable_writes(storage, path) as write:
         for position in (BLOCK_BYTES, 0) if second_first else (0, BLOCK_BYTES):
             write(encode_header(Header(size_bytes, NO_SALT)), position)
+
+
+def release_space(storage: Storage, path: str, ranges: Iterable[tuple[int, int]]) -> None:
+    """Give the space of these (position, size) back to a full disk. The ring must be shrunk before its next use."""
+    handle = storage.open(path)
+    try:
+        for position, size_bytes in ranges:
+            storage.punch_hole(handle, size_bytes, position)
+        storage.fsync(handle)  # a file system uses freed blocks only after its next commit
+    finally:
+        storage.close(handle)
 
 
 def shrink_ring(storage: Storage, path: str) -> None:

@@ -38,7 +38,7 @@ from kraft_bundle import put_packages_first
 put_packages_first()
 from logstore.redo import replay
 assert callable(replay.replay)
-replay.replay = lambda storage, folders, entries: set()
+replay.replay = lambda storage, directory, plan: None
 """
 
 

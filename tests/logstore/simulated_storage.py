@@ -32,6 +32,8 @@ class SimulatedFile:
         self.changes = 0
         """All that there ever were; the last of them are pending."""
         self.modified_ms = 0
+        self.hole_bytes = 0
+        self.unreadable_position = -1
         self.covered_bytes = 0
         """Below this position, a power cut may lose any page of the pending writes."""
 
@@ -47,6 +49,7 @@ class SimulatedFile:
     def change(self, change: tuple[int, bytes] | int) -> None:
         if isinstance(change, int):
             self.covered_bytes = min(self.covered_bytes, change)
+            self.hole_bytes = 0
         self.pending.append(change)
         self.changes += 1
         self.apply(change, self.live)
@@ -123,7 +126,10 @@ Node = SimulatedFile | SimulatedDirectory
 
 def _used_bytes(directory: SimulatedDirectory) -> int:
     nodes = directory.live.values()
-    return sum(_used_bytes(node) if isinstance(node, SimulatedDirectory) else len(node.live) for node in nodes)
+    return sum(
+        _used_bytes(node) if isinstance(node, SimulatedDirectory) else len(node.live) - node.hole_bytes
+        for node in nodes
+    )
 
 
 class SimulatedStorage:
@@ -239,6 +245,10 @@ class SimulatedStorage:
     def pread(self, handle: int, size_bytes: int, position: int, /) -> bytes:
         file, path = self._open_file(handle)
         self._enter("pread", path)
+        if position == file.unreadable_position:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        if position < file.unreadable_position:
+            size_bytes = min(size_bytes, file.unreadable_position - position)
         return bytes(file.live[position : position + size_bytes])
 
     def start_writeback(self, handle: int, /) -> None:
@@ -299,6 +309,12 @@ class SimulatedStorage:
         self._enter("truncate", path)
         if size_bytes != len(file.live):
             file.change(size_bytes)
+
+    def punch_hole(self, handle: int, size_bytes: int, position: int, /) -> None:
+        file, path = self._open_file(handle)
+        self._enter("truncate", path)
+        file.change((position, bytes(size_bytes)))
+        file.hole_bytes = min(file.hole_bytes + size_bytes, len(file.live))
 
     def fdatasync(self, handle: int, /) -> None:
         file, path = self._open_file(handle)

@@ -134,8 +134,8 @@ def test_a_cleaning_survives_a_restart(owner):
     expected = read_keyed(log)
     owner.settle()
     owner.close()
-    owner.directory._storage.kill()
-    again = Owner(owner.directory._storage).open(COMPACT)
+    owner.directory.storage.kill()
+    again = Owner(owner.directory.storage).open(COMPACT)
     log = again.log(config=COMPACT)
     assert expected == read_keyed(log)
     assert log.damaged_from is None

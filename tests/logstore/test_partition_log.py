@@ -30,7 +30,7 @@ def test_all_batches_of_a_buffer_get_offsets_and_epoch_with_one_write(owner):
     append(log, [b"first"])
     owner.settle()
     buffer = batch([b"a", b"b"]) + batch([b"c"])
-    storage = owner.directory._storage
+    storage = owner.directory.storage
     storage.calls.clear()
     appended = log.append(buffer, check_batches(buffer, max_batch_bytes=1000), leader_epoch=7, now_ms=0)
     assert (1, 3, len(buffer), -1, False) == appended
@@ -170,7 +170,7 @@ def test_reading_on_costs_one_pread(owner):
     log = owner.log()
     for _ in range(100):
         append(log, [bytes(100)])
-    storage = owner.directory._storage
+    storage = owner.directory.storage
     offset = log.read(0, max_bytes=500, upper_offset=100).next_offset
     storage.calls.clear()
     while offset < 100:
@@ -222,7 +222,7 @@ def test_old_segments_go_and_the_start_moves_with_them(owner):
     assert 3 == log.log_start_offset
     assert freed > 0
     owner.settle()
-    storage = owner.directory._storage
+    storage = owner.directory.storage
     assert 3 == len(storage.paths(".log"))
     assert [] == storage.paths(".deleted")
 
@@ -259,7 +259,7 @@ def test_retention_deletes_nothing_above_the_high_watermark(owner):
 
 def test_records_without_timestamps_age_by_their_file(owner):
     log = owner.log(config=LogConfig(segment_bytes=200, retention_ms=1000))
-    owner.directory._storage.now_ms = 5000
+    owner.directory.storage.now_ms = 5000
     for _ in range(3):
         append(log, [bytes(100)], timestamp_ms=-1)
     owner.settle()
@@ -288,7 +288,7 @@ def test_a_leader_whose_first_write_was_refused_accepts_older_epochs_as_a_follow
     """No other replica knows its epoch; a log that kept it would refuse everything from the next leader."""
     log = owner.log()
     append(log, [b"a"], epoch=4)
-    storage = owner.directory._storage
+    storage = owner.directory.storage
     storage.capacity_bytes = 0
     with pytest.raises(RefusedError, match="free"):
         append(log, [b"b"], epoch=5, now_ms=5000)
@@ -324,7 +324,7 @@ def test_a_sequential_read_fetches_the_next_bytes_in_advance(owner):
     log = owner.log()
     for _ in range(20):
         append(log, [bytes(100_000)])
-    storage = owner.directory._storage
+    storage = owner.directory.storage
     storage.calls.clear()
     offset = log.read(0, max_bytes=300_000, upper_offset=20).next_offset
     assert [] == hints(storage), "one read is no habit"
@@ -337,7 +337,7 @@ def test_a_read_near_the_end_fetches_nothing_in_advance(owner):
     log = owner.log()
     append(log, [bytes(1000)])
     offset = log.read(0, max_bytes=1 << 20, upper_offset=1).next_offset
-    storage = owner.directory._storage
+    storage = owner.directory.storage
     storage.calls.clear()
     for index in range(1, 5):
         append(log, [bytes(1000)])

@@ -162,7 +162,7 @@ def test_a_topic_that_allows_the_future_keeps_it_until_then(owner):
 def copied_while_the_clock_was_behind(owner):
     """As a follower: today's records in files that are ten days old."""
     log = owner.log(config=LogConfig(segment_bytes=200, retention_ms=DAY_MS))
-    owner.directory._storage.now_ms = NOW_MS - 10 * DAY_MS
+    owner.directory.storage.now_ms = NOW_MS - 10 * DAY_MS
     for index in range(3):
         buffer = build_batch([(None, bytes(100), (), NOW_MS)], base_offset=index, leader_epoch=1)
         log.append_replicated(buffer, now_ms=NOW_MS - 10 * DAY_MS)

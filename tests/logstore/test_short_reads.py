@@ -59,7 +59,7 @@ def test_it_ends_with_the_batch_that_reaches_its_offsets(compacts):
     ("batch_records", "max_offsets", "batches"), [(1, 1, 1), (1, 100, 100), (50, 1, 1), (50, 100, 3), (500, 1, 1)]
 )
 def test_it_reads_little_and_checks_what_it_returns(owner, monkeypatch, batch_records, max_offsets, batches):
-    log, storage, checked = owner.log(), owner.directory._storage, []
+    log, storage, checked = owner.log(), owner.directory.storage, []
     for _ in range(2000 // batch_records):
         append(log, [bytes(100)] * batch_records)
     commit(owner, log)

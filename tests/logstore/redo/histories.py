@@ -15,15 +15,17 @@ from unittest.mock import patch
 from logstore.compaction.cleaning import DamagedSegmentError
 from logstore.inspection import iterate_folder
 from logstore.log_config import LogConfig
-from logstore.redo.frames import FRAME_HEAD_BYTES, NO_SALT
-from logstore.redo.replay import read_ring
+from logstore.redo.frames import FRAME_HEAD_BYTES, NO_SALT, decode_entries
+from logstore.redo.ring_reader import read_ring
 from logstore.set_aside import permanent_place
 from logstore.storage import write_fully
+from logstore.unplaced import delete_run, list_runs
 from tests.logstore.cleaning_harness import append_keyed, clean
 from tests.logstore.fragile_storage import FragileStorage, PowerCutError
 from tests.logstore.owner import TOPIC_ID, Owner
 from tests.logstore.redo.rings import RING, flip_bit, needed_frames, owner_with_ring
 from wire.errors import RefusedError
+from wire.record_batch import iterate_batches
 
 PLAIN = LogConfig(segment_bytes=30_000, index_interval_bytes=500, segment_ms=10**9)
 CONFIGS = (PLAIN, replace(PLAIN, segment_bytes=1500), replace(PLAIN, segment_bytes=900, cleanup_policy="compact"))
@@ -35,7 +37,7 @@ class LateOwner(Owner):
     """Its syncs cover only what was written before they were submitted."""
 
     def _submit(self, task):
-        storage = self.directory._storage
+        storage = self.directory.storage
         moment = storage.moment()
 
         def run():
@@ -108,6 +110,8 @@ class History:
         self._storage = FragileStorage()
         self._expected = [Expected() for _ in CONFIGS]
         self._set_aside = {}
+        self._spared = set()
+        """The (partition, offset) of the records in the frames that the last harm has left intact."""
         self._count = self._proof = self._needed_proof = 0
         self._is_ring_harmed = self._has_failed = self._was_full = False
         self._open()
@@ -296,7 +300,17 @@ class History:
         frames = needed_frames(self._storage)[:-1]
         if frames and self._random.random() < 0.7:
             frame = self._random.choice(frames)
+            entries = [entry for some in read_ring(self._storage, RING).entries.values() for entry in some]
+            harmed = decode_entries(
+                bytes(self._storage.file(RING).durable[frame.position :][: FRAME_HEAD_BYTES + frame.body_bytes])
+            )
             flip_bit(self._storage, frame.position + self._random.randrange(FRAME_HEAD_BYTES + frame.body_bytes))
+            self._spared = {
+                (entry.key[1], batch.base_offset)
+                for entry in entries
+                if entry not in harmed
+                for batch in iterate_batches(entry.content)
+            }
         else:
             self._storage.unlink(RING)
             self._storage.fsync_directory("data")
@@ -322,6 +336,9 @@ class History:
             self._check(directory.logs.get((TOPIC_ID, partition)), expected, partition)
         for folder, kept in self._set_aside.items():
             assert kept.items() <= self._records_in(folder).items(), "a record that was set aside is lost (S21)"
+        for run in list_runs(self._storage, "data"):
+            delete_run(self._storage, run)
+        self._spared = set()
         self._is_ring_harmed = self._has_failed = self._was_full = False
         directory.store_proof(b"%d" % self._proof, syncs=True)
         self._append()
@@ -348,6 +365,12 @@ class History:
         newest = {key: at for at, (key, _) in sorted(found.items())} if partition == COMPACTED else {}
         lost = [at for at, (key, _) in self._required(expected).items() if at not in found and at > newest.get(key, -1)]
         assert not lost or (is_damaged and self._is_ring_harmed), f"the acknowledged offsets {lost} are lost (S26)"
+        runs = [run for run in list_runs(self._storage, "data") if run.name.partition == partition]
+        assert not runs or log is None or is_damaged, "a log that lacks records counts as complete (S27)"
+        kept = {at for run in runs for at in self._records_in(run.folder)}
+        assert not [at for at in lost if (partition, at) in self._spared and at not in kept], (
+            "intact entries are gone (S27)"
+        )
         if log is None or is_damaged:
             self.seen["damaged"] += is_damaged
             self._owner.directory.delete_log(TOPIC_ID, partition)

@@ -7,7 +7,7 @@ from logstore.files.disk import Disk
 from logstore.inspection import iterate_folder
 from logstore.log.log_state import LogState
 from logstore.log_directory import LogDirectory
-from logstore.redo import replay
+from logstore.redo import replay, ring_reader
 from logstore.redo.coverage import Coverage
 from logstore.redo.deferred_syncs import DeferredSyncs
 from logstore.redo.redo_log import RedoLog
@@ -148,8 +148,8 @@ def a_replay_syncs_nothing():
 
 @bug
 def a_damaged_frame_passes_for_a_torn_one():
-    real = replay.read_ring
-    return patch.object(replay, "read_ring", lambda *args: real(*args)._replace(damage=None))
+    real = ring_reader.read_ring
+    return patch.object(ring_reader, "read_ring", lambda *args: real(*args)._replace(damage=None))
 
 
 @bug
@@ -163,6 +163,24 @@ def the_ring_is_emptied_before_the_verdict_is_stored():
     return patch.object(LogDirectory, "_note_lost_redo", lambda directory: (directory.redo.empty(), real(directory)))
 
 
+# ---- what has no place is kept
+
+
+@bug
+def entries_without_a_place_are_dropped():
+    return patch.object(replay, "store_run", lambda *_: None)
+
+
+@bug
+def entries_that_may_be_void_are_dropped():
+    return patch.object(replay._Folder, "has", lambda *_: True)
+
+
+@bug
+def entries_that_may_be_void_are_replayed():
+    return patch.object(replay._Folder, "has", replay._Folder.place)
+
+
 # ---- a deletion holds
 
 
@@ -171,7 +189,7 @@ def a_start_beyond_the_end_is_ignored():
     real = LogDirectory._load
 
     def load(directory, name, folder, *, log_start_offset, **stored):
-        batches = [found.batch for found in iterate_folder(directory._storage, folder) if found.batch is not None]
+        batches = [found.batch for found in iterate_folder(directory.storage, folder) if found.batch is not None]
         is_beyond = batches and batches[-1].next_offset < log_start_offset
         return real(directory, name, folder, log_start_offset=0 if is_beyond else log_start_offset, **stored)
 

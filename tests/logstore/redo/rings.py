@@ -4,8 +4,7 @@ from collections import Counter
 from functools import partial
 from random import Random
 
-from logstore.redo.frames import FRAME_HEAD_BYTES, decode_entries
-from logstore.redo.replay import _find_frames, read_ring
+from logstore.redo.ring_reader import read_ring
 from logstore.redo_keeper import FILE_NAME, IDENTITY_FILE, RedoSettings
 from logstore.storage import replace_file
 from tests.logstore.owner import Owner
@@ -66,15 +65,7 @@ def tick(owner, times=1):
 
 def needed_frames(storage):
     """The intact frames that a replay reads, oldest first."""
-    header = next(filter(None, read_ring(storage, RING).headers))
-    handle = storage.open_read_only(RING)
-    frames = [
-        frame
-        for frame in _find_frames(storage, handle, header)
-        if decode_entries(storage.pread(handle, FRAME_HEAD_BYTES + frame.body_bytes, frame.position)) is not None
-    ]
-    storage.close(handle)
-    return [frame for frame in reversed(frames) if frame.sequence >= frames[0].tail]
+    return read_ring(storage, RING).frames[::-1]
 
 
 def flip_bit(storage, position, path=RING):

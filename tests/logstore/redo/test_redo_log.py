@@ -15,7 +15,7 @@ from logstore.log.log_state import REDO_BYTES_MAX
 from logstore.log_config import LogConfig
 from logstore.redo import deferred_syncs
 from logstore.redo.frames import BLOCK_BYTES, FRAME_HEAD_BYTES, RING_START, decode_entries
-from logstore.redo.replay import read_ring
+from logstore.redo.ring_reader import read_ring
 from logstore.redo_keeper import AUTOMATIC, AUTOMATIC_AFTER_APPENDS, RETRY_AFTER_TICKS, is_marked
 from logstore.redone_storage import RedoneStorage
 from logstore.storage import PosixStorage, read_whole_file
