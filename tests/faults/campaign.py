@@ -41,6 +41,7 @@ from tests.faults.everything import rounds as everything_rounds
 from tests.faults.fault_kinds import KINDS, NOTHING, STORE, Strike
 from tests.faults.group_members import GroupMembers
 from tests.faults.harness import HEALED_S, Deadline
+from tests.faults.health_watch import HealthWatch
 from tests.faults.history import save
 from tests.faults.judgement import Judgement, judge
 from tests.faults.namespaces import NoNamespacesError
@@ -132,16 +133,19 @@ class Campaign:
         workload.start_replicated(idempotent=2, kafka=1, consumers=1)
         transactions.start()
         workers = QueueWorkers(self.field.nodes, topic, chance)
+        health = HealthWatch(self.field.nodes)
         cycles: list[Cycle] = []
         judgement = Judgement()
         try:
             with judgement.attempt():
                 workers.start()
                 members.start()
+                health.start()
                 transactions.wait_for_progress(Deadline(ENDED_S))
                 while len(cycles) < CYCLES_A_ROUND and (not cycles or time.monotonic() < end_s):
                     self._cycle(topic, workload, transactions, cycles)
                 workload.wait_for_more(PARTITIONS)
+            judgement.violations += health.judge(workload.history)
             if judgement.failures:
                 for mend in (self.field.heal, self.field.begin_dead):
                     with judgement.attempt():
@@ -160,6 +164,7 @@ class Campaign:
         finally:
             workers.abandon()
             members.abandon()
+            health.abandon()
             self.found += judgement.violations
             self.tally.add(workload.history, cycles, judgement.violations, is_judged=judgement.is_judged)
             self.counts["acknowledged without an offset"] += workload.placeless

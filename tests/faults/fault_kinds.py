@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.faults import late_clocks, partial_cuts, power_cut, slow_disks
+from tests.faults import bad_links, late_clocks, leaked_connections, partial_cuts, power_cut, slow_disks
 from tests.faults.battlefield import Battlefield
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.corruption import corrupt
@@ -228,6 +228,30 @@ def lasting_cut(strike: Strike) -> Iterator[None]:
             strike.counts[clients.check(fault)] += 1
         finally:
             field.network.heal()
+
+
+@contextlib.contextmanager
+def wrong_mtu(strike: Strike) -> Iterator[None]:
+    """The victim's large packets vanish; large writes must go on within 20 s (L7)."""
+    try:
+        strike.counts[bad_links.narrow(strike.field, strike.victim, strike.chance)] += 1
+        bad_links.write_large_batches(strike.others[0], strike.topic, strike.history)
+        yield
+        bad_links.wait_until_named(strike.others[0])
+    finally:
+        strike.field.network.heal()
+
+
+@contextlib.contextmanager
+def flapping_link(strike: Strike) -> Iterator[None]:
+    """The victim's links are 4 s off and 4 s on, five times; it must stay out of the in-sync replicas (L1)."""
+    bad_links.flap(strike.field, strike.victim, strike.topic, strike.chance)
+    yield
+
+
+def leak(strike: Strike) -> contextlib.AbstractContextManager[None]:
+    """Leaked connections fill all nodes, and the victim restarts; replication and probes must go on (L8)."""
+    return leaked_connections.restart_among_full_nodes(strike.field, strike.victim)
 
 
 @contextlib.contextmanager
@@ -533,6 +557,9 @@ KINDS: dict[str, Kind] = {
     "port": blocked_port,
     "side-link": side_link,
     "lasting-cut": lasting_cut,
+    "wrong-mtu": wrong_mtu,
+    "flapping": flapping_link,
+    "leak": leak,
     "loss": packet_loss,
     "slow-network": slow_network,
     "disk-full": disk_full,
@@ -554,7 +581,7 @@ KINDS: dict[str, Kind] = {
 }
 ALONE = {
     "growth", "voters", "lost", "rolling", "corruption", "dying-disk", "clock-behind", "kill-all", "power-all",
-    "side-link", "lasting-cut", NOTHING,
+    "side-link", "lasting-cut", "wrong-mtu", "flapping", "leak", NOTHING,
 }  # fmt: skip
 """Not combined with another kind: they need the other nodes intact, or hit them all."""
 KILLING = {"kill", "power", "disk-error", "pause", "descriptors"}

@@ -17,6 +17,8 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tests.faults.packet_rules import NARROW_BYTES
+
 CLIENTS = 0
 """Processes that are no nodes; their data always arrives."""
 CHUNK_BYTES = 65536
@@ -34,6 +36,8 @@ class Weather:
     cut_ports: set[tuple[int, int]] = field(default_factory=set)
     """The pairs of a node and another node's port, between which no bytes pass."""
     rejected_ports: set[tuple[int, int]] = field(default_factory=set)
+    narrow: set[tuple[int, int]] = field(default_factory=set)
+    """The directions in which a connection gets no further than its first chunk above `NARROW_BYTES`."""
     loss: float = 0.0
     delay_s: float = 0.0
     bytes_per_s: float = 0.0
@@ -66,6 +70,7 @@ class LinkProxy:
                 weather.loss, weather.delay_s = now.get("loss", 0.0), now.get("delay_s", 0.0)
                 weather.bytes_per_s = now.get("bytes_per_s", 0.0)
                 weather.rejected = {(source, target) for source, target in now.get("rejected", ())}
+                weather.narrow = {(source, target) for source, target in now.get("narrow", ())}
                 weather.cut_ports = {(source, port) for source, port in now.get("cut_ports", ())}
                 weather.rejected_ports = {(source, port) for source, port in now.get("rejected_ports", ())}
                 for task, (source, _, port) in list(self._connections.items()):
@@ -136,7 +141,8 @@ class LinkProxy:
     ) -> None:
         """Pass on one direction of a connection. `way` has the node that has opened it, and the port that it called."""
         while chunk := await reader.read(CHUNK_BYTES):
-            while way in self._weather.cut_ports:
+            is_large = len(chunk) > NARROW_BYTES
+            while way in self._weather.cut_ports or (is_large and (source, target) in self._weather.narrow):
                 await self._weather.changed.wait()
             await self._pass(len(chunk), source, target)
             writer.write(chunk)

@@ -73,6 +73,9 @@ class Links:
         blocked = [(source, self._ports[target, listener]) for source, target in sorted(directions)]
         self._set(**{"rejected_ports" if rejects else "cut_ports": blocked})
 
+    def narrow(self, directions: Iterable[Direction]) -> None:
+        self._set(narrow=sorted(directions))
+
     def lose(self, share: float) -> None:
         self._set(loss=share)
 

@@ -188,6 +188,9 @@ class Namespaces:
         blocked = frozenset((source, target, self._ports[target][listener]) for source, target in directions)
         self._impose(replace(self._weather, blocked_ports=blocked, rejects_ports=rejects))
 
+    def narrow(self, directions: Iterable[Direction]) -> None:
+        self._impose(replace(self._weather, narrow=frozenset(directions)))
+
     def lose(self, share: float) -> None:
         self._impose(replace(self._weather, loss=share))
 

@@ -35,6 +35,9 @@ class Network(Protocol):
     def block_port(self, directions: Iterable[Direction], listener: str, *, rejects: bool) -> None:
         """Stop the connections in these directions to one port of `LISTENERS`, with a reset or in silence."""
 
+    def narrow(self, directions: Iterable[Direction]) -> None:
+        """Lose every packet above 1,400 bytes in these directions, without a notice to its sender."""
+
     def lose(self, share: float) -> None:
         """Lose this share of packets, which are sent again."""
 

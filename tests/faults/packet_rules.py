@@ -11,6 +11,7 @@ PEERS = "peers"
 """The interface between nodes, in each node's namespace."""
 FULL_PACKET_BYTES = 1600
 """More than an Ethernet frame: tc drops packets that are larger than its bucket."""
+NARROW_BYTES = 1400
 QUEUE_BYTES = 8192
 LOSS_STEPS = 10_000
 
@@ -28,6 +29,8 @@ class Weather:
     blocked_ports: frozenset[tuple[int, int, int]] = frozenset()
     """The source, the target and the target's port of the connections that are stopped."""
     rejects_ports: bool = False
+    narrow: frozenset[tuple[int, int]] = frozenset()
+    """The directions in which packets above `NARROW_BYTES` vanish."""
 
 
 def receive_rules(weather: Weather, node_id: int, addresses: Mapping[int, str]) -> str:
@@ -38,6 +41,8 @@ def receive_rules(weather: Weather, node_id: int, addresses: Mapping[int, str]) 
     if refused := sorted(addresses[source] for source, target in weather.rejected if target == node_id):
         opening = f'iifname "{PEERS}" ip saddr {{ {", ".join(refused)} }} tcp flags & (syn | ack) == syn'
         rules.append(f"{opening} reject with tcp reset")
+    if narrow := sorted(addresses[source] for source, target in weather.narrow if target == node_id):
+        rules.append(f'iifname "{PEERS}" ip saddr {{ {", ".join(narrow)} }} ip length > {NARROW_BYTES} drop')
     verdict = "reject with tcp reset" if weather.rejects_ports else "drop"
     rules += [
         f'iifname "{PEERS}" ip saddr {addresses[source]} tcp dport {port} {verdict}'

@@ -98,7 +98,7 @@ def field(monkeypatch: pytest.MonkeyPatch) -> Field:
 
     monkeypatch.setattr(campaigning, "ReplicatedWorkload", type("Bound", (Clients,), {"field": field}))
     monkeypatch.setattr(campaigning, "TransactionWorkload", Transactions)
-    for clients in ("QueueWorkers", "GroupMembers"):
+    for clients in ("QueueWorkers", "GroupMembers", "HealthWatch"):
         monkeypatch.setattr(campaigning, clients, lambda *_: Mock(counts=Counter(), judge=lambda _: []))
     for step in ("create", "delete", "judge_transactions", "wait_until_healed"):
         monkeypatch.setattr(campaigning, step, lambda *_, **__: None)
