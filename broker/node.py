@@ -246,7 +246,7 @@ class Node:
         self.handover = LeadershipHandover(self, self._reconciler)
         self._slow_disks = SlowDisks(self, self._directories, self._in_sync_changes.consider)
         self._unfit = UnfitHandover(self, self.handover, self._slow_disks)
-        self._port_probes = PortProbes(self, self._fetchers, self._send_heartbeat_soon)
+        self._port_probes = PortProbes(self, self._fetchers, self.calls.records, self._send_heartbeat_soon)
 
     def _add_coordinators(self) -> None:
         self.coordinators = parts = Coordinators(self, self.authorizer)

@@ -59,6 +59,8 @@ class RecordLinks:
         self._buffers = buffers
         self._connect = connect
         self._links: dict[int, _Link] = {}
+        self.broken_ids: set[int] = set()
+        """The brokers whose link has broken. `PortProbes` takes them out, and finds the cause (L7)."""
 
     async def call(self, broker: Broker, call: BrokerCall[Answer], *, timeout_s: float) -> Answer:
         """Send a call to a broker, which may be this broker, and return its answer or raise its error.
@@ -120,7 +122,7 @@ class RecordLinks:
         if (earlier := self._links.get(broker.broker_id)) is not None:
             earlier.close("it has started again")
         link = self._links[broker.broker_id] = _Link(
-            self._broker_id, broker, self._connect, self._buffers, self._connecting
+            self._broker_id, broker, self._connect, self._buffers, self._connecting, on_break=self.broken_ids.add
         )
         return link
 
@@ -134,9 +136,19 @@ class RecordLinks:
 class _Link:
     """The link to one process of a broker, over one connection at a time."""
 
-    def __init__(self, own_id: int, broker: Broker, connect: Connect, buffers: ReceiveBuffers, tasks: Tasks) -> None:
+    def __init__(
+        self,
+        own_id: int,
+        broker: Broker,
+        connect: Connect,
+        buffers: ReceiveBuffers,
+        tasks: Tasks,
+        *,
+        on_break: Callable[[int], None],
+    ) -> None:
         self._tasks = tasks
         self.broker_epoch = broker.epoch
+        self._on_break = on_break
         self._own_id = own_id
         self._broker_id = broker.broker_id
         self._connect = connect
@@ -244,6 +256,8 @@ class _Link:
             future.set_result(f"{timeout_s:.1f} s have passed")
 
     def _on_lost(self, _: RecordConnection[Reply]) -> None:
+        if not self._is_closed:
+            self._on_break(self._broker_id)
         self._end_calls("the connection was lost")
 
     def _end_calls(self, reason: str) -> None:

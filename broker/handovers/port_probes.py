@@ -7,8 +7,8 @@ records. The probes go on for as long as they fail, also when the broker leads n
 its leaderships back too early.
 
 To decide which end of a link is at fault, the cluster needs to know all links that fail. So a broker probes all other
-brokers when it finds a new failure, and both ends of each link that another broker reports. While no fetch fails and
-no link is reported, nothing is probed.
+brokers when it finds a new failure, and both ends of each link that another broker reports. While no fetch fails, no
+record link breaks and no link is reported, nothing is probed.
 """
 
 import asyncio
@@ -19,10 +19,11 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
+from broker.calls.record_links import RecordLinks
 from broker.event_log import logger
 from broker.node_context import NodeContext
 from broker.replication.fetchers import Fetchers, replication_endpoint
-from broker.replication.leader_connection import open_connection
+from broker.replication.leader_connection import PACKET_BYTES, open_connection
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import NAMED_MAX, ClusterTroubles, UnreachedPort
 from metadata.image import CONTINUITY_METADATA_VERSION, PROGRESS_METADATA_VERSION, Broker
@@ -45,19 +46,20 @@ class _Failure(NamedTuple):
 class PortProbes:
     """The task that probes the ports that are in doubt. `on_change` is called when other ports fail than before."""
 
-    def __init__(self, node: NodeContext, fetchers: Fetchers, on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, node: NodeContext, fetchers: Fetchers, links: RecordLinks, on_change: Callable[[], None]
+    ) -> None:
         self._node = node
         self._fetchers = fetchers
+        self._links = links
         self._on_change = on_change
         self._failures: dict[int, _Failure] = {}
-        self._failed_ids: set[int] = set()
-        """The brokers whose last probe has failed, even if that failure is not reported any more."""
         self._doubted_ids: set[int] = set()
         """The brokers to probe next. A broker that is out of service stays here until it is back."""
         self._is_due = asyncio.Event()
 
     def unreached_ports(self) -> tuple[UnreachedPort, ...]:
-        """Return the ports whose last probe has failed, unless their broker has answered a fetch or restarted since."""
+        """Return the ports whose last probe has failed, unless a fetch or a restart has outdated that failure."""
         if not self._failures:
             return ()
         return tuple(one.port for _, one in sorted(self._failures.items()) if self._is_current(one))[:NAMED_MAX]
@@ -65,12 +67,16 @@ class PortProbes:
     def on_troubles(self, troubles: ClusterTroubles) -> None:
         """Wake `run` if a port is in doubt. Each answer to a heartbeat calls this, and so sets the pace of probes."""
         silent_ids = self._fetchers.silent_leader_ids()
-        is_in_doubt = silent_ids or self._failed_ids or self._doubted_ids or troubles.unreached_ports
+        if self._links.broken_ids:  # if forwarded records never reach a leader, no fetch from it gets stuck
+            self._doubted_ids |= self._links.broken_ids
+            self._links.broken_ids.clear()
+        is_in_doubt = silent_ids or self._failures or self._doubted_ids or troubles.unreached_ports
         if not is_in_doubt or self._node.image.cluster_metadata_version < PROGRESS_METADATA_VERSION:
             return
-        self._doubted_ids.update(silent_ids, self._ids_to_retry())
+        self._doubted_ids.update(silent_ids, self._failed_ids())
         for port in troubles.unreached_ports or ():
-            self._doubted_ids.update(end for end in (port.broker_id, port.owner_id) if not self._fetchers.follows(end))
+            ends = port.broker_id, port.owner_id
+            self._doubted_ids.update(end for end in ends if port.loses_large_packets or not self._fetchers.follows(end))
         if self._peers(self._doubted_ids):
             self._is_due.set()
 
@@ -80,14 +86,13 @@ class PortProbes:
             await self._is_due.wait()
             self._is_due.clear()
             before = {port.owner_id for port in self.unreached_ports()}
-            self._doubted_ids.update(self._ids_to_retry())
+            self._doubted_ids.update(self._failed_ids())
             doubted = self._peers(self._doubted_ids)
             failures = await self._probe_all(doubted)
             probed_ids = {broker.broker_id for broker in doubted}
             if failures.keys() - before:
                 failures |= await self._probe_all(self._peers(self._node.image.brokers.keys() - probed_ids))
             self._doubted_ids = (self._doubted_ids - probed_ids).intersection(self._node.image.brokers)
-            self._failed_ids.intersection_update(self._node.image.brokers)
             self._failures = failures
             self._announce(before)
 
@@ -104,13 +109,16 @@ class PortProbes:
         brokers = map(self._node.image.brokers.get, sorted(broker_ids))
         return [one for one in brokers if one is not None and one.in_service and one.broker_id != self._node.broker_id]
 
-    def _ids_to_retry(self) -> list[int]:
-        """Return the brokers whose last probe has failed, unless fetches show how their link does.
+    def _failed_ids(self) -> list[int]:
+        """Return the brokers whose last probe has failed, unless a fetch has disproved that since."""
+        return [owner_id for owner_id, failure in self._failures.items() if not self._is_disproved(failure)]
 
-        A small answer, such as the refusal of a former leader, withdraws a report but does not prove the link sound.
-        """
-        reported_ids = {owner_id for owner_id, failure in self._failures.items() if self._is_current(failure)}
-        return [one for one in self._failed_ids if one in reported_ids or not self._fetchers.follows(one)]
+    def _is_disproved(self, failure: _Failure) -> bool:
+        """Whether a fetch has got through where the probe has not. A small answer says nothing about large packets."""
+        answers_before, packets_before = failure.progress
+        answers_count, packets_count = self._fetchers.progress(failure.port.owner_id)
+        is_answered = answers_count != answers_before and not failure.port.loses_large_packets
+        return is_answered or packets_count != packets_before
 
     def _is_current(self, failure: _Failure) -> bool:
         """Whether the failure still says something about its port. The port of a dead broker fails too."""
@@ -119,7 +127,7 @@ class PortProbes:
             owner is not None
             and owner.in_service
             and owner.epoch == failure.broker_epoch
-            and self._fetchers.progress(owner.broker_id) == failure.progress
+            and not self._is_disproved(failure)
         )
 
     async def _probe_all(self, brokers: list[Broker]) -> dict[int, _Failure]:
@@ -142,11 +150,10 @@ class PortProbes:
             if node.image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION:
                 # A fetch of many partitions is large too. But the way there is tested only while a fetch is stuck,
                 # because a broker that can only receive large packets is still a good follower.
-                is_stuck = owner_id in self._fetchers.silent_leader_ids()
+                is_stuck = bool(self._fetchers.silent_leader_ids())
                 async with _patience():
                     await connection.ask_for_large_answer(is_request_large=is_stuck)
         except OSError as error:
-            self._failed_ids.add(owner_id)
             host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
             port = UnreachedPort(
                 broker_id=node.broker_id,
@@ -154,13 +161,15 @@ class PortProbes:
                 address=f"{host}:{endpoint.port}",
                 error=_describe(error)[:MAX_MESSAGE_CHARACTERS],
             )
-            if has_logged_in and isinstance(error, TimeoutError):
+            if connection is not None and has_logged_in and isinstance(error, TimeoutError):
+                if connection.answer_bytes >= PACKET_BYTES // 2:
+                    return None  # the answer has begun to arrive, so the link is only slow
                 port = structs.replace(port, error="large packets vanish", loses_large_packets=True)
             return _Failure(port, broker.epoch, progress)
         finally:
             if connection is not None:
                 connection.close()
-        self._failed_ids.discard(owner_id)
+        self._failures.pop(owner_id, None)  # at once, because the probes of other brokers may take seconds more
         return None
 
 

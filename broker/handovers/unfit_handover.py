@@ -11,6 +11,7 @@ pace.
 
 import asyncio
 import math
+from collections.abc import Mapping
 from typing import Final
 
 from broker.disks.disk_space import reported_path
@@ -19,9 +20,9 @@ from broker.handovers.leadership_handover import LeadershipHandover
 from broker.handovers.slow_disks import SlowDisks
 from broker.node_context import NodeContext
 from broker.replication.replica import Replica
-from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, full_disks_of
+from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, UnreachedPort, full_disks_of
 from metadata.deciding.fitness import Fitness, Handicap
-from metadata.image import PROGRESS_METADATA_VERSION
+from metadata.image import PROGRESS_METADATA_VERSION, Partition
 from metadata.topic_configs import min_in_sync_replicas
 from metadata.topic_names import INTERNAL_TOPICS
 
@@ -113,7 +114,7 @@ class UnfitHandover:
         own_disks = {disk.path: disk for disk in full_disks_of(self._troubles) if disk.broker_id == node.broker_id}
         unconfirmed = self._unconfirmed()
         ports = (self._troubles.unreached_ports or ()) if Handicap.UNREACHED not in unconfirmed else ()
-        blocked_ids = {port.broker_id for port in ports if port.owner_id == node.broker_id}
+        own_ports = {port.broker_id: port for port in ports if port.owner_id == node.broker_id}
         plan: dict[Handicap, Successors] = {}
         for replica in node.replicas():
             state = image.partition(*replica.key) if replica.is_leader else None
@@ -131,10 +132,8 @@ class UnfitHandover:
                 plan.setdefault(handover.reason, {}).setdefault(handover.successor, []).append(replica)
                 continue
             self._slow_disks.review(replica, state)
-            # A follower that has never connected in this leader epoch, or whose answers vanish, would hold up the
-            # writes until it counts as lagging. Its report shows that it is as good as disconnected.
-            for follower_id in blocked_ids.intersection(state.in_sync_replicas):
-                replica.on_follower_blocked(follower_id)
+            if own_ports:
+                _leave_blocked_followers(replica, state, own_ports, state.in_sync_replicas_needed(minimum))
         return plan
 
     def _unconfirmed(self) -> list[Handicap]:
@@ -152,3 +151,20 @@ class UnfitHandover:
     def _fitness(self, troubles: ClusterTroubles) -> Fitness:
         in_service = (broker.broker_id for broker in self._node.image.brokers.values() if broker.in_service)
         return Fitness(troubles, in_service, self._slow_disks.speeds)
+
+
+def _leave_blocked_followers(
+    replica: Replica, state: Partition, ports: Mapping[int, UnreachedPort], needed_count: int
+) -> None:
+    """Make a leader take the followers for disconnected that report its port. `ports` has each follower's report.
+
+    A follower that has never connected in this leader epoch, or whose answers vanish, would otherwise hold up the
+    writes until it counts as lagging. A follower that still gets small records stays for as long as it has all records
+    and the partition needs it.
+    """
+    are_needed = len(set(state.in_sync_replicas) - ports.keys()) < needed_count
+    for follower in replica.follower_states():
+        if follower.is_in_sync and (port := ports.get(follower.broker_id)) is not None:
+            keeps_up = port.loses_large_packets and follower.log_end_offset == replica.log.log_end_offset
+            if not (are_needed and keeps_up):
+                replica.on_follower_blocked(follower.broker_id)

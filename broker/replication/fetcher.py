@@ -36,7 +36,7 @@ from broker.replication.follower import (
     Step,
     TruncateTo,
 )
-from broker.replication.leader_connection import PROBE_BYTES, LeaderConnection, open_connection
+from broker.replication.leader_connection import PACKET_BYTES, LeaderConnection, open_connection
 from broker.replication.replica import Replica
 from broker.replication.replica_role import ReplicaRole
 from broker.steps import STEP_BYTES
@@ -130,7 +130,7 @@ class LeaderFetcher:
 
     def __init__(self, leader_id: int, settings: FetchSettings) -> None:
         self.leader_id = leader_id
-        self._answers_count = 0
+        self._answers_count = self._packets_count = 0
         self._settings = settings
         self._endpoint: Endpoint | None = None
         self._followed: dict[Key, FollowedPartition] = {}
@@ -171,8 +171,10 @@ class LeaderFetcher:
 
     @property
     def progress(self) -> tuple[int, int]:
-        """A value that changes with each answer, and with each `PROBE_BYTES` of an answer that arrives slowly."""
-        return self._answers_count, 0 if self._connection is None else self._connection.answer_bytes // PROBE_BYTES
+        """How many answers have arrived, and how many full packets, including those of an unfinished answer."""
+        connection = self._connection
+        arriving_bytes = connection.answer_bytes if connection is not None and connection.is_waiting else 0
+        return self._answers_count, self._packets_count + arriving_bytes // PACKET_BYTES
 
     def set_endpoint(self, endpoint: Endpoint | None) -> None:
         """Set the address at which the leader has registered, and connect to it without waiting for a backoff."""
@@ -265,6 +267,7 @@ class LeaderFetcher:
         )
         assert isinstance(answer, FetchResponse), answer
         self._answers_count += 1
+        self._packets_count += connection.answer_bytes // PACKET_BYTES
         self._end_idling()
         if answer.error_code in SESSION_ERRORS:
             self._session.reset()

@@ -69,7 +69,7 @@ class Fetchers:
         return [leader_id for leader_id, fetcher in self._fetchers.items() if fetcher.is_unanswered]
 
     def progress(self, leader_id: int) -> tuple[int, int]:
-        """Return a value that changes whenever this leader gets an answer through, or a good part of one."""
+        """Return how many answers to fetches, and how many full packets of them, have come from this leader."""
         return self._fetchers[leader_id].progress if leader_id in self._fetchers else (0, 0)
 
     def on_image_change(self, image: Image, delta: Delta) -> None:

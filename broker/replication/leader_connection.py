@@ -29,6 +29,8 @@ PROBE_MECHANISM: Final = "KRAFT-PROBE"
 """A logged-in broker names this mechanism in a SaslHandshake to get an answer of `PROBE_BYTES` (L7)."""
 PROBE_BYTES: Final = 12_000
 """More than a jumbo frame holds, and little enough that a new TCP connection sends it in one round trip."""
+PACKET_BYTES: Final = 1_500
+"""An answer of this size has needed a full packet of an Ethernet."""
 
 
 class LeaderConnection(asyncio.BufferedProtocol):

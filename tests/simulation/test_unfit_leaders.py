@@ -239,6 +239,7 @@ def test_a_follower_that_gets_no_large_packets_leaves_and_its_leader_stays():
             await one.cluster.run_for(2)
             assert await one.write(2000)
         assert epoch == one.state.leader_epoch
+        assert 2 == one.reasons().count(f"and node {one.third}, although small ones pass")
 
     play(story)
 

@@ -22,13 +22,14 @@ LEADER = Broker(
 
 
 class Follower:
-    """Broker 1, whose fetch from broker 2 is overdue. It stands in for its fetchers and for each probe's connection."""
+    """Broker 1, whose fetch from broker 2 is overdue. It stands in for its fetchers, links and connections."""
 
     def __init__(self, fault: str | None) -> None:
         self.fault, self.is_following, self.is_overdue = fault, True, True
-        self.answers_count = self.open_count = self.probes_count = 0
+        self.answers_count = self.packets_count = self.answer_bytes = self.open_count = self.probes_count = 0
+        self.broken_ids: set[int] = set()
         self.node = stand_in_node(replication_tls=None)
-        self.probes = PortProbes(self.node, self, lambda: None)
+        self.probes = PortProbes(self.node, self, self, lambda: None)
         self.see()
 
     def see(self, version: int = CONTINUITY_METADATA_VERSION, **state: object) -> None:
@@ -48,7 +49,7 @@ class Follower:
         return [2] if self.is_overdue else []
 
     def progress(self, _: int) -> tuple[int, int]:
-        return self.answers_count, 0
+        return self.answers_count, self.packets_count
 
     async def connect(self, *_, **__) -> "Follower":
         self.probes_count += 1
@@ -108,12 +109,31 @@ def test_a_failed_probe_does_not_outlive_the_restart_or_the_stop_of_its_broker(s
     play(story, "no answer")
 
 
-def test_an_answer_withdraws_the_report_but_a_former_leader_must_pass_a_probe():
+@pytest.mark.parametrize("fault", ["no answer", "large packets vanish"])
+def test_a_fetch_withdraws_the_report_only_if_it_gets_what_the_probe_did_not(fault):
     async def story(one: Follower) -> None:
         assert await one.errors_after()
         one.answers_count, one.is_overdue = 1, False
+        assert ("large" in fault) == bool(await one.errors_after())
+        one.packets_count = 1
+        assert [] == await one.errors_after()
+
+    play(story, fault)
+
+
+def test_a_large_answer_that_has_begun_to_arrive_is_no_failure():
+    async def story(one: Follower) -> None:
+        one.answer_bytes = 1448
         assert ([], 1) == (await one.errors_after(), one.probes_count)
-        one.is_following = False
+
+    play(story, "large packets vanish")
+
+
+def test_a_broken_record_link_is_probed_although_no_fetch_is_stuck():
+    async def story(one: Follower) -> None:
+        one.is_overdue = False
+        assert [] == await one.errors_after()
+        one.broken_ids.add(2)
         assert await one.errors_after()
 
     play(story, "large packets vanish")
