@@ -29,6 +29,7 @@ from kraft_log.api_types import (
     ConsumerLagData,
     GroupOffsetReset,
     GroupPartition,
+    HttpWorkerData,
     ResetOffsetData,
     SharePartitionData,
 )
@@ -39,6 +40,7 @@ COMMANDS: Final = {
     "describe": (f"{_HERE}:describe", "Show a group's offsets, lag and members."),
     "config": (f"{_HERE}:config", "Show or change a group's settings."),
     "seek": (f"{_HERE}:seek", "Change the committed offsets of a group without members."),
+    "jobs": ("cli.jobs.job_list:jobs", "List a queue's running and delayed jobs, or show the state of one."),
     "retry": ("cli.jobs.retry:retry", "Try the dead letters of a queue again."),
     "delete": (f"{_HERE}:delete", "Delete groups that have no members, with their offsets."),
 }
@@ -46,6 +48,10 @@ SHARE: Final = "SHARE"
 
 
 class _Queue(SharePartitionData):
+    consumer_group_id: str
+
+
+class _Worker(HttpWorkerData):
     consumer_group_id: str
 
 
@@ -68,13 +74,18 @@ def _type_of(row: ConsumerGroupData) -> str:
     return f"{row['type']} (mixed)" if row["is_mixed_consumer_group"] else str(row["type"])
 
 
+def _state_of(row: ConsumerGroupData) -> str:
+    """Return the state to show. For Kafka's protocol, a queue that has only HTTP workers is empty."""
+    return "STABLE" if row.get("workers_count") else row["state"]
+
+
 # -- list -------------------------------------------------------------------------------------------------------------
 
 _TYPES: Final = ("classic", "consumer", "share")
 _LIST_COLUMNS: Final[Columns[ConsumerGroupData]] = (
     Column("GROUP", lambda row: row["consumer_group_id"]),
-    Column("STATE", lambda row: row["state"]),
-    Column("#MEMBERS", lambda row: row["members_count"]),
+    Column("STATE", _state_of),
+    Column("#MEMBERS", lambda row: row.get("workers_count") or row["members_count"]),
     Column("TYPE", _type_of),
     Column("ASSIGNMENT-STRATEGY", lambda row: row["partition_assignor"] or "-", wide=True),
     Column("PROTOCOL", lambda row: row["protocol_type"] or "-", wide=True),
@@ -92,17 +103,26 @@ _LIST_COLUMNS: Final[Columns[ConsumerGroupData]] = (
     "--type", "kind", type=click.Choice(_TYPES, case_sensitive=False), help="List only the groups of this type."
 )
 def list_groups(*, state: str | None, kind: str | None) -> None:
-    """List groups; with -q their names only."""
+    """List groups; with -q their names only.
+
+    The members of a queue include its HTTP workers, such as kraft work. DEAD counts its waiting dead letters.
+    """
     invocation, client = _start()
+    # A node would count a queue that has only HTTP workers as empty, so the command chooses these two states itself.
+    own_state = state.upper() if state and state.upper() in ("STABLE", "EMPTY") else None
+    listed = client.api.list_consumer_groups(state=None if own_state else state and state.replace("-", "_"))["data"]
     rows = [
-        without_links(row) for row in client.api.list_consumer_groups(state=state and state.replace("-", "_"))["data"]
+        without_links(row)
+        for row in listed
+        if kind in (None, row["type"].lower()) and own_state in (None, _state_of(row))
     ]
-    rows = [row for row in rows if kind in (None, row["type"].lower())]
     if invocation.quiet and not invocation.is_machine_readable:
         for row in rows:
             print_data(row["consumer_group_id"])
     elif rows or invocation.is_machine_readable:
-        print_rows(invocation, _LIST_COLUMNS, rows)
+        dead = [Column[ConsumerGroupData]("DEAD", lambda row: row["dead_count"])]
+        has_queues = any(row["type"] == SHARE for row in rows)
+        print_rows(invocation, [*_LIST_COLUMNS, *dead] if has_queues else _LIST_COLUMNS, rows)
     else:
         invocation.notice(
             client.among_visible("No groups.")
@@ -168,12 +188,19 @@ _MEMBER_COLUMNS: Final[Columns[_Member]] = (
     Column("INSTANCE-ID", lambda row: row["instance_id"], wide=True),
 )
 _AWAITED_COLUMN: Final[Column[_Member]] = Column("AWAITED", lambda row: row.get("awaited_step"))
+_WORKER_COLUMNS: Final[Columns[_Worker]] = (
+    Column("GROUP", lambda row: row["consumer_group_id"]),
+    Column("HTTP-WORKER", lambda row: row["user_agent"] or None),
+    Column("HOST", lambda row: row["host"]),
+    Column("#JOBS", lambda row: row["acquired_count"]),
+    Column("LAST-REQUEST", lambda row: f"{age(row['idle_ms'])} ago", spare=1),
+)
 _STATE_COLUMNS: Final[Columns[ConsumerGroupData]] = (
     Column("GROUP", lambda row: row["consumer_group_id"]),
     Column("COORDINATOR", lambda row: row["coordinator_id"]),
     Column("ASSIGNMENT-STRATEGY", lambda row: row["partition_assignor"] or "-", spare=1),
-    Column("STATE", lambda row: row["state"]),
-    Column("#MEMBERS", lambda row: row["members_count"]),
+    Column("STATE", _state_of),
+    Column("#MEMBERS", lambda row: row.get("workers_count") or row["members_count"]),
     Column("TYPE", _type_of),
     Column("GENERATION", lambda row: row["generation_id"], wide=True),
 )
@@ -184,7 +211,7 @@ _STATE_COLUMNS: Final[Columns[ConsumerGroupData]] = (
 @click.option(
     "--members",
     is_flag=True,
-    help="Show the members, and which of them a rebalance waits for. --format wide also names their partitions.",
+    help="Show the members or workers, and which a rebalance waits for. --format wide also names their partitions.",
 )
 @click.option("--state", is_flag=True, help="Show the group's state, type, coordinator and assignment strategy.")
 @watch_option
@@ -217,8 +244,11 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: flo
 def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], *, members: bool, state: bool) -> None:
     wanted = names or [found["consumer_group_id"] for found in client.api.list_consumer_groups()["data"]]
     groups = [without_links(client.api.get_consumer_group(name)) for name in wanted]
+    workers = [worker for found in groups if members and found["type"] == SHARE for worker in _workers(client, found)]
+    served = {worker["consumer_group_id"] for worker in workers}
     for found in groups:
-        if not found["members_count"] and (members or found["type"] != SHARE):  # HTTP workers are no members
+        has_members = found["members_count"] or found["consumer_group_id"] in served
+        if not has_members and (members or found["type"] != SHARE):
             name = printable(found["consumer_group_id"])
             invocation.notice(f"Consumer group '{name}' has no active members.")
     if state:
@@ -238,12 +268,13 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
             partitions = client.api.get_share_group(name)["partitions"]
             queues += [{"consumer_group_id": name, **partition} for partition in partitions]
     if invocation.is_machine_readable:
-        print_rows(invocation, (), [*member_rows, *offsets, *queues])
+        print_rows(invocation, (), [*member_rows, *workers, *offsets, *queues])
     else:
         _print_members(invocation, member_rows, is_one_group=len(groups) == 1)
         _print_table(invocation, _OFFSET_COLUMNS, offsets, is_one_group=len(groups) == 1)
-        if offsets and queues:
+        if (offsets and queues) or (member_rows and workers):
             click.echo()
+        _print_table(invocation, _WORKER_COLUMNS, workers, is_one_group=len(groups) == 1)
         _print_table(invocation, _QUEUE_COLUMNS, queues, is_one_group=len(groups) == 1)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
         invocation.notice(f"Dead letters wait: {failure}")
@@ -263,6 +294,11 @@ def _print_table(
     """Print the rows, if there are any. For a single group, a narrow terminal may leave out the column GROUP."""
     if rows:
         print_rows(invocation, [columns[0]._replace(spare=int(is_one_group)), *columns[1:]], rows)
+
+
+def _workers(client: HttpClient, queue: ConsumerGroupData) -> list[_Worker]:
+    name = queue["consumer_group_id"]
+    return [{"consumer_group_id": name, **one} for one in client.api.get_share_group(name).get("http_workers", [])]
 
 
 def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | None) -> list[_Member]:

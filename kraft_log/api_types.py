@@ -1286,6 +1286,10 @@ class ConsumerGroupData(TypedDict):
     generation_id: int
     """The number of the group's last rebalance. For a group of the type CONSUMER, the group's epoch."""
     members_count: int
+    workers_count: int | None
+    """For a share group, the number of its members and its HTTP workers, as of a few seconds ago."""
+    dead_count: int | None
+    """For a share group, how many of its dead letters wait, in the topics that the client may describe."""
     coordinator_id: int
     """The broker that coordinates the group."""
     coordinator: Relationship
@@ -1920,6 +1924,10 @@ class ShareGroupData(TypedDict):
     state: Literal["ASSIGNING", "COMPLETING_REBALANCE", "DEAD", "EMPTY", "PREPARING_REBALANCE", "RECONCILING", "STABLE"]
     """The group's state. It is `EMPTY` if the group has no members of Kafka's protocol, even if HTTP workers run."""
     members_count: int
+    workers_count: int | None
+    """The number of its members and its HTTP workers, as of a few seconds ago."""
+    dead_count: int
+    """How many of its dead letters wait, in the topics that the client may describe."""
     coordinator_id: int
     consumers: Relationship
     """The link to the group's members."""
@@ -1932,7 +1940,6 @@ class ShareGroupData(TypedDict):
     oldest_timestamp: int | None
     oldest_age_ms: int | None
     longest_run_ms: int | None
-    dead_count: int
     dropped_count: int
     expired_count: int
     expired_count_min: int
@@ -2295,6 +2302,17 @@ class DeadLetter(TypedDict):
     """The last reason that a worker gave, or else how the job ended. Null if the client may not read the letters."""
     problem: str | None
     """Why the job can't be retried, or null if it can."""
+    key: FetchedData | None
+    """The first 512 bytes of the letter's key.
+
+    This and the following fields are null if the letter lacks them, if the client may not read the letters, in
+    the answer to a retry, and before metadata version 7.
+    """
+    value: FetchedData | None
+    worker: str | None
+    """The worker at which the job has failed last."""
+    failure_timestamp: int | None
+    """When the job was given up, in ms since 1970."""
 
 
 class DeadLetterList(TypedDict):
@@ -2311,6 +2329,41 @@ class DeadLetterList(TypedDict):
     """
 
 
+class JobData(TypedDict):
+    topic_name: str
+    partition_id: int
+    offset: int
+    state: Literal["dead", "delayed", "dying", "ended", "finished", "gone", "running", "unwritten", "waiting"]
+    """A `dying` job waits for its dead letter to be written. The later states occur only for a given `offset`.
+
+    `ended` means finished or dead. `gone` means that the log has no job at this offset, and `unwritten` not yet.
+    """
+    delivery_count: int | None
+    """How often the job has been delivered so far, or null if that is no longer known."""
+    running_ms: int | None
+    """For how long a running job has been with its worker, or with this leader if the leader has changed."""
+    next_try_ms: int | None
+    """In how many ms a delayed job is available again."""
+    worker: str | None
+    """The worker that runs the job or has given it up, if that is known."""
+    reason: str | None
+    """The last reason that a worker gave for a failure. Null if the client may not read the group's dead letters."""
+    note: str | None
+    """What the job waits for besides a free worker, or what its state means."""
+    dead_letter: DeadLetter | None
+
+
+class JobList(TypedDict):
+    jobs: list[JobData]
+    """The running jobs with the longest first, the dying, the waiting, and the delayed jobs with the earliest first."""
+    total_count: int
+    """How many jobs there would be without `limit`."""
+    deliveries_max: int
+    """How many deliveries the group allows a job."""
+    unanswered: list[str]
+    """The partitions whose jobs are missing, because their leaders have not answered."""
+
+
 class ShareGroupEntry(TypedDict):
     kind: Literal["KraftShareGroup"]
     metadata: ResourceMetadata
@@ -2319,6 +2372,10 @@ class ShareGroupEntry(TypedDict):
     state: Literal["ASSIGNING", "COMPLETING_REBALANCE", "DEAD", "EMPTY", "PREPARING_REBALANCE", "RECONCILING", "STABLE"]
     """The group's state. It is `EMPTY` if the group has no members of Kafka's protocol, even if HTTP workers run."""
     members_count: int
+    workers_count: int | None
+    """The number of its members and its HTTP workers, as of a few seconds ago."""
+    dead_count: int | None
+    """How many of its dead letters wait, in the topics that the client may describe."""
     coordinator_id: int
     consumers: Relationship
     """The link to the group's members."""

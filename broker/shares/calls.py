@@ -6,7 +6,7 @@ the record link.
 """
 
 from enum import IntEnum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias
 from uuid import UUID
 
 from msgspec import Struct
@@ -342,3 +342,61 @@ class DiscardLetters(BrokerCall[int], frozen=True, array_like=True):
 
     group_id: str
     partition: SharedPartition
+
+
+# ---- over the record link, from metadata version 7 on: what operators see of single jobs
+
+
+class LetterContent(Struct, frozen=True, array_like=True):
+    """What a dead letter shows to its readers. A key or value is given as its beginning and its whole size."""
+
+    key: tuple[bytes, int] | None = None
+    value: tuple[bytes, int] | None = None
+    worker: str | None = None
+    failed_at_ms: int | None = None
+
+
+class ReadLetterContents(BrokerCall[tuple[LetterPage, dict[int, LetterContent]]], frozen=True, array_like=True):
+    """Ask for the same page as `read` does, and for the content of each letter, by the letter's offset."""
+
+    read: ReadDeadLetters
+
+
+JobState: TypeAlias = Literal["running", "dying", "waiting", "delayed", "finished", "gone", "unwritten"]
+
+
+class JobReport(Struct, frozen=True, array_like=True):
+    """What a leader knows of one record in a group. To the leader, a job with a dead letter is finished."""
+
+    partition: SharedPartition
+    offset: int
+    state: JobState
+    delivery_count: int | None = None
+    running_ms: int | None = None
+    next_try_ms: int | None = None
+    worker: str | None = None
+    reason: str | None = None
+    note: str | None = None
+
+
+class JobListing(Struct, frozen=True, array_like=True):
+    jobs: list[JobReport]
+    total_count: int
+    unanswered: list[SharedPartition]
+
+
+class ListJobs(BrokerCall[JobListing], frozen=True, array_like=True):
+    """Ask a leader for the first `limit` unfinished jobs that it has given out before, in one state or in any."""
+
+    group_id: str
+    partitions: list[SharedPartition]
+    state: JobState | None
+    limit: int
+
+
+class FindJob(BrokerCall[tuple[JobReport, int]], frozen=True, array_like=True):
+    """Ask a leader for the state of one record, and for the number of its partition's waiting dead letters."""
+
+    group_id: str
+    partition: SharedPartition
+    offset: int

@@ -33,6 +33,7 @@ from broker.shares.calls import (
     OpenShare,
     SaveShares,
     ShareProgress,
+    WorkerName,
 )
 from broker.shares.context import ShareContext
 from broker.shares.presets import make_dead_letter_topic
@@ -178,7 +179,8 @@ class ShareCoordinatorDriver:
 
         The views are ordered by topic and partition.
         """
-        (views,) = await self._inspect([(self._groups.shard(group_id), self.group(group_id))])
+        (views,) = await self._inspect([(self._groups.shard(group_id), group := self.group(group_id))])
+        await _count_http_workers(group, views, Pace())
         return views
 
     async def check_unused(self, group_id: str) -> None:
@@ -393,6 +395,8 @@ class ShareCoordinatorDriver:
             await _follow_topics(shard, group, pace)
         views = await self._inspect(groups)
         self.watched = [(shard, group, own) for (shard, group), own in zip(groups, views, strict=True)]
+        for _, group, own in self.watched:
+            await _count_http_workers(group, own, pace)
         if groups:
             await self._shorten_segments()
 
@@ -408,6 +412,15 @@ class ShareCoordinatorDriver:
                 await self._context.node.admin(
                     AlterConfigsRequest(name=OFFSETS_TOPIC, changes=(change,)), timeout_s=LEADER_S
                 )
+
+
+async def _count_http_workers(group: ShareGroup, views: list[PartitionView], pace: Pace) -> None:
+    names: set[WorkerName] = set()
+    for view in views:
+        if view.progress is not None:
+            names.update(worker.name for worker in view.progress.http_workers)
+        await pace.pause_if_due()
+    group.http_workers_count = len(names)
 
 
 async def _follow_topics(shard: GroupShard, group: ShareGroup, pace: Pace) -> None:

@@ -14,7 +14,7 @@ from broker.groups.share.settings import ShareSettings
 from broker.groups.share.state import RecordState, SharedPartition
 from broker.replication.fetched import visible_batches
 from broker.replication.replica import ACKS_ALL, Replica
-from broker.shares.calls import AppendDeadLetters, FoundLetter, LetterPage, ReadDeadLetters
+from broker.shares.calls import AppendDeadLetters, FoundLetter, LetterContent, LetterPage, ReadDeadLetters
 from broker.shares.context import ShareContext
 from logstore.append_rules import check_append
 from logstore.log_answers import DamagedRangeError
@@ -33,6 +33,8 @@ GRACE_S: Final = 1.0
 REASON_LENGTH_MAX: Final = 500
 PAGE_BYTES: Final = 256 * 1024
 PAGE_OFFSETS: Final = 500
+SHOWN_BYTES_MAX: Final = 512
+"""How much of a key or value the list of dead letters shows."""
 MESSAGES: Final = {
     RecordState.REJECTED: "a worker has rejected the record",
     RecordState.EXHAUSTED: "the record has used up its deliveries",
@@ -64,6 +66,8 @@ class Facts(NamedTuple):
     reason: str | None
     seal: tuple[int, str] | None
     """The letter's number and the text of its seal header, or None if the letter gets no seal."""
+    worker: str | None = None
+    failed_at_ms: int | None = None
 
 
 def letter_of(record: tuple[int, bytes], origin: Origin, facts: Facts, *, copies_record: bool) -> Letter:
@@ -72,7 +76,7 @@ def letter_of(record: tuple[int, bytes], origin: Origin, facts: Facts, *, copies
     The letter has the record's key and value only if `copies_record` is set. Raises RefusedError(INVALID_RECORD).
     """
     timestamp_ms, fields = record
-    offset, delivery_count, state, reason, seal = facts
+    offset, delivery_count, state, reason, seal, worker, failed_at_ms = facts
     try:
         key_bytes, at = read_varint(fields, 0)
         value_bytes, at = read_varint(fields, at + max(key_bytes, 0))
@@ -88,8 +92,8 @@ def letter_of(record: tuple[int, bytes], origin: Origin, facts: Facts, *, copies
         "delivery.count": delivery_count,
         "message": MESSAGES[state],
     }
-    if reason is not None:
-        added["reason"] = reason
+    optional = {"reason": reason, "worker": worker and worker[:REASON_LENGTH_MAX], "timestamp": failed_at_ms}
+    added |= {name: value for name, value in optional.items() if value is not None}
     if seal is not None:
         added = {"seal": seal[1], **added}
     headers = encode_headers([(HEADER_PREFIX + name, str(value).encode()) for name, value in added.items()])
@@ -166,8 +170,13 @@ async def append_letters(replica: Replica, batch: bytearray, *, now_ms: int) -> 
     await replica.append(batch, acks=ACKS_ALL, timeout_ms=APPEND_TIMEOUT_MS, checked=checked)
 
 
-async def read_letters(replica: Replica, call: ReadDeadLetters) -> LetterPage:
-    """Return the next page of a group's dead letters, as a leader of their topic. All other records are skipped."""
+async def read_letters(
+    replica: Replica, call: ReadDeadLetters, contents: dict[int, LetterContent] | None = None
+) -> LetterPage:
+    """Return the next page of a group's dead letters, as a leader of their topic. All other records are skipped.
+
+    If `contents` is given, it gets the content of each letter, by the letter's offset.
+    """
     high_watermark = replica.latest_offset(committed_only=False)
     first = max(call.offset, replica.earliest_offset)
     end_offset = high_watermark if call.end_offset is None else min(call.end_offset, high_watermark)
@@ -182,7 +191,7 @@ async def read_letters(replica: Replica, call: ReadDeadLetters) -> LetterPage:
         try:
             for records in batch.record_runs(first, PAGE_OFFSETS):
                 wanted = (record for record in records if first <= record.offset < next_offset)
-                letters += filter(None, (_parse_letter(record, call) for record in wanted))
+                letters += filter(None, (_parse_letter(record, call, contents) for record in wanted))
         except TooManyHeadersError as error:
             unreadable_offset = batch.base_offset + error.offset_delta
             if first <= unreadable_offset < next_offset:
@@ -192,7 +201,9 @@ async def read_letters(replica: Replica, call: ReadDeadLetters) -> LetterPage:
     return LetterPage(letters, next_offset, end_offset)
 
 
-def _parse_letter(record: Record, call: ReadDeadLetters) -> FoundLetter | None:
+def _parse_letter(
+    record: Record, call: ReadDeadLetters, contents: dict[int, LetterContent] | None
+) -> FoundLetter | None:
     """Return what the record's headers say about its job, or None if it does not claim to be a letter of the group."""
     facts = {
         name.removeprefix(HEADER_PREFIX): content.decode(errors="replace")
@@ -208,5 +219,14 @@ def _parse_letter(record: Record, call: ReadDeadLetters) -> FoundLetter | None:
             )
             seal = facts["seal"][:REASON_LENGTH_MAX] if "seal" in facts else None
             place = call.partition.partition, record.offset
+            if contents is not None:
+                contents[record.offset] = _content_of(record, facts)
             return FoundLetter(*place, topic, partition, offset, delivery_count, reason, seal)
     return None
+
+
+def _content_of(record: Record, facts: dict[str, str]) -> LetterContent:
+    key, value = (None if part is None else (part[:SHOWN_BYTES_MAX], len(part)) for part in (record.key, record.value))
+    worker, time_text = facts.get("worker", "")[:REASON_LENGTH_MAX], facts.get("timestamp", "")
+    is_time = time_text.isdecimal() and len(time_text) <= 13  # any writer of the topic may have made the header up
+    return LetterContent(key, value, worker or None, int(time_text) if is_time else None)

@@ -10,6 +10,7 @@ from typing import Final
 
 from broker.groups.share.group import HTTP_IDLE_MS
 from broker.shares.calls import HttpWorker, WorkerName
+from broker.shares.partition import Lock
 
 WORKERS_MAX: Final = 200
 
@@ -27,9 +28,24 @@ class HttpWorkers:
             if lock_id is not None:
                 self._holders[lock_id] = worker
 
-    def forget_ended(self, locks: Iterable[tuple[tuple[int, int], range]], now_ms: float) -> list[HttpWorker]:
-        """Return the workers that hold one of the `locks` or have asked for records recently, and forget all others."""
-        holders, acquired = {}, Counter[WorkerName]()
+    def holder_text(self, lock: Lock | None) -> str | None:
+        """Return the name of the HTTP worker or the id of the member that has this lock, or None if it is not known."""
+        if lock is None or lock.member_id is not None:
+            return None if lock is None else lock.member_id
+        if (worker := self._holders.get((lock.epoch, lock.number))) is None:
+            return None
+        host, agent = worker
+        return f"{agent} at {host}" if agent else host
+
+    def forget_ended(
+        self, locks: Iterable[tuple[tuple[int, int], range]], last_locks: Iterable[Lock], now_ms: float
+    ) -> list[HttpWorker]:
+        """Return the workers that hold one of the `locks` or have asked for records recently, and forget all others.
+
+        The holders of `last_locks` are remembered too, because dead letters that are not written yet will name them.
+        """
+        holders = {lock[:2]: self._holders[lock[:2]] for lock in last_locks if lock[:2] in self._holders}
+        acquired = Counter[WorkerName]()
         for lock_id, offsets in locks if self._holders else ():
             if (worker := self._holders.get(lock_id)) is not None:
                 holders[lock_id] = worker

@@ -7,6 +7,7 @@ is connected to.
 
 import asyncio
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -24,12 +25,18 @@ from broker.shares.calls import (
     DiscardLetters,
     DiscardLettersOnce,
     DropShares,
+    FindJob,
     GiveBackJobs,
     InspectedShare,
     InspectShares,
+    JobListing,
+    JobReport,
+    LetterContent,
     LetterFate,
     LetterPage,
+    ListJobs,
     ReadDeadLetters,
+    ReadLetterContents,
     ReviewLetters,
     SettleJobs,
     Settlement,
@@ -40,6 +47,7 @@ from broker.shares.calls import (
 from broker.shares.context import ShareContext
 from broker.shares.dead_letters import append_letters, read_letters
 from broker.shares.job_log import KeptReads
+from broker.shares.job_reports import find_job, list_jobs
 from broker.shares.letter_review import discard_all, review_letters
 from broker.shares.queue import Queue, in_turn
 from broker.shares.state_writer import StateWriter
@@ -258,7 +266,25 @@ class ShareLeader:
         replica = self._context.node.replica(*call.partition)
         await append_letters(replica, call.batch, now_ms=self._context.node.clock.wall_ms())
 
-    # ---- operators and their dead letters
+    # ---- operators
+
+    async def list_jobs(self, call: ListJobs) -> JobListing:
+        queues, pace = [], Pace()
+        for partition in call.partitions:
+            with suppress(RefusedError):  # the listing names the partition as unanswered
+                queues.append(self.queue(call.group_id, partition))
+            await pace.pause_if_due()
+        await _wait_until_open(queues)
+        now_ms = self._context.node.clock.monotonic_ms()
+        return await list_jobs([queue for queue in queues if queue.is_open], call, now_ms)
+
+    async def find_job(self, call: FindJob) -> tuple[JobReport, int]:
+        queue = await self._open_queue(call.group_id, call.partition)
+        return await find_job(queue, call.offset, self._context.node.clock.monotonic_ms()), queue.core.dead_count
+
+    async def read_contents(self, call: ReadLetterContents) -> tuple[LetterPage, dict[int, LetterContent]]:
+        contents: dict[int, LetterContent] = {}
+        return await read_letters(self._context.node.replica(*call.read.partition), call.read, contents), contents
 
     async def read_dead_letters(self, call: ReadDeadLetters) -> LetterPage:
         return await read_letters(self._context.node.replica(*call.partition), call)

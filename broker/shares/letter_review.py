@@ -58,8 +58,7 @@ class _Review:
         self._queue = queue
         self._action = call.action
         self._is_chosen = call.is_chosen
-        self._batch: JobBatch | None = None
-        """The batch that was read last. It is kept because consecutive letters often name jobs of the same batch."""
+        self._reader = JobReader(queue)
 
     async def judge(self, claim: LetterClaim) -> LetterFate:
         queue, offset = self._queue, claim.offset
@@ -72,7 +71,7 @@ class _Review:
         ):
             return LetterFate.WAITING  # only the store has the record, and a listing is not worth a download
         if self._action is not LetterAction.DISCARD:
-            fields = await self._read(offset)
+            fields = await self._reader.read(offset)
             if fields is None or (seal is not None and seal.digest != queue.letters.digest(fields)):
                 return LetterFate.GONE
         if self._action is LetterAction.LOOK:
@@ -115,7 +114,16 @@ class _Review:
         queue.changed()
         return LetterFate.CLEARED
 
-    async def _read(self, offset: int) -> bytes | None:
+
+class JobReader:
+    """Reads single jobs of a queue for an operator, whatever their state is."""
+
+    def __init__(self, queue: Queue) -> None:
+        self._queue = queue
+        self._batch: JobBatch | None = None
+        """The batch that was read last. It is kept because consecutive letters often name jobs of the same batch."""
+
+    async def read(self, offset: int) -> bytes | None:
         """Return the encoded key, value and headers of the job at `offset`, or None if the log has no job there."""
         replica, batch = self._queue.replica, self._batch
         if not replica.earliest_offset <= offset < replica.log.log_end_offset:

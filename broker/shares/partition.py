@@ -14,7 +14,7 @@ Invariants:
 
 import math
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -453,6 +453,10 @@ class SharePartition:
         runs = (run for run in self._runs if run.state >= REJECTED)
         return [(Span(run.first, run.end, run.delivery_count), run.state) for run in runs]
 
+    def last_locks(self) -> list[Lock]:
+        """Return the locks under which the records that wait for their dead letters were given up."""
+        return [run.past.last_lock for run in self._runs if run.past.last_lock is not None]
+
     def finish_dead_letters(self, first: int, end: int) -> None:
         """Finish the records in [first, end) whose dead letters have been written, and count them as dead."""
         self.dead_count += self._remove([run for run in self._cut(first, end) if run.state >= REJECTED])
@@ -503,10 +507,10 @@ class SharePartition:
 
     # ---- runs
 
-    @property
-    def runs(self) -> Sequence[Run]:
-        """All unfinished records in the order of their offsets. The caller must not change them."""
-        return self._runs
+    def run_from(self, offset: int) -> Run | None:
+        """Return the run that has this offset, or else the next run if there is one."""
+        index = bisect_left(self._firsts, offset)
+        return self.run_at(offset) or (self._runs[index] if index < len(self._runs) else None)
 
     def run_at(self, offset: int) -> Run | None:
         """Return the run that has this offset, or None if the offset is finished or was never given out."""

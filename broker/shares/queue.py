@@ -500,12 +500,20 @@ class Queue:
                     try:
                         record = found.batch.record(offset)
                         seal = self.letters.new_seal(offset, record[1])
-                        facts = Facts(offset, delivery_count, state, self.letters.reason(offset), seal)
+                        reason = self.letters.reason(offset)
+                        facts = Facts(offset, delivery_count, state, reason, seal, *self._last_failure(offset))
                         letters[offset] = letter_of(record, origin, facts, copies_record=copies_record)
                         size_bytes += len(letters[offset].fields)
                     except RefusedError as unreadable:
                         jobs.drop(offset, offset + 1, unreadable)
         return letters
+
+    def _last_failure(self, offset: int) -> tuple[str | None, int | None]:
+        """Return the worker and the wall time of a dying job's last failure. They are None under a later leader."""
+        if (run := self.core.run_at(offset)) is None or run.past.last_lock is None:
+            return None, None
+        age_ms = int(self._clock.monotonic_ms() - run.past.given_up_ms)
+        return self.http_workers.holder_text(run.past.last_lock), self._clock.wall_ms() - age_ms
 
     # ---- for operators
 
@@ -543,7 +551,8 @@ class Queue:
     def current_http_workers(self) -> list[HttpWorker]:
         """Return the HTTP workers that hold locks or have asked for records recently, and forget all other workers."""
         locks = self.core.http_locks(0, self.core.next_offset)
-        return self.http_workers.forget_ended(locks, self._clock.monotonic_ms())
+        last_locks = self.core.last_locks() if self._dying_count else ()
+        return self.http_workers.forget_ended(locks, last_locks, self._clock.monotonic_ms())
 
     @property
     def expired_count_min(self) -> int | UnsetType:

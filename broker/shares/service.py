@@ -43,6 +43,9 @@ class Shares:
         serve(calls.SettleJobs, lambda call: self.leader.settle_jobs(call))  # noqa: PLW0108 - as above
         serve(calls.GiveBackJobs, lambda call: self.leader.give_back_jobs(call))  # noqa: PLW0108 - as above
         serve(calls.AppendDeadLetters, lambda call: self.leader.append_dead_letters(call))  # noqa: PLW0108 - as above
+        serve(calls.ListJobs, lambda call: self.leader.list_jobs(call))  # noqa: PLW0108 - as above
+        serve(calls.FindJob, lambda call: self.leader.find_job(call))  # noqa: PLW0108 - as above
+        serve(calls.ReadLetterContents, lambda call: self.leader.read_contents(call))  # noqa: PLW0108 - as above
         serve(calls.ReadDeadLetters, lambda call: self.leader.read_dead_letters(call))  # noqa: PLW0108 - as above
         serve(calls.ReviewLetters, lambda call: self.leader.review_letters(call))  # noqa: PLW0108 - as above
         serve(calls.DiscardLetters, lambda call: self.leader.discard_letters(call))  # noqa: PLW0108 - as above

@@ -14,10 +14,11 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_rows
-from kraft_log.api_types import ChosenLetter, DeadLetter, RetryRequest, RetryResponse
+from kraft_log.api_types import ChosenLetter, DeadLetter, FetchedData, RetryRequest, RetryResponse
 from kraft_log.core.session import CALLS
 
 CHOSEN_MAX: Final = 1_000
+SHOWN_LENGTH_MAX: Final = 40
 ANSWER_S: Final = 30.0
 SPACE_PAUSE_S: Final = 0.5
 SPACE_WAIT_S: Final = 15.0
@@ -25,17 +26,34 @@ SPACE_WAIT_S: Final = 15.0
 _PLACE: Final = re.compile(r"(?:(\d{1,9}):)?(\d{1,18})", re.ASCII)
 
 
-def _name(letter: DeadLetter | ChosenLetter) -> str:
+def letter_name(letter: DeadLetter | ChosenLetter) -> str:
     return f"{letter['partition_id']}:{letter['offset']}" if letter["partition_id"] else str(letter["offset"])
 
 
+def _content_text(part: FetchedData | None) -> str | None:
+    if part is None:
+        return None
+    text = str(part["data"]) if part["type"] == "STRING" else f"base64:{part['data']}"
+    return text if len(text) <= SHOWN_LENGTH_MAX else f"{text[:SHOWN_LENGTH_MAX]}..."
+
+
+def _time_text(time_ms: int | None) -> str | None:
+    return None if time_ms is None else time.strftime("%Y-%m-%d %H:%M:%S %z", time.localtime(time_ms // 1000))
+
+
 _COLUMNS: Final[Columns[DeadLetter]] = (
-    Column("LETTER", _name),
+    Column("LETTER", letter_name),
     Column("TOPIC", lambda row: row["job_topic_name"]),
     Column("PARTITION", lambda row: row["job_partition_id"]),
     Column("OFFSET", lambda row: row["job_offset"]),
     Column("DELIVERIES", lambda row: row["delivery_count"], spare=1),
     Column("REASON", lambda row: row["reason"]),
+)
+_CONTENT_COLUMNS: Final[Columns[DeadLetter]] = (
+    Column("KEY", lambda row: _content_text(row["key"]), spare=2),
+    Column("VALUE", lambda row: _content_text(row["value"])),
+    Column("FAILED", lambda row: _time_text(row["failure_timestamp"]), wide=True),
+    Column("WORKER", lambda row: row["worker"], wide=True),
 )
 
 
@@ -95,8 +113,8 @@ def _list(invocation: Invocation, client: HttpClient, group: str, chosen: list[C
     while page["cursor"] is not None:
         page = client.api.list_share_group_dead_letters(group, cursor=page["cursor"])
         letters += page["letters"]
-    names = set(map(_name, chosen))
-    letters = [letter for letter in letters if not names or _name(letter) in names]
+    names = set(map(letter_name, chosen))
+    letters = [letter for letter in letters if not names or letter_name(letter) in names]
     _print_letters(invocation, letters)
     login = client.server.access.login
     # Older nodes do not say whether they filter.
@@ -132,7 +150,8 @@ def _print_letters(invocation: Invocation, letters: list[DeadLetter]) -> None:
     if letters or invocation.is_machine_readable:
         has_problems = any(letter["problem"] for letter in letters)
         problem = Column[DeadLetter]("KEPT-BECAUSE", lambda row: row["problem"])
-        print_rows(invocation, [*_COLUMNS, problem] if has_problems else _COLUMNS, letters)
+        columns = [*_COLUMNS, *(one for one in _CONTENT_COLUMNS if any(one.text(row) != "-" for row in letters))]
+        print_rows(invocation, [*columns, problem] if has_problems else columns, letters)
 
 
 def _check_rest(group: str, kept: list[DeadLetter], last: RetryResponse, *, is_all: bool) -> None:

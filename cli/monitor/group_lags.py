@@ -97,7 +97,7 @@ def _group_lag(facts: ConsumerGroupData, known: Sequence[_Summary]) -> GroupLag:
         facts["consumer_group_id"],
         facts["type"],
         facts["state"],
-        facts["members_count"],
+        facts.get("workers_count") or facts["members_count"],
         known[-1].lag if known else None,
         _growth_per_s([*known]),
         known[-1].behind_most if known and known[-1].lag else None,

@@ -106,6 +106,7 @@ QUEUES: Final = (
     _Column("DROPPED", _of_queue(lambda queue: queue["dropped_count"])),
     _Column("EXPIRED", _of_queue(lambda queue: queue["expired_count"])),
     _Column("OLDEST", _of_queue(lambda queue: queue["oldest_age_ms"], age)),
+    _Column("WORKERS", _number("members_count")),
 )
 TOPICS: Final = (_Column("TOPIC", lambda row: row["topic_name"], to_right=False), *_TRAFFIC)
 

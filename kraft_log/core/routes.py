@@ -1245,6 +1245,26 @@ class Routes:
         return build(f"GET /v3/clusters/-/share-groups/{segment(group)}/dead-letters", {"cursor": cursor})
 
     @route
+    def list_share_group_jobs(
+        self,
+        group: str,
+        *,
+        topic: str | None = None,
+        partition: int | None = None,
+        offset: int | None = None,
+        state: Literal["delayed", "dying", "running", "waiting"] | None = None,
+        limit: int | None = None,
+    ) -> Call[api_types.JobList]:
+        """List the running and delayed jobs, or show the state of one record.
+
+        The list leaves out jobs that were never given to a worker. The route needs metadata version 7.
+        """
+        return build(
+            f"GET /v3/clusters/-/share-groups/{segment(group)}/jobs",
+            {"topic": topic, "partition": partition, "offset": offset, "state": state, "limit": limit},
+        )
+
+    @route
     def list_share_groups(
         self,
         *,

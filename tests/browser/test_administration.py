@@ -7,6 +7,8 @@ from urllib.parse import quote
 import pytest
 from playwright.async_api import expect
 
+from tests.waiting import until
+
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 C = "/v3/clusters/-"
@@ -159,6 +161,40 @@ async def test_a_queue_shows_its_jobs_by_state(tab, cluster):
     await button(tab, "Try all again").click()
     await button(tab.get_by_role("dialog"), "Try again").click()
     await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Acquired2Delayed0Dead letters0")
+
+
+async def test_a_delayed_a_hanging_and_a_dead_job_are_found_from_the_overview(tab, cluster):
+    create(cluster, "invoices")
+    for text in "hangs", "later", "<b>dead</b>":
+        record = {"key": {"type": "STRING", "data": "alice"}, "value": {"type": "STRING", "data": text}}
+        ask(cluster, "POST", "/topics/invoices/records", record)
+    wanted = {"topics": ["invoices"], "max_records": 3, "lock_ms": 600_000, "timeout": 20_000}
+    _, later, dead = ask(cluster, "POST", "/share-groups/printers/records:acquire", wanted)["records"]
+    verdicts = {"release": [later["receipt"]], "reject": [dead["receipt"]], "delay_ms": 600_000, "reason": "no paper"}
+    ask(cluster, "POST", "/share-groups/printers/records:acknowledge", verdicts)
+    await until(lambda: ask(cluster, "GET", "/share-groups/printers")["dead_count"])
+
+    await tab.goto(address(cluster, "/console/"))
+    row = tab.get_by_role("grid", name="Queues").get_by_role("row").filter(has_text="printers")
+    await expect(row.locator("td")).to_have_text(["printers", "1", "1"])
+    await row.get_by_role("link").click()
+    jobs, letters = (
+        tab.get_by_role("grid", name="Running and delayed jobs"),
+        tab.get_by_role("table", name="Dead letters"),
+    )
+    await expect(jobs).to_contain_text(re.compile(r"at 0runningfor .*at 1delayednext try in [\d.]+ min1 of 5.no paper"))
+    await expect(letters).to_contain_text("invoices-0 at 2alice<b>dead</b>")
+    await tab.get_by_label("Offset", exact=True).fill("2")
+    await button(tab, "Find job").click()
+    await expect(tab.get_by_label("State of the record")).to_contain_text("dead 1 of 5 deliveries")
+    await button(letters, "Discard").click()
+    await button(tab.get_by_role("dialog"), "Discard").click()
+    await expect(tab.get_by_text("None waits.")).to_be_visible()
+    await jobs.get_by_role("link", name="invoices-0 at 0").click()
+    await expect(tab.locator(".record")).to_contain_text("hangs")
+    for page in "topics?topic=invoices&show=consumers", "groups":
+        await tab.goto(address(cluster, f"/console/{page}"))
+        await expect(tab.get_by_role("row").filter(has_text="printers")).to_contain_text("stable")
 
 
 async def test_a_name_that_browsers_drop_from_a_path_reaches_no_other_group(tab, cluster):

@@ -1,4 +1,4 @@
-"""A worker of either client turns the end of a handler into a verdict, and keeps the lock until then."""
+"""A worker of either client turns the end of a handler into a verdict, and keeps the lock until then (Q7)."""
 
 import asyncio
 import itertools

@@ -1,13 +1,19 @@
 """Builds the v3 resources for consumer groups and their members. They have Confluent's fields and some of Kafka's."""
 
-from typing import Literal, TypeAlias
+from functools import partial
+from typing import TYPE_CHECKING, Literal, TypeAlias, cast
 from urllib.parse import quote
 
 from msgspec import Struct
 
+from api.http.access.rights import client_rights
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.routing.resources import Links
 from broker.groups.group import AwaitedStep, Group, GroupMember, GroupState, GroupType
+from metadata.access.acls import Operation, ResourceType
+
+if TYPE_CHECKING:
+    from broker.groups.share.group import ShareGroup
 
 StateName: TypeAlias = Literal[tuple(GroupState.__members__)]  # type: ignore[valid-type]  # for the OpenAPI document
 TypeName: TypeAlias = Literal[tuple(GroupType.__members__)]  # type: ignore[valid-type]  # the same
@@ -34,6 +40,10 @@ class ConsumerGroupData(Resource, tag="KafkaConsumerGroup"):
     generation_id: int
     """The number of the group's last rebalance. For a group of the type CONSUMER, the group's epoch."""
     members_count: int
+    workers_count: int | None
+    """For a share group, the number of its members and its HTTP workers, as of a few seconds ago."""
+    dead_count: int | None
+    """For a share group, how many of its dead letters wait, in the topics that the client may describe."""
     coordinator_id: int
     """The broker that coordinates the group."""
     coordinator: Relationship
@@ -80,14 +90,29 @@ class GroupFacts(Struct, omit_defaults=True):
     coordinator_id: int
     type: GroupType = GroupType.CLASSIC
     is_mixed: bool = False
+    workers_count: int | None = None
+    """This field and the next are for share groups. A node of release 0.4.0 does not send them, and skips them."""
+    dead_count: int | None = None
 
 
 def facts_of(group: Group, broker_id: int) -> GroupFacts:
     is_simple = group.state is GroupState.EMPTY and not group.protocol_type
-    return GroupFacts(
+    facts = GroupFacts(
         group.group_id, is_simple, group.assignor, group.state, group.protocol_type or "", group.generation_id,
         len(group.members), broker_id, group.type, group.is_mixed,
     )  # fmt: skip
+    if group.type is GroupType.SHARE:
+        queue = cast("ShareGroup", group)
+        facts.workers_count, facts.dead_count = len(queue.members) + queue.http_workers_count, _dead_count(queue)
+    return facts
+
+
+def _dead_count(group: "ShareGroup") -> int | None:
+    may_describe = partial(client_rights().may, Operation.DESCRIBE)
+    if not may_describe(ResourceType.GROUP, group.group_id):  # a right on the cluster is enough to list the group
+        return None
+    states = (state for of_topic in group.states.values() for state in of_topic.values() if state.dead_count)
+    return sum(state.dead_count for state in states if may_describe(ResourceType.TOPIC, state.topic_name))
 
 
 def group_path(group_id: str) -> str:
@@ -108,6 +133,8 @@ def group_resource(links: Links, facts: GroupFacts) -> ConsumerGroupData:
         protocol_type=facts.protocol_type,
         generation_id=facts.generation_id,
         members_count=facts.members_count,
+        workers_count=facts.workers_count,
+        dead_count=facts.dead_count,
         coordinator_id=facts.coordinator_id,
         coordinator=links.relationship(f"/brokers/{facts.coordinator_id}"),
         consumers=links.relationship(f"{path}/consumers"),

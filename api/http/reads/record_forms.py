@@ -87,12 +87,12 @@ def form_for(topic: str, name: ReadFormat, value_bytes_max: int | None) -> Form:
 def _cut(form: Form, bytes_max: int, content: bytes, offset: int) -> FetchedData:
     if len(content) <= bytes_max:
         return form(content, offset)
-    found = form(_whole_characters(content[:bytes_max]), offset)
+    found = form(whole_characters(content[:bytes_max]), offset)
     found.size = len(content)
     return with_schema_of(content, found) if isinstance(content, FramedBytes) else found
 
 
-def _whole_characters(text: bytes) -> bytes:
+def whole_characters(text: bytes) -> bytes:
     """Remove an incomplete UTF-8 character from the end of `text`, so that a text which was cut stays valid."""
     for length in range(1, min(CHARACTER_BYTES_MAX, len(text) + 1)):
         byte = text[-length]

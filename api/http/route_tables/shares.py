@@ -6,7 +6,7 @@ from api.http.access.needs import JOIN_GROUP, READ_IN_GROUP, SEE_GROUPS, SEE_OFF
 from api.http.groups import group_listing, group_offsets
 from api.http.routing.path_templates import CLUSTER, SHARE_GROUP
 from api.http.routing.route import Route, SecondCopy
-from api.http.shares import acknowledge, acquire, acquired_records, dead_letters, restore, share_groups
+from api.http.shares import acknowledge, acquire, acquired_records, dead_letters, jobs, restore, share_groups
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.client_quotas import QuotaKey
 
@@ -16,7 +16,7 @@ CREATE_DEAD_LETTERS: Final = Need(Operation.CREATE, ResourceType.TOPIC, Place.CR
 
 
 def routes() -> list[Route]:
-    return [*_workers(), *_operators(), *_dead_letters()]
+    return [*_workers(), *_operators(), _jobs(), *_dead_letters()]
 
 
 def _workers() -> list[Route]:
@@ -126,6 +126,21 @@ def _operators() -> list[Route]:
             path_values=NAMES,
         ),
     ]
+
+
+def _jobs() -> Route:
+    return Route(
+        "GET",
+        SHARE_GROUP + "/jobs",
+        jobs.get_jobs,
+        needs=SEE_OFFSETS,
+        name="listKraftShareGroupJobs",
+        summary="List the running and delayed jobs, or show the state of one record.",
+        about="The list leaves out jobs that were never given to a worker. The route needs metadata version 7.",
+        query=jobs.JobQuery,
+        answers={200: jobs.JobList},
+        path_values=NAMES,
+    )
 
 
 def _dead_letters() -> list[Route]:

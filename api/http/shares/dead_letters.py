@@ -10,7 +10,7 @@ from bisect import bisect_left
 from typing import Annotated, Final
 
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from api.http.access.rights import client_rights
 from api.http.groups.group_offsets import OffsetField
@@ -21,6 +21,8 @@ from api.http.protocol.fields import PartitionField
 from api.http.protocol.group_errors import NO_DEAD_LETTERS, NO_SUCH_LETTER, share_errors, share_group_not_found
 from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply
+from api.http.reads.record_forms import whole_characters
+from api.http.reads.record_rendering import FetchedData, as_auto
 from api.http.routing.coordinating import WAIT_FIRST_S, WAIT_MAX_S, GroupRequest, at_coordinator
 from api.http.routing.declared_input import parse_json_body, query_of
 from api.http.shares.letter_cursors import LetterCursor, limit_key, parse_cursor
@@ -35,12 +37,16 @@ from broker.shares.calls import (
     SAVE_WAIT_S,
     DiscardLetters,
     DiscardLettersOnce,
+    FindJob,
     FoundLetter,
+    JobReport,
     LetterAction,
     LetterClaim,
+    LetterContent,
     LetterFate,
     LetterPage,
     ReadDeadLetters,
+    ReadLetterContents,
     ReviewLetters,
 )
 from metadata.access.access_state import AccessControl
@@ -77,6 +83,17 @@ class DeadLetter(Answer):
     """The last reason that a worker gave, or else how the job ended. Null if the client may not read the letters."""
     problem: str | None
     """Why the job can't be retried, or null if it can."""
+    key: FetchedData | None
+    """The first 512 bytes of the letter's key.
+
+    This and the following fields are null if the letter lacks them, if the client may not read the letters, in the
+    answer to a retry, and before metadata version 7.
+    """
+    value: FetchedData | None
+    worker: str | None
+    """The worker at which the job has failed last."""
+    failure_timestamp: int | None
+    """When the job was given up, in ms since 1970."""
 
 
 class DeadLetterQuery(Query):
@@ -147,6 +164,24 @@ async def _list(received: GroupRequest) -> web.StreamResponse:
     )
 
 
+async def find_job_and_letter(received: GroupRequest, call: FindJob) -> tuple[JobReport, DeadLetter | None, bool]:
+    """Ask the leader for a job's state, and if the job has ended, search the waiting letters for that job.
+
+    Return the state, the letter or None, and whether a missing letter proves that the job is not a dead letter.
+    """
+    return await _Review(received, LetterAction.LOOK).find(call)
+
+
+def _shown(part: tuple[bytes, int] | None) -> FetchedData | None:
+    """Return the beginning of a key or value as the format `auto` writes it."""
+    if part is None:
+        return None
+    beginning, size = part
+    if len(beginning) == size:
+        return as_auto(beginning, 0)
+    return structs.replace(as_auto(whole_characters(beginning), 0), size=size)
+
+
 async def post_retry(request: web.Request) -> web.StreamResponse:
     return await at_coordinator(request, _retry, wait_s=CALL_S, not_found=share_group_not_found)
 
@@ -212,6 +247,8 @@ class _Review:
         self.has_begun = False
         """Whether a leader has been asked to change something. From then on, a failure has an unknown outcome."""
         self._shows_reasons = client_rights().may(Operation.READ, ResourceType.TOPIC, self.topic_name)
+        self._contents: dict[tuple[int, int], LetterContent] = {}
+        """The contents of the letters of the page that was read last, by partition and offset."""
 
     async def review_all(self, cursor: LetterCursor) -> str | None:
         """Apply the action to the letters from `cursor` on, until a limit of time, count or space is reached.
@@ -284,6 +321,30 @@ class _Review:
             elif total := cursor.limits.get(limit_key(partition)):
                 self.cleared_count += await self._ask(partition, DiscardLettersOnce(self._group_id, partition, total))
 
+    async def find(self, call: FindJob) -> tuple[JobReport, DeadLetter | None, bool]:
+        """Do the work of `find_job_and_letter`, for at most `WORK_S`."""
+        (job, dead_count), loop = await self._ask(call.partition, call), asyncio.get_running_loop()
+        if job.state not in ("finished", "gone") or not dead_count:
+            return job, None, True
+        deadline_s, has_topic = loop.time() + WORK_S, self._context.node.image.topic(self.topic_name) is not None
+        seals = set[object]()
+        for partition in self._letter_partitions() if has_topic else ():
+            offset, end_offset = 0, None
+            while (end_offset is None or offset < end_offset) and loop.time() < deadline_s:
+                letters, offset, end_offset = await self._read(partition, offset, end_offset)
+                own = [
+                    one for one in letters if self.partitions.get((one.job_topic, one.job_partition)) == call.partition
+                ]
+                for letter, fate in zip(own, await self._judge(own, is_chosen=False), strict=True):
+                    if fate in (LetterFate.CLEARED_BEFORE, LetterFate.UNKNOWN):
+                        continue
+                    if letter.job_offset == call.offset:
+                        self._keep(letter, fate)
+                        return job, self.kept[0], True
+                    seals.add(letter.seal or letter.job_offset)
+        # A waiting letter that was not found may be this job's, as when the topic of dead letters was trimmed.
+        return job, None, len(seals) >= dead_count
+
     def _letter_partitions(self) -> list[SharedPartition]:
         if (topic := self._context.node.image.topic(self.topic_name)) is None:
             missing = f"its topic {self.topic_name!r} does not exist" if self.topic_name else f"set {DEAD_LETTER_TOPIC}"
@@ -299,7 +360,13 @@ class _Review:
         return client_rights().may(Operation.DESCRIBE, ResourceType.TOPIC, letter.job_topic)
 
     async def _read(self, partition: SharedPartition, offset: int, end_offset: int | None) -> LetterPage:
-        return await self._ask(partition, ReadDeadLetters(self._group_id, partition, offset, end_offset))
+        call = ReadDeadLetters(self._group_id, partition, offset, end_offset)
+        is_shown = self._action is LetterAction.LOOK and self._shows_reasons
+        if not is_shown or not self._context.node.shares.context.has_version_7:
+            return await self._ask(partition, call)
+        page, contents = await self._ask(partition, ReadLetterContents(call))
+        self._contents = {(partition.partition, at): content for at, content in contents.items()}
+        return page
 
     async def _judge(self, letters: list[FoundLetter], *, is_chosen: bool) -> list[LetterFate]:
         """Have the leaders of the jobs' partitions apply the action to the letters, and return each letter's fate."""
@@ -318,6 +385,7 @@ class _Review:
 
     def _keep(self, letter: FoundLetter, fate: LetterFate) -> None:
         if fate not in (LetterFate.CLEARED, LetterFate.CLEARED_BEFORE):
+            content = self._contents.get((letter.partition, letter.offset), LetterContent())
             kept = DeadLetter(
                 partition_id=letter.partition,
                 offset=letter.offset,
@@ -327,6 +395,10 @@ class _Review:
                 delivery_count=letter.delivery_count,
                 reason=letter.reason if self._shows_reasons else None,
                 problem=_PROBLEMS.get(fate),
+                key=_shown(content.key),
+                value=_shown(content.value),
+                worker=content.worker,
+                failure_timestamp=content.failed_at_ms,
             )
             self.kept.append(kept)
 

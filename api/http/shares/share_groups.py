@@ -30,6 +30,10 @@ class ShareGroupEntry(Resource, tag="KraftShareGroup"):
     state: StateName
     """The group's state. It is `EMPTY` if the group has no members of Kafka's protocol, even if HTTP workers run."""
     members_count: int
+    workers_count: int | None
+    """The number of its members and its HTTP workers, as of a few seconds ago."""
+    dead_count: int | None
+    """How many of its dead letters wait, in the topics that the client may describe."""
     coordinator_id: int
     consumers: Relationship
     """The link to the group's members."""
@@ -92,6 +96,8 @@ def _entry(links: Links, facts: GroupFacts) -> ShareGroupEntry:
         share_group_id=facts.consumer_group_id,
         state=facts.state.name,
         members_count=facts.members_count,
+        workers_count=facts.workers_count,
+        dead_count=facts.dead_count,
         coordinator_id=facts.coordinator_id,
         consumers=links.relationship(f"/consumer-groups/{name}/consumers"),
         configs=links.relationship(f"/groups/{name}/configs"),
@@ -124,9 +130,9 @@ async def _describe(received: GroupRequest) -> web.StreamResponse:
         )
         for view in views
     )
+    entry = _entry(Links(received.request), facts_of(group, node.broker_id))
     described = ShareGroupData(
-        **structs.asdict(_entry(Links(received.request), facts_of(group, node.broker_id))),
-        **structs.asdict(counts_of(views, now_ms)),
+        **structs.asdict(entry) | structs.asdict(counts_of(views, now_ms)),
         presets=group.presets or {},
         settings=values_in_force(node.image.group_configs.get(group_id, {}), group.presets, node.groups.settings),
         http_workers=_http_workers(views),

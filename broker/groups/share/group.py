@@ -114,6 +114,8 @@ class ShareGroup(Group):
         """The settings that the group got when its first member or HTTP worker came, or None before that."""
         self.states: dict[UUID, dict[int, ShareState]] = {}
         """The stored state of each partition that the group reads, by topic id and partition number."""
+        self.http_workers_count = 0
+        """How many HTTP workers the leaders have reported last. The coordinator asks them every few seconds."""
         self._context = context
         self._journal = context.journal
         self._started: dict[UUID, tuple[int, ...]] = {}

@@ -259,8 +259,16 @@ async def test_a_retry_needs_the_rights_of_a_reset_and_reasons_the_right_to_read
             await set_acls(node, acl)
             for body in {}, {"letters": [{"offset": 0}]}, {"discard": True}:
                 assert 403 == (await api("POST", f"{path}:retry", json=body, headers=bob)).status
+        await set_acls(node, *reading, *(allow("ANONYMOUS", Operation.ALL, kind, "*") for kind in KINDS))
+        await queue.produce("secret")
+        await queue.acknowledge("release", await queue.acquire(), reason="secret", delay_ms=600_000)
+        for shown in path, f"{queue.path}/jobs", f"{queue.path}/jobs?offset=0":
+            assert "secret" in str((await api("GET", shown)).body)
+            answer = await api("GET", shown, headers=bob)
+            assert (200, False) == (answer.status, "secret" in str(answer.body))
+        await set_acls(node, reading[0])
+        assert [0] == [row["dead_count"] for row in (await api("GET", f"{C}/share-groups", headers=bob)).body["data"]]
         await set_acls(node, *reading)
-        assert [None] == [letter["reason"] for letter in (await api("GET", path, headers=bob)).body["letters"]]
         assert 1 == (await api("POST", f"{path}:retry", json={}, headers=bob)).body["cleared_count"]
 
 

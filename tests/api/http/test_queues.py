@@ -116,6 +116,8 @@ async def test_a_job_waits_between_tries_and_ends_whole_in_the_dead_letters(node
     facts = {"topic": queue.name, "partition": "0", "offset": "0", "group": queue.name, "delivery.count": "3"}
     facts["message"] = "the record has used up its deliveries"
     assert headers.pop("__dlq.errors.seal")
+    assert headers.pop("__dlq.errors.worker").endswith(" at 127.0.0.1")
+    assert int(headers.pop("__dlq.errors.timestamp")) > bad["timestamp"]
     assert {"own": "1"} | {f"__dlq.errors.{name}": value for name, value in facts.items()} == headers
 
 

@@ -70,6 +70,8 @@ class World:
         await self._restore_group(is_share="/share-groups" in route.path)
         if route.path.endswith("/dead-letters"):
             await self._reject_a_job()
+        if route.path.endswith("/jobs"):
+            await self._acquire_a_job()
         if route.path.endswith("/topics/-/rates"):  # which has only topics that are being written or read
             answer = await self.api("POST", f"{C}/topics/{NAMES.topic}/records", json={}, headers=ROOT, node=2)
             assert 200 == answer.status, answer
@@ -89,11 +91,16 @@ class World:
             assert 204 == answer.status, answer
         await set_acls(self.node)
 
-    async def _reject_a_job(self):
+    async def _acquire_a_job(self):
         queue, how = f"{C}/share-groups/{NAMES.group}", {"headers": ROOT, "node": 2}
         await self.api("POST", f"{C}/topics/{NAMES.topic}/records", json={}, **how)
         wanted = {"topics": [NAMES.topic], "timeout": 30_000}
         (job,) = (await self.api("POST", f"{queue}/records:acquire", json=wanted, **how)).body["records"]
+        return job
+
+    async def _reject_a_job(self):
+        queue, how = f"{C}/share-groups/{NAMES.group}", {"headers": ROOT, "node": 2}
+        job = await self._acquire_a_job()
         await self.api("POST", f"{queue}/records:acknowledge", json={"reject": [job["receipt"]]}, **how)
         async with asyncio.timeout(60):
             while not (await self.api("GET", queue, **how)).body["dead_count"]:  # noqa: ASYNC110 - only a request shows it

@@ -1,4 +1,4 @@
-"""The core of a share partition does what a plain dictionary of records does, whatever happens (Q1, Q2, Q3, Q4, Q5)."""
+"""The core of a share partition does what a plain dictionary of records does (Q1, Q2, Q3, Q4, Q5, Q7)."""
 
 import random
 from collections import Counter

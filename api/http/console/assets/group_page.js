@@ -9,6 +9,7 @@ import { count, counted, duration } from "./format.js";
 import { growthText, pointsOf } from "./lags.js";
 import { announce, notice } from "./notices.js";
 import { resetOffsets } from "./offset_reset.js";
+import { createJobs } from "./queue_jobs.js";
 import { createDeadLetters, settingsPane, workerPane } from "./queue_parts.js";
 import { call } from "./request.js";
 import { createTable, plainTable } from "./table.js";
@@ -23,6 +24,10 @@ const AWAITED = { JOIN: "must join", ASSIGN: "must assign", REVOKE: "must give u
 export function typeText(group) {
   return group.type.toLowerCase() + (group.is_mixed_consumer_group ? " (mixed)" : "");
 }
+
+/** To Kafka's protocol, a queue that has only HTTP workers is empty and has no members. */
+export const stateOf = (group) => (group.workers_count > 0 ? "STABLE" : group.state);
+export const membersOf = (group) => group.workers_count ?? group.members_count;
 
 export function stateBadge(state) {
   return badge(state.toLowerCase().replaceAll("_", " "), STATES[state] ?? "warning");
@@ -57,6 +62,7 @@ export function openGroup(root, route, group) {
   const figures = element("div", { class: "pane" });
   const members = element("div");
   const settings = element("div");
+  const jobs = createJobs(group);
   const letters = createDeadLetters(group, () => loading.now());
   const chart = createChart({ title: "Lag", format: count, isWhole: true });
   const looks = []; // {at, total, lags} where lags are by topic and partition
@@ -117,7 +123,7 @@ export function openGroup(root, route, group) {
     show(members, queue ? workerPane(queue, readers) : readers.length > 0 && memberList(readers, lags));
     if (!queue) return;
     settingsLoading ??= keepLoadedIfAllowed(settings, async (ending) => show(settings, await settingsPane(group, ending)), HISTORY_MS);
-    await letters.update(queue, signal);
+    await Promise.all([jobs.update(queue, signal), letters.update(queue, signal)]);
   }
 
   async function loadHistory(signal) {
@@ -176,6 +182,7 @@ export function openGroup(root, route, group) {
     ),
     problem,
     figures,
+    jobs.root,
     letters.root,
     chart.root,
     pane,

@@ -48,3 +48,6 @@ export const LAG_COLUMNS = {
   lag: { title: "Lag", cell: (one) => count(one.lag), isNumber: true, width: "100px", order: (one) => one.lag, hint: "Messages that the group has yet to read" },
   growth: { title: "Change/s", cell: (one) => growthText(growthOf(one), isFallingBehind(one)), isNumber: true, width: "85px", order: growthOf, hint: "Of the lag, in the last two minutes" },
 };
+
+/** A column for tables of groups, in which only queues have a value. */
+export const DEAD_COLUMN = { title: "Dead letters", cell: (one) => element("span", { class: one.dead_count > 0 && "warning-text" }, count(one.dead_count)), isNumber: true, width: "105px", order: (one) => one.dead_count, hint: "Jobs of a queue that were given up, and wait for a person" };

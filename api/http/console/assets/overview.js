@@ -1,12 +1,12 @@
 // The first page: whether the cluster is healthy, how busy it is, with which topics, and which groups fall behind.
 
-import { HOME, pageAddress, topicAddress } from "./addresses.js";
+import { groupAddress, HOME, pageAddress, topicAddress } from "./addresses.js";
 import { createChart, lastHour } from "./chart.js";
 import { element, pageHead, pane, show } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { bytes, count, duration, rate } from "./format.js";
 import { createTroubles, health, verdictOf } from "./health.js";
-import { isFallingBehind, LAG_COLUMNS, missingGroups } from "./lags.js";
+import { DEAD_COLUMN, isFallingBehind, LAG_COLUMNS, missingGroups } from "./lags.js";
 import { errorNotice, notice } from "./notices.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
@@ -64,9 +64,9 @@ export function open(root) {
     rates = now;
     showFigures();
   });
-  const parts = [traffic, createBusiestTopics(), createLaggingGroups(), createAddresses()];
-  const [, topics, groups, addresses] = parts.map((one) => one.root);
-  show(root, pageHead(title), verdict, figures, traffic.root, element("div", { class: "pair" }, topics, groups), troubles.root, addresses);
+  const parts = [traffic, createBusiestTopics(), createLaggingGroups(), createQueues(), createAddresses()];
+  const [, topics, groups, queues, addresses] = parts.map((one) => one.root);
+  show(root, pageHead(title), verdict, figures, traffic.root, element("div", { class: "pair" }, topics, groups), queues, troubles.root, addresses);
   const unsubscribe = health.subscribe(showHealth);
   return () => {
     unsubscribe();
@@ -132,6 +132,29 @@ function createLaggingGroups() {
 
   const root = pane(["Groups that are behind", element("a", { href: pageAddress("groups") }, "All groups")], problem, table.root, missing);
   return { root, end: keepLoaded(problem, load, LAGS_MS).end };
+}
+
+/** A queue whose jobs have all died is not behind, so queues have their own list. It is hidden if there are none. */
+function createQueues() {
+  const table = createTable({
+    label: "Queues",
+    columns: [
+      { title: "Queue", cell: (one) => element("a", { href: groupAddress(one.share_group_id) }, one.share_group_id) },
+      { title: "Workers", cell: (one) => count(one.workers_count), isNumber: true, width: "100px" },
+      { ...DEAD_COLUMN, order: null },
+    ],
+  });
+  const list = pane("Queues", table.root);
+  const root = element("div", { hidden: true }, list);
+  list.classList.add("is-low");
+
+  async function load(signal) {
+    const { data } = await call("listKraftShareGroups", {}, { signal });
+    root.hidden = data.length === 0;
+    table.setRows(data.sort((one, other) => other.dead_count - one.dead_count));
+  }
+
+  return { root, end: keepLoadedIfAllowed(list, load, LAGS_MS).end };
 }
 
 function createAddresses() {

@@ -1,10 +1,12 @@
 // The parts of a share group's page: its dead letters, its workers and its settings.
 
-import { topicAddress } from "./addresses.js";
+import { recordAddress, topicAddress } from "./addresses.js";
 import { confirmDeed } from "./dialog.js";
 import { element, pane, show } from "./elements.js";
-import { count, counted, duration } from "./format.js";
+import { count, counted, duration, zonedTime } from "./format.js";
 import { announce, errorNotice, notice } from "./notices.js";
+import { hex, octetsOf, visible } from "./octets.js";
+import { jobLink } from "./queue_jobs.js";
 import { call, orElse } from "./request.js";
 import { plainTable } from "./table.js";
 
@@ -29,7 +31,13 @@ export async function settingsPane(group, signal) {
   return pane("Settings", plainTable("Settings", [["Setting"], ["In force"], ["Source"]], rows));
 }
 
-/** Returns `{root, update(queue, signal)}`. `onChange` runs after letters were tried again. */
+/** The beginning of a key or value. The link of its letter leads to the whole record, with its decoders. */
+function contentText(part) {
+  if (!part) return "–";
+  return (part.type === "STRING" ? visible(part.data) : hex(octetsOf(part))) + (part.size ? "…" : "");
+}
+
+/** Returns `{root, update(queue, signal)}`. `onChange` runs after letters were tried again or discarded. */
 export function createDeadLetters(group, onChange) {
   const root = element("div");
   const outcome = element("div", { role: "status" });
@@ -64,13 +72,16 @@ export function createDeadLetters(group, onChange) {
 
   function letterList(letters, waitingCount, topic) {
     const rows = letters.map((letter) => [
-      count(letter.offset),
-      `${letter.job_topic_name}-${letter.job_partition_id} at ${count(letter.job_offset)}`,
+      element("a", { href: recordAddress(topic, letter.partition_id, letter.offset) }, count(letter.offset)),
+      jobLink(letter.job_topic_name, letter.job_partition_id, letter.job_offset),
+      contentText(letter.key),
+      contentText(letter.value),
+      element("span", { title: letter.worker && visible(letter.worker) }, zonedTime(letter.failure_timestamp)),
       count(letter.delivery_count),
       [letter.reason, letter.problem && `(${letter.problem})`].filter(Boolean).join(" ") || "–",
-      element("button", { type: "button", onclick: () => retryChosen(letter) }, "Try again"),
+      [element("button", { type: "button", onclick: () => retryChosen(letter) }, "Try again"), " ", element("button", { type: "button", onclick: () => discard(letter) }, "Discard")],
     ]);
-    const heads = [["Letter", "end", "70px"], ["Job", null, "20%"], ["Deliveries", "end wide", "95px"], ["Reason"], ["Action", "end", "120px"]];
+    const heads = [["Letter", "end", "70px"], ["Job", "wide", "13%"], ["Key", "wide", "8%"], ["Value", "wide"], ["Failed", "wide", "240px"], ["Deliveries", "end wide", "90px"], ["Reason"], ["Action", "end", "200px"]];
     const link = element("a", { href: topicAddress(topic) }, topic);
     const shown = letters.length < waitingCount ? `${count(letters.length)} of ${count(waitingCount)} are listed. ` : "";
     return [plainTable("Dead letters", heads, rows), element("p", { class: "muted" }, shown, "Their records are in ", link, ".")];
@@ -97,6 +108,19 @@ export function createDeadLetters(group, onChange) {
   }
 
   const retryChosen = ({ partition_id, offset }) => send([{ partition_id, offset }]).catch((error) => show(outcome, errorNotice(error)));
+  const discard = ({ partition_id, offset }) =>
+    confirmDeed({
+      title: `Discard letter ${offset}`,
+      text: "Its job can't be tried again after that. The letter's record stays in its topic.",
+      action: "Discard",
+      submit: async () => {
+        const { kept } = await call("retryKraftShareGroupDeadLetters", { group }, { body: { letters: [{ partition_id, offset }], discard: true } });
+        if (kept.length > 0) throw new Error(`The letter is kept: ${kept[0].problem}.`);
+        announce(`Letter ${offset} is discarded.`);
+        listedFor = null;
+        onChange();
+      },
+    });
   const retryAll = (waitingCount) =>
     confirmDeed({
       title: `Try ${counted(waitingCount, "dead letter")} again`,

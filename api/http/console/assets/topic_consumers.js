@@ -5,8 +5,8 @@ import { COLOURS, createChart, lastHour } from "./chart.js";
 import { element, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
 import { count } from "./format.js";
-import { stateBadge } from "./group_page.js";
-import { LAG_COLUMNS, missingGroups, pointsOf } from "./lags.js";
+import { membersOf, stateBadge, stateOf } from "./group_page.js";
+import { DEAD_COLUMN, LAG_COLUMNS, missingGroups, pointsOf } from "./lags.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
 
@@ -23,13 +23,17 @@ export function createConsumersTab({ topic, route }) {
     onOpen: (one) => route.go(groupAddress(one.consumer_group_id)),
     columns: [
       group,
-      { title: "State", cell: (one) => stateBadge(one.state), order: (one) => one.state, width: "150px", isWide: true },
-      { title: "Members", cell: (one) => count(one.members_count), isNumber: true, isWide: true, width: "90px", order: (one) => one.members_count, hint: "Those that read this topic" },
+      { title: "State", cell: (one) => stateBadge(stateOf(one)), order: stateOf, width: "150px", isWide: true },
+      { title: "Members", cell: (one) => count(membersOf(one)), isNumber: true, isWide: true, width: "90px", order: membersOf, hint: "Those that read this topic; of a queue, all its workers" },
       line,
       lag,
       growth,
+      { ...DEAD_COLUMN, isWide: true, hint: "Of a queue, in all its topics" },
     ],
   });
+
+  let queues = new Map();
+  const withQueues = (lags) => lags.map((one) => ({ ...queues.get(one.consumer_group_id), ...one }));
 
   async function load(signal) {
     const answer = await call("listKraftConsumerLags", { topic, seconds: 3600 }, { signal });
@@ -37,8 +41,13 @@ export function createConsumersTab({ topic, route }) {
     const series = data.slice(0, COLOURS).map((one) => ({ name: one.consumer_group_id, points: pointsOf(one) }));
     chart.root.hidden = data.length === 0;
     chart.setSeries(series.sort((one, other) => (one.name < other.name ? -1 : 1)), lastHour(series)); // so that each keeps its colour
-    table.setRows(data);
+    table.setRows(withQueues(data));
     show(missing, missingGroups(answer), total_count > data.length && element("small", {}, `These are the ${data.length} largest lags of ${count(total_count)}.`));
+    if (data.length === 0) return;
+    // This list fails while any coordinator is away, so the lags do not wait for it.
+    const listed = await call("listKraftShareGroups", {}, { signal, isRead: false }).catch(() => ({ data: [] }));
+    queues = new Map(listed.data.map((one) => [one.share_group_id, one]));
+    table.setRows(withQueues(data));
   }
 
   chart.root.hidden = true;

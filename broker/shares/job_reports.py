@@ -1,0 +1,98 @@
+"""Describes single jobs to operators, from what their leader has in memory and in its log. It changes nothing."""
+
+import math
+from typing import Final, get_args
+
+from msgspec import structs
+
+from broker.groups.share.state import RecordState
+from broker.shares.calls import JobListing, JobReport, JobState, ListJobs
+from broker.shares.letter_review import JobReader
+from broker.shares.partition import ACQUIRED, AVAILABLE, DELAYED, EXHAUSTED, REJECTED, Run
+from broker.shares.queue import Queue
+from broker.steps import Pace, sort
+from metadata.group_configs import SHARE_LOCKS_MAX
+
+_STATES: Final[dict[RecordState, JobState]] = {
+    ACQUIRED: "running",
+    AVAILABLE: "waiting",
+    DELAYED: "delayed",
+    REJECTED: "dying",
+    EXHAUSTED: "dying",
+}
+_RANKS: Final = {state: rank for rank, state in enumerate(get_args(JobState))}
+
+
+def place_in_list(job: JobReport) -> tuple[object, ...]:
+    """Return the key that sorts jobs by state, and then puts the longest run and the earliest next try first."""
+    return _RANKS[job.state], -(job.running_ms or 0), job.next_try_ms or 0, job.partition, job.offset
+
+
+async def list_jobs(queues: list[Queue], call: ListJobs, now_ms: float) -> JobListing:
+    """Return the first jobs of these open queues, in the order of `place_in_list`."""
+    pace, total_count = Pace(), 0
+    heads: list[tuple[JobReport, int, Queue]] = []  # the first job of each run, and the offset at which the run ends
+    for queue in queues:
+        offset = 0
+        # The next run is looked up each time, because workers split and finish runs during a pause.
+        while (run := queue.core.run_from(offset)) is not None:
+            first, offset = max(offset, run.first), run.end
+            if call.state in (None, _STATES[run.state]):
+                heads.append((_report(queue, run, first, now_ms), run.end, queue))
+                total_count += run.end - first
+            await pace.pause_if_due()
+        if len(heads) > 2 * call.limit or queue is queues[-1]:
+            heads = (await sort(heads, key=lambda head: place_in_list(head[0])))[: call.limit]
+    jobs: list[JobReport] = []
+    for head, end, queue in heads:
+        offsets = range(head.offset, end)[: call.limit - len(jobs)]
+        jobs += await pace.collect(structs.replace(head, offset=at, reason=queue.letters.reason(at)) for at in offsets)
+    answered = {queue.partition for queue in queues}
+    return JobListing(jobs, total_count, [partition for partition in call.partitions if partition not in answered])
+
+
+async def find_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
+    """Return the state of the record at `offset`. Raises RefusedError if the log can't be read now."""
+    core, replica, place = queue.core, queue.replica, (queue.partition, offset)
+    if (run := core.run_at(offset)) is not None:
+        return _report(queue, run, offset, now_ms)
+    is_new = offset >= core.next_offset
+    if is_new and offset >= (end_offset := replica.latest_offset(committed_only=False)):
+        return JobReport(*place, "unwritten", note=f"the next record of this partition gets the offset {end_offset}")
+    if is_new and offset >= replica.latest_offset(committed_only=queue.settings.committed_only):
+        return JobReport(*place, "waiting", 0, note="it is in or behind a transaction that is still open")
+    if await JobReader(queue).read(offset) is None:
+        note = "its record was removed, was aborted with its transaction, or is the marker of a transaction"
+        return JobReport(*place, "gone", note=note)
+    if is_new:
+        return JobReport(*place, "waiting", 0, note=_obstacle(queue, offset))
+    dropped = "dropped, " if core.dropped_count else ""
+    note = f"it was accepted, {dropped}skipped by the group's start or a seek, or its dead letter was discarded"
+    return JobReport(*place, "finished", note=note)
+
+
+def _report(queue: Queue, run: Run, offset: int, now_ms: float) -> JobReport:
+    note = queue.copy_failure if run.state >= REJECTED else _obstacle(queue, offset) if run.state is AVAILABLE else None
+    return JobReport(
+        queue.partition,
+        offset,
+        _STATES[run.state],
+        run.delivery_count,
+        running_ms=int(max(0, now_ms - run.locked_ms)) if run.state is ACQUIRED else None,
+        next_try_ms=math.ceil(max(0, run.due_ms - now_ms)) if run.state is DELAYED else None,
+        worker=queue.http_workers.holder_text(run.lock or run.past.last_lock),
+        reason=queue.letters.reason(offset),
+        note=note,
+    )
+
+
+def _obstacle(queue: Queue, offset: int) -> str | None:
+    """Return what a waiting job needs besides a free slot at a worker, if anything."""
+    core = queue.core
+    if (span := core.next_span()) is None:
+        return f"its partition has as many unfinished jobs as {SHARE_LOCKS_MAX} allows"
+    if core.must_run_alone(offset):
+        return "its last delivery must run alone, and needs an idle worker"
+    if core.must_run_alone(span.first):
+        return f"it is behind offset {span.first}, whose last delivery needs an idle worker"
+    return None

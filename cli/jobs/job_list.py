@@ -1,0 +1,91 @@
+"""`kraft group jobs`: list the running and delayed jobs of a queue, or show the state of one record."""
+
+import shlex
+from typing import Final, Literal
+
+import click
+
+from cli.client.completion import complete_groups, complete_topics
+from cli.client.http_client import HttpClient
+from cli.jobs.retry import letter_name
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.invocation import Invocation, command, current
+from cli.terminal.plain_text import printable
+from cli.terminal.rendering import Column, Columns, age, count, print_rows
+from kraft_log.api_types import JobData, JobList
+
+LIMIT_MAX: Final = 5_000
+NAMED_MAX: Final = 5
+
+
+@command(only_prints=True)
+@click.argument("name", metavar="GROUP", shell_complete=complete_groups)
+@click.option("-t", "--topic", metavar="TOPIC", shell_complete=complete_topics, help="Only the jobs of this topic.")
+@click.option("-p", "--partition", type=click.IntRange(0), metavar="N", help="Only the jobs of this partition.")
+@click.option(
+    "-o", "--offset", type=click.IntRange(0), metavar="N", help="Show the state of the record at this offset."
+)
+@click.option(
+    "--state", type=click.Choice(("running", "delayed", "waiting", "dying")), help="Only the jobs in this state."
+)
+@click.option(
+    "--limit", type=click.IntRange(1, LIMIT_MAX), default=100, metavar="N", help="List up to N jobs.  [default: 100]"
+)
+def jobs(
+    *,
+    name: str,
+    topic: str | None,
+    partition: int | None,
+    offset: int | None,
+    state: Literal["running", "delayed", "waiting", "dying"] | None,
+    limit: int,
+) -> None:
+    """List the jobs of a queue that are running or wait for their next try, or show the state of one record.
+
+    \b
+      kraft group jobs senders
+      kraft group jobs senders --state delayed
+      kraft group jobs senders -t mails -p 0 -o 47
+
+    The job that has run longest comes first. The list leaves out the jobs that no worker has got yet, which kraft group
+    describe counts, and the dead letters, which kraft group retry --dry-run lists. With -o, it finds those too.
+    """  # noqa: D301 - click's mark for "keep these lines"
+    invocation = current()
+    answer = HttpClient.of(invocation).api.list_share_group_jobs(
+        name, topic=topic, partition=partition, offset=offset, state=state, limit=limit
+    )
+    if answer["jobs"] or invocation.is_machine_readable:
+        print_rows(invocation, _columns(answer), answer["jobs"])
+    if missing := answer["unanswered"]:
+        named = ", ".join(missing[:NAMED_MAX]) + (", ..." if len(missing) > NAMED_MAX else "")
+        problem = f"the list lacks {count(len(missing), 'partition')} whose leader does not answer ({named})"
+        raise Failure(f"{problem}: see kraft status", ExitCode.UNAVAILABLE)
+    _advise(invocation, printable(shlex.quote(name)), answer)
+
+
+def _columns(answer: JobList) -> Columns[JobData]:
+    """Return the columns in which some job has a value."""
+    limit = answer["deliveries_max"]
+    columns: Columns[JobData] = (
+        Column("TOPIC", lambda job: job["topic_name"]),
+        Column("PARTITION", lambda job: job["partition_id"]),
+        Column("OFFSET", lambda job: job["offset"]),
+        Column("STATE", lambda job: job["state"]),
+        Column("DELIVERIES", lambda job: None if (used := job["delivery_count"]) is None else f"{used} of {limit}"),
+        Column("RUNS-FOR", lambda job: age(job["running_ms"])),
+        Column("NEXT-TRY", lambda job: None if job["next_try_ms"] is None else f"in {age(job['next_try_ms'])}"),
+        Column("WORKER", lambda job: job["worker"], spare=1),
+        Column("REASON", lambda job: job["reason"]),
+        Column("NOTE", lambda job: job["note"]),
+    )
+    return [column for column in columns if any(column.text(job) != "-" for job in answer["jobs"])]
+
+
+def _advise(invocation: Invocation, group: str, answer: JobList) -> None:
+    shown = answer["jobs"]
+    if not shown:
+        invocation.notice(f"No jobs to list. `kraft group describe {group}` counts the new jobs and the dead letters.")
+    elif len(shown) < answer["total_count"]:
+        invocation.notice(f"These are {len(shown)} of {answer['total_count']} jobs: use --limit, --state, -t or -p.")
+    elif (letter := shown[0]["dead_letter"]) is not None and letter["problem"] is None:
+        invocation.notice(f"`kraft group retry {group} {letter_name(letter)}` tries it again.")
