@@ -1535,6 +1535,8 @@ class KeepingData(TypedDict):
     """Which moves of replicas the cluster makes by itself (`auto.replica.moves`): `off`, `repair` or `balance`."""
     lost_after_ms: int
     """How long a broker must be down before the cluster may replace it (`broker.lost.after.ms`)."""
+    disk_percent_max: int
+    """How full a disk may be to get more replicas (`auto.replica.moves.max.disk.percent`)."""
 
 
 class Liveness(TypedDict):
@@ -1637,6 +1639,10 @@ class PartitionData(TypedDict):
     """Whether transactions have written to the partition. Their markers and aborted records use up offsets."""
     size_bytes: int | None
     """The size of the partition's log on the leader's disk."""
+    bytes_in: int | None
+    """Counts the bytes that were written at this leader. Two values of the same `leader_epoch` give a rate."""
+    bytes_out: int | None
+    """Counts the bytes that this leader has read for consumers, in the same way."""
     remote: StoredState | None
     """What tiered storage holds of the partition. Null without `remote.storage.enable`, or if no leader answers."""
     followers: list[FollowerState] | None

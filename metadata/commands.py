@@ -118,6 +118,8 @@ class CreateTopic(_Command, frozen=True, kw_only=True):
     configs: Configs
     grows: bool | UnsetType = UNSET
     """Whether the topic gets more replicas as the cluster grows. From metadata version 4 on."""
+    wanted_racks: bounds.CountField | UnsetType = UNSET
+    """The entry of each new partition in `Topic.wanted_racks`. From metadata version 7 on."""
 
 
 class DeleteTopic(_Command, frozen=True, kw_only=True):
@@ -146,6 +148,8 @@ class CreatePartitions(_Command, frozen=True, kw_only=True):
     topic_id: UUID
     expected_partitions_count: bounds.CountField
     assignments: Assignments
+    wanted_racks: bounds.CountField | UnsetType = UNSET
+    """As in `CreateTopic`."""
 
 
 class Placement(Struct, frozen=True, kw_only=True, array_like=True, gc=False, forbid_unknown_fields=True):

@@ -55,7 +55,7 @@ BrokerMark = Literal["new", "drained", "lost"]
 - `drained`: an operator is emptying the broker.
 - `lost`: a recovery of the quorum has gone on without the broker.
 """
-MoveCause = Literal["repair", "growth", "balance", "cancel"]
+MoveCause = Literal["repair", "growth", "balance", "spread", "cancel"]
 """Why the cluster starts or cancels a reassignment by itself (`metadata/deciding/replica_repair.py`)."""
 
 
@@ -203,6 +203,13 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     The field is set only while the minimum is lowered. The cluster puts the value back when enough replicas are in sync
     again. From metadata version 5 on.
+    """
+
+    wanted_racks: Mapping[bounds.CountField, bounds.CountField] | UnsetType = UNSET
+    """By partition, on how many racks the partition would be if the cluster had not had to do without some rack.
+
+    The cluster moves such a partition back to that many racks when it can. An operator's move removes the entry, so a
+    partition without one is never moved for its spread (V13). From metadata version 7 on.
     """
 
     def cuts_of(self, partition: int) -> tuple[int, ...]:

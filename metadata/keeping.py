@@ -33,6 +33,10 @@ class KeepingSettings(NamedTuple):
     lost_after_ms: int
     disk_percent_max: int
 
+    def crowded_brokers(self, disk_percents: Mapping[int, int]) -> set[int]:
+        """Return the brokers whose disks are past the mark, so that they should get no more replicas."""
+        return {broker_id for broker_id, used in disk_percents.items() if used > self.disk_percent_max}
+
 
 def keeping_settings(image: Image, stated: Mapping[str, str]) -> KeepingSettings:
     """Return the settings by which the cluster chooses its voters and moves replicas by itself.

@@ -62,10 +62,12 @@ def spread_over(
     *,
     replication_factor: int | None = None,
     locations: Locations,
+    crowded: Collection[int] = (),
 ) -> list[Move]:
     """Distribute `partitions` evenly over `brokers`, and return a move for each partition that changes.
 
-    Raises PlanError if a partition needs more brokers than there are.
+    A `crowded` broker keeps its replicas, but gets one more only if there is no other choice. Raises PlanError if a
+    partition needs more brokers than there are.
     """
     drafts = []
     load: Counter[int] = Counter()
@@ -77,14 +79,14 @@ def spread_over(
         for draft in topic_drafts:
             wanted = replication_factor or len(draft.placed.replicas)
             while len(draft.replicas) < wanted:
-                chosen = least_loaded(brokers, draft.replicas, held, load, locations)
+                chosen = least_loaded(brokers, draft.replicas, held, load, locations, crowded=crowded)
                 draft.replicas.append(chosen)
                 held[chosen] += 1
-            _widen(draft.replicas, brokers, held, load, locations)
-        _even_out(topic_drafts, brokers, held, locations)
+            _widen(draft.replicas, brokers, held, load, locations, crowded=crowded)
+        _even_out(topic_drafts, brokers, held, locations, crowded)
         load.update(held)
         drafts += topic_drafts
-    _even_out(drafts, brokers, load, locations, within_topics=True)
+    _even_out(drafts, brokers, load, locations, crowded, within_topics=True)
     _choose_leaders(drafts, brokers)
     return [draft.move for draft in drafts if tuple(draft.replicas) != draft.placed.replicas]
 
@@ -97,6 +99,7 @@ def move_away(
     replication_factor: int | None = None,
     locations: Locations,
     everything: Sequence[Placement],
+    crowded: Collection[int] = (),
 ) -> list[Move]:
     """Return the moves that replace each replica on a `leaving` broker by a replica on the least loaded of `brokers`.
 
@@ -116,7 +119,7 @@ def move_away(
         while len(draft.replicas) < wanted:
             if not (free := [broker for broker in stay if broker not in draft.replicas]):
                 raise _too_few(placed.topic, wanted, len({*stay, *kept}))
-            chosen = least_loaded(free, draft.replicas, load, load, locations)
+            chosen = least_loaded(free, draft.replicas, load, load, locations, crowded=crowded)
             draft.replicas.append(chosen)
             load[chosen] += 1
         if placed.replicas[0] in leaving:
@@ -147,25 +150,44 @@ def _too_few(topic: str, wanted: int, brokers: int) -> PlanError:
 
 
 def least_loaded(
-    brokers: Sequence[int], replicas: Sequence[int], held: Counter[int], load: Counter[int], locations: Locations
+    brokers: Sequence[int],
+    replicas: Sequence[int],
+    held: Counter[int],
+    load: Counter[int],
+    locations: Locations,
+    *,
+    crowded: Collection[int] = (),
 ) -> int:
     """Choose the broker for one more replica of a partition that has `replicas`.
 
-    Prefer a rack without a replica, and then a machine without a replica. Among equal brokers, choose the lowest count
-    in `held`, and then the lowest count in `load`.
+    Prefer a rack without a replica, then a machine without a replica, and then a broker that is not `crowded`. Among
+    equal brokers, choose the lowest count in `held`, and then the lowest count in `load`.
     """
     used = {locations[replica] for replica in replicas}
     racks = {location.rack for location in used}
 
-    def order(broker: int) -> tuple[bool, bool, int, int, int]:
+    def order(broker: int) -> tuple[bool, bool, bool, int, int, int]:
         location = locations[broker]
-        return location.rack in racks, location in used, held[broker], load[broker], brokers.index(broker)
+        return (
+            location.rack in racks,
+            location in used,
+            broker in crowded,
+            held[broker],
+            load[broker],
+            brokers.index(broker),
+        )
 
     return min((broker for broker in brokers if broker not in replicas), key=order)
 
 
 def _widen(
-    replicas: list[int], brokers: Sequence[int], held: Counter[int], load: Counter[int], locations: Locations
+    replicas: list[int],
+    brokers: Sequence[int],
+    held: Counter[int],
+    load: Counter[int],
+    locations: Locations,
+    *,
+    crowded: Collection[int],
 ) -> None:
     """Replace replicas that share a rack or a machine, until they are on as many racks and machines as possible."""
     there = spread_of(brokers, locations)
@@ -174,7 +196,7 @@ def _widen(
         # Drop the replica that adds least to the spread, and the last of them if several add equally little.
         others = [[one for one in replicas if one != replica] for replica in reversed(replicas)]
         rest = max(others, key=lambda kept: spread_of(kept, locations))
-        chosen = least_loaded(brokers, rest, held, load, locations)
+        chosen = least_loaded(brokers, rest, held, load, locations, crowded=crowded)
         (dropped,) = {*replicas} - {*rest}
         replicas[:] = [*rest, chosen]
         held[dropped] -= 1
@@ -186,6 +208,7 @@ def _even_out(
     brokers: Sequence[int],
     held: Counter[int],
     locations: Locations,
+    crowded: Collection[int],
     *,
     within_topics: bool = False,
 ) -> None:
@@ -197,7 +220,7 @@ def _even_out(
     if within_topics:
         for draft in drafts:
             topics.setdefault(draft.placed.topic, Counter()).update(draft.replicas)
-    while (found := _next_transfer(drafts, brokers, held, locations, topics)) is not None:
+    while (found := _next_transfer(drafts, brokers, held, locations, topics, crowded=crowded)) is not None:
         draft, most, least = found
         draft.replicas[draft.replicas.index(most)] = least
         for counts in (held, *filter(None, [topics.get(draft.placed.topic)])):
@@ -211,13 +234,15 @@ def _next_transfer(
     held: Counter[int],
     locations: Locations,
     topics: Mapping[str, Counter[int]],
+    *,
+    crowded: Collection[int],
 ) -> tuple[_Draft, int, int] | None:
     """Return the next transfer as (draft, old broker, new broker), or None if no transfer evens out the load.
 
     A replica that the plan has to copy anyway is preferred, because moving it costs nothing more.
     """
     by_load = sorted(brokers, key=lambda broker: held[broker])
-    for least in by_load:
+    for least in (broker for broker in by_load if broker not in crowded):
         for most in reversed(by_load):
             if held[most] - held[least] < 2:
                 break

@@ -129,6 +129,7 @@ def health_of(
         *unserved_reasons(troubles, view),
         *clock_reasons(troubles, view),
         *loss_notices(image.losses),
+        *survey.rack_notices(),
         *schedule_loss_notices(image),
         *set_aside_notices(troubles, view),
         *recovering_disk_notices(speeds),
@@ -191,6 +192,11 @@ class PartitionSurvey:
     candidates: set[int] = field(default_factory=set)
     behind: set[int] = field(default_factory=set)
     on_one_machine: list[NamedPartition] = field(default_factory=list)
+    on_few_racks: list[NamedPartition] = field(default_factory=list)
+    receivers: list[int] = field(init=False)
+    """The brokers to which an operator could move replicas."""
+    racks_count: int = field(init=False)
+    """On how many racks the `receivers` are."""
     locations: Locations = field(init=False)
     has_machines: bool = field(init=False)
     """Whether brokers on several machines are in service."""
@@ -201,7 +207,20 @@ class PartitionSurvey:
         self.locations = {b.broker_id: location_of(b.rack, b.peer.host) for b in brokers}
         in_service = [b.broker_id for b in brokers if b.in_service]
         self.has_machines = spread_of(in_service, self.locations).machines > 1
+        self.receivers = sorted(b.broker_id for b in brokers if b.in_service and b.mark != "drained")
+        self.racks_count = spread_of(self.receivers, self.locations).racks
         self.steps = self._walk()
+
+    def rack_notices(self) -> Iterator[Finding]:
+        if narrow := self.on_few_racks:
+            (topic, index), to = narrow[0], ",".join(map(str, self.receivers))
+            which = f"{len(narrow):,} partitions, such as {topic}-{index}, are" if narrow[1:] else f"{topic}-{index} is"
+            names = topic if narrow[-1][0] == topic else "--all"
+            yield Finding(
+                Condition.FEW_RACKS,
+                f"{which} in fewer racks than possible, so the loss of one rack can stop writes; to spread the "
+                f"replicas: `kraft partition move {names} --to {to}`",
+            )
 
     def finish(self) -> None:
         for _ in self.steps:
@@ -236,8 +255,11 @@ class PartitionSurvey:
             self.reassigning.append(name)
         if self.has_machines and partition.target_count > 1:
             replicas = [replica for replica in partition.replicas if replica not in partition.removing_replicas]
-            if spread_of(replicas, self.locations).machines == 1:
+            spread = spread_of(replicas, self.locations)
+            if spread.machines == 1:
                 self.on_one_machine.append(name)
+            if spread.racks < min(len(replicas), self.racks_count):
+                self.on_few_racks.append(name)
         self.offline_replicas += [(*name, broker_id) for broker_id in partition.replicas if broker_id in self.fenced]
 
     def reasons(self, troubles: ClusterTroubles, *, full: set[int], slow: frozenset[int]) -> Iterator[Finding]:

@@ -47,6 +47,11 @@ class Condition(Enum):
         "operate/directory-copies.md#restore-metadata",
     )
     NOT_KNOWN_YET = ("warning", "A check has not run yet.", "operate/monitoring.md#reasons-and-notices")
+    FEW_RACKS = (
+        "notice",
+        "Partitions are in fewer racks than they could be.",
+        "operate/partition-moves.md#racks-and-machines",
+    )
 
     # The network, load and clocks.
     LINK_CUT = ("warning", "Two nodes do not reach each other.", "operate/network-failures.md#a-link-is-cut")

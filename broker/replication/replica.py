@@ -233,6 +233,7 @@ class Replica(ReplicaRole):
         """Count an append, and wake the followers."""
         log = self.log
         self.counts.on_append(appended)
+        self.bytes_in += appended.size_bytes
         self._context.purgatory.advance(self.log_end_key, log.log_end_offset)
         if log.durable_end_offset == log.log_end_offset:  # else its sync reports it
             self._on_synced()

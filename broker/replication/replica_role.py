@@ -64,6 +64,8 @@ class ReplicaRole:
         "_leader",
         "_suspicion",
         "awaits_store",
+        "bytes_in",
+        "bytes_out",
         "counts",
         "high_watermark_key",
         "is_electable",
@@ -95,6 +97,9 @@ class ReplicaRole:
         """Whether the log waits as damaged for `copy_again`, because the replica was still electable (S25)."""
         self._context = context
         self.counts = context.counts.topic(log.topic_name)
+        self.bytes_in = 0
+        self.bytes_out = 0
+        """This partition's part of the topic's `counts`, from which `kraft partition balance` computes its traffic."""
         self._leader: PartitionLeader | None = None
         self._holders: tuple[object, ...] = ()
         """The handovers that hold this leader's writes. Several can be under way at once."""

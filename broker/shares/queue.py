@@ -324,7 +324,9 @@ class Queue:
         now_ms = self._clock.monotonic_ms()
         for first, end, _ in acquired.spans:
             self.core.start_lock(first, end, acquired.lock, now_ms)
-        self.replica.counts.bytes_out += sum(map(len, acquired.batches))
+        read_bytes = sum(map(len, acquired.batches))
+        self.replica.counts.bytes_out += read_bytes
+        self.replica.bytes_out += read_bytes
         self._arm()
 
     def give_back(self, acquired: Acquired) -> None:

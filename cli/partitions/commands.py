@@ -24,6 +24,7 @@ from kraft_log.api_types import PartitionData
 COMMANDS: Final = {
     "list": ("cli.partitions.commands:list_all", "List partitions with leaders, replicas and state."),
     "move": ("cli.partitions.partition_move:move", "Move partitions to other brokers."),
+    "balance": ("cli.partitions.partition_balance:balance", "Even out the traffic and the disk use of the brokers."),
     "keep": ("cli.partitions.partition_keep:keep", "Choose which replicas the cluster moves by itself."),
     "transfer-leader": ("cli.partitions.partition_leaders:transfer_leader", "Make another in-sync replica the leader."),
 }

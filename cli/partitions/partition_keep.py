@@ -24,6 +24,7 @@ def keep(mode: Literal["off", "repair", "balance"] | None) -> None:
 
     \b
       repair   restore the replicas of a broker down for broker.lost.after.ms,
+               spread them again when a lost rack is back,
                and add replicas to topics that grow with the cluster
       balance  also give each new broker its share of replicas, once
       off      start no moves; moves that have begun go on

@@ -24,10 +24,12 @@ from cli.client.cluster_partitions import (
 from cli.client.completion import complete_partitions
 from cli.client.hidden_replicas import note_hidden_replicas
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.partitions.partition_move import start_moves
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_rows
 from kraft_log.api_types import ElectedLeader, Election, NamedPartition, PartitionData, PartitionFailure
+from metadata.reassignment_plan import Move
 
 PARTITIONS_A_REQUEST: Final = 1_000
 NAMED_MAX: Final = 5
@@ -41,6 +43,7 @@ class _Elected(ElectedLeader):
 @command("transfer-leader")
 @click.argument("names", metavar="[TOPIC-PARTITION|TOPIC...]", nargs=-1, shell_complete=complete_partitions)
 @click.option("--to", "leader_id", type=click.IntRange(min=0), metavar="ID", help="Make this broker the leader.")
+@click.option("--keep", is_flag=True, help="Also make the new leader the preferred leader, so that the choice lasts.")
 @click.option(
     "--preferred",
     is_flag=True,
@@ -52,13 +55,18 @@ class _Elected(ElectedLeader):
     help="For partitions without a leader, elect a replica that is not in sync, which can lose records. This asks "
     "first.",
 )
-def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred: bool, unclean: bool) -> None:
+def transfer_leader(
+    *, names: tuple[str, ...], leader_id: int | None, keep: bool, preferred: bool, unclean: bool
+) -> None:
     """Make another in-sync replica the leader, without failed requests.
 
     \b
-      kraft partition transfer-leader orders-0 --to 2
+      kraft partition transfer-leader orders-0 --to 2 --keep
       kraft partition transfer-leader --preferred
       kraft partition transfer-leader orders --unclean
+
+    The cluster hands a partition back to its first replica, the preferred leader, unless --keep puts the new leader
+    first.
 
     --preferred makes the first replica the leader of each partition. Without names it covers all partitions, and skips
     and lists the partitions whose first replica is down, is out of sync or has a full disk.
@@ -70,10 +78,7 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
     there. The command says what is given up before it asks, and again afterwards.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
-    if preferred and (leader_id is not None or unclean):
-        raise click.UsageError("--preferred excludes --to and --unclean.")
-    if not (preferred or unclean or names):
-        raise click.UsageError("Name the partitions, such as orders-0, or use --preferred or --unclean.")
+    _check_options(names, leader_id, keep=keep, preferred=preferred, unclean=unclean)
     client = HttpClient.of(invocation)
     request: Election = {"election": "PREFERRED" if preferred else "UNCLEAN" if unclean else "DESIGNATED"}
     if leader_id is not None:
@@ -98,9 +103,46 @@ def transfer_leader(*, names: tuple[str, ...], leader_id: int | None, preferred:
         _finish_preferred(client, request, done)
         return
     _report(done, rows, "")
+    if not (preferred or unclean):
+        _prefer_leaders(client, done, rows, is_wanted=keep)
     if failures:
         outcome = "got no leader" if unclean else "kept their leaders" if len(failures) > 1 else "kept its leader"
         raise Failure(failures_text(failures, outcome))
+
+
+def _check_options(names: Sequence[str], leader_id: int | None, *, keep: bool, preferred: bool, unclean: bool) -> None:
+    if preferred and (leader_id is not None or unclean):
+        raise click.UsageError("--preferred excludes --to and --unclean.")
+    if keep and (preferred or unclean):
+        raise click.UsageError("--keep excludes --preferred and --unclean.")
+    if not (preferred or unclean or names):
+        raise click.UsageError("Name the partitions, such as orders-0, or use --preferred or --unclean.")
+
+
+def _prefer_leaders(
+    client: HttpClient, done: Sequence[_Elected], rows: Sequence[PartitionData], *, is_wanted: bool
+) -> None:
+    """Put each new leader first among its partition's replicas, or else say that the choice may not last."""
+    leaders = {key_of(row): leader for row in done if (leader := row["leader_id"]) is not None}
+    others = [row for row in rows if leaders.get(key_of(row)) not in (None, row["replica_ids"][0])]
+    if not others:
+        return
+    if not is_wanted:
+        name, leader = name_of(others[0]), leaders[key_of(others[0])]
+        current().notice(
+            f"The cluster may soon hand {name} back to its preferred leader, broker {others[0]['replica_ids'][0]}. To "
+            f"prevent that: kraft partition transfer-leader {name} --to {leader} --keep"
+        )
+        return
+    moves = []
+    for row in others:
+        if row["adding_replica_ids"] or row["removing_replica_ids"]:
+            raise Failure(f"{name_of(row)} is being moved, so no leader is kept: run the command again after the move")
+        leader, before = leaders[key_of(row)], tuple(row["replica_ids"])
+        moves.append(Move(*key_of(row), before, (leader, *(one for one in before if one != leader))))
+    if failures := start_moves(client, moves, None):
+        raise Failure(failures_text(failures, "got no new preferred leader"))
+    current().notice(f"Changed the preferred leader of {count(len(moves), 'partition')}.")
 
 
 def _finish_preferred(client: HttpClient, request: Election, done: list[_Elected]) -> None:

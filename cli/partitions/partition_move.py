@@ -23,6 +23,7 @@ from cli.client.cluster_partitions import (
     key_of,
     list_brokers,
     list_partitions,
+    name_of,
     parse_broker_ids,
     parse_selection,
     partitions_of,
@@ -32,6 +33,7 @@ from cli.client.cluster_partitions import (
 from cli.client.completion import complete_topics
 from cli.client.hidden_replicas import note_hidden_replicas
 from cli.client.http_client import HttpClient
+from cli.partitions.disk_space import crowded_brokers
 from cli.partitions.reassignment_watch import MoveRow, ReassignmentWatch
 from cli.records.line_source import stdin_descriptor
 from cli.records.record_documents import unique_fields
@@ -40,6 +42,7 @@ from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.rendering import Column, Columns, count, print_rows, size
 from kraft_log.api_types import NamedPartition, PartitionData, PartitionFailure, Reassignment, Reassignments
 from kraft_log.core.error_codes import PARTITION_NOT_FOUND, TOPIC_NOT_FOUND
+from metadata.broker_settings import DISK_PERCENT_MAX
 from metadata.locations import location_of
 from metadata.reassignment_plan import Move, Placement, PlanError, move_away, spread_over
 
@@ -70,6 +73,14 @@ def parse_throttle(text: str) -> int | str:
         raise click.BadParameter(f"{text}: expected {error}, or none.") from None
 
 
+throttle_option: Final = click.option(
+    "--throttle",
+    type=parse_throttle,
+    metavar="RATE",
+    help="Limit how fast each broker copies replicas, such as 50MB/s. Give none for no limit.",
+)
+
+
 @command()
 @click.argument("names", metavar="[TOPIC[:PARTITION,...]...]", nargs=-1, shell_complete=complete_topics)
 @click.option("--to", "to_text", metavar="IDS", help="The target brokers, such as 2,3,4.")
@@ -86,12 +97,7 @@ def parse_throttle(text: str) -> int | str:
     metavar="N",
     help="Change the partitions to N replicas.  [default: unchanged]",
 )
-@click.option(
-    "--throttle",
-    type=parse_throttle,
-    metavar="RATE",
-    help="Limit how fast each broker copies replicas, such as 50MB/s. Give none for no limit.",
-)
+@throttle_option
 @click.option("--wait/--no-wait", "waits", default=True, help="Wait until all partitions are moved.  [default: --wait]")
 @click.option("--cancel", is_flag=True, help="Cancel moves in progress; the old replicas stay.")
 @click.option("--dry-run", is_flag=True, help="Show the moves without starting them.")
@@ -129,6 +135,9 @@ def move(
     wanted = {} if plan_file is None else read_plan(plan_file)
     selections = _selections(wanted) or [parse_selection(text) for text in names]
     invocation = current()
+    if plan_file is not None and not wanted:
+        _show(invocation, [])
+        return
     client = HttpClient.of(invocation)
     if cancel:
         _cancel(invocation, client, selections)
@@ -144,14 +153,29 @@ def move(
         moves = _moves_of_plan(client, rows, wanted)
     else:
         moves = plan(client, rows, to=to, leaving=leaving, replication_factor=replication_factor)
+    _note_kept_leaders(rows, moves, to)
     if dry_run:
         _show(invocation, moves)
         return
-    done = run_moves(invocation, client, moves, throttle=throttle, waits=waits)
+    _show_outcome(invocation, run_moves(invocation, client, moves, throttle=throttle, waits=waits))
+
+
+def _show_outcome(invocation: Invocation, done: Sequence[MoveRow]) -> None:
     if invocation.format == "json":
         print_rows(invocation, (), done)
     elif not done and not invocation.is_machine_readable:
         click.echo(NOTHING_TO_MOVE)
+
+
+def _note_kept_leaders(rows: Sequence[PartitionData], moves: Sequence[Move], to: Sequence[int]) -> None:
+    """Say how to choose a leader, if the operator seems to have meant that by the order of `--to`."""
+    if not moves and (len(rows) == 1 or sorted(to) != list(to)):
+        meant = (row for row in rows if {*target_of(row)} == {*to} and target_of(row)[0] != to[0])
+        if row := next(meant, None):
+            current().notice(
+                f"The order of --to does not choose the leader. To keep broker {to[0]} as a leader: "
+                f"kraft partition transfer-leader {name_of(row)} --to {to[0]} --keep"
+            )
 
 
 def plan(
@@ -177,9 +201,17 @@ def plan(
         broker["broker_id"] for broker in brokers if in_service(broker) and not broker.get("is_drained")
     ]
     partitions = [_placement(row) for row in rows]
+    receivers = {*candidates}.difference(leaving)
+    crowded = crowded_brokers(client, brokers) & receivers
+    if crowded == receivers:
+        crowded.clear()  # there is no choice
+    if crowded:
+        current().notice(f"Sparing {brokers_text(sorted(crowded))} where possible: a disk is past {DISK_PERCENT_MAX}.")
     try:
         if not leaving:
-            return spread_over(partitions, candidates, replication_factor=replication_factor, locations=locations)
+            return spread_over(
+                partitions, candidates, replication_factor=replication_factor, locations=locations, crowded=crowded
+            )
         everything = [_placement(row) for row in list_partitions(client)]
         return move_away(
             partitions,
@@ -188,6 +220,7 @@ def plan(
             replication_factor=replication_factor,
             locations=locations,
             everything=everything,
+            crowded=crowded,
         )
     except PlanError as error:
         adding = "kraft up --add 1" if default_cluster_of(client.servers) else "kraft node --join"
@@ -228,7 +261,7 @@ def run_moves(
         return []
     limit = throttle if isinstance(throttle, int) else None
     invocation.notice(_start_message(client, moves, limit))
-    failures = _start_moves(client, moves, limit)
+    failures = start_moves(client, moves, limit)
     refused = {key_of(failure) for failure in failures}
     watch = ReassignmentWatch(invocation, client, [move for move in moves if move[:2] not in refused])
     if waits:
@@ -243,7 +276,7 @@ def run_moves(
     return rows
 
 
-def _start_moves(client: HttpClient, moves: Sequence[Move], limit: int | None) -> list[PartitionFailure]:
+def start_moves(client: HttpClient, moves: Sequence[Move], limit: int | None) -> list[PartitionFailure]:
     """Start the moves; returns those that were refused."""
     failures: list[PartitionFailure] = []
     for start in range(0, len(moves), AT_ONCE):
@@ -357,7 +390,8 @@ def read_plan(path: str) -> Plan:
 
 def _plan(document: Any) -> Plan:
     entries = document.get("partitions") if isinstance(document, dict) else None
-    if not isinstance(entries, list) or not entries:
+    # The plan of `kraft partition balance` is empty if the load is even. Any other empty plan is a mistake.
+    if not isinstance(entries, list) or not (entries or "is_balanced" in document):
         raise ValueError(f"it names no partitions: expected {_EXAMPLE}")
     if document.get("version", 1) != 1:
         raise ValueError("version must be 1")

@@ -43,6 +43,7 @@ def create(image: Image, index: int, command: CreateTopic) -> ApplyResult:
         configs=command.configs,
         grows=command.grows,
     )
+    topic = _with_wanted_racks(topic, command, first_partition=0)
     dotted = image.dotted_names
     after = structs.replace(
         image,
@@ -64,6 +65,13 @@ def create(image: Image, index: int, command: CreateTopic) -> ApplyResult:
         replication_factor=len(topic.partitions[0].replicas),
     )
     return ApplyResult(after, delta, answer)
+
+
+def _with_wanted_racks(topic: Topic, command: CreateTopic | CreatePartitions, first_partition: int) -> Topic:
+    if not command.wanted_racks:
+        return topic
+    added = dict.fromkeys(range(first_partition, len(topic.partitions)), command.wanted_racks)
+    return structs.replace(topic, wanted_racks={**(topic.wanted_racks or {}), **added})
 
 
 def with_writable_offsets(image: Image) -> Image:
@@ -165,7 +173,7 @@ def create_partitions(image: Image, index: int, command: CreatePartitions) -> Ap
     partitions = topic.partitions + _partitions(image, command, first_partition=count)
     appended = frozenset(range(count, len(partitions)))
     return ApplyResult(
-        _with_topic(image, structs.replace(topic, partitions=partitions)),
+        _with_topic(image, _with_wanted_racks(structs.replace(topic, partitions=partitions), command, count)),
         Delta(changed_partitions={topic.topic_id: appended}),
         Done(index=index),
     )

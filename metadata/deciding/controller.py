@@ -381,14 +381,15 @@ class Controller:
 
     def context(self, image: Image, now_ms: int, *, new_id: UUID) -> DecisionContext:
         """Return the inputs of a decision: the image, and what the controller knows from the brokers' heartbeats."""
-        wanted_voters = self.keeping_settings(image).wanted_voters
+        keeping = self.keeping_settings(image)
         return DecisionContext(
             image=image,
             usable_brokers=self.usable_brokers(image, now_ms),
             policy=self._settings.topics,
             new_id=new_id,
             fitness=self._fitness(image),
-            growing_factor=growing_factor(image, wanted_voters=wanted_voters, voters_count=self.voters_count()),
+            growing_factor=growing_factor(image, wanted_voters=keeping.wanted_voters, voters_count=self.voters_count()),
+            crowded_brokers=keeping.crowded_brokers(self.disk_percents()),
         )
 
     def keeping_settings(self, image: Image) -> KeepingSettings:

@@ -43,6 +43,8 @@ class DecisionContext:
     fitness: Fitness
     growing_factor: int = 1
     """The replication factor that a topic which grows with the cluster should have now."""
+    crowded_brokers: Collection[int] = ()
+    """The brokers with a disk that is fuller than `auto.replica.moves.max.disk.percent`."""
 
     @cached_property
     def locations(self) -> Locations:

@@ -7,7 +7,7 @@ and the fix.
 from collections.abc import Sequence
 from typing import Final
 
-from msgspec import structs
+from msgspec import UNSET, UnsetType, structs
 
 from metadata import topic_configs
 from metadata.answers import AdminAnswer, Done, TopicCreated
@@ -43,10 +43,17 @@ from metadata.deciding.in_sync_changes import alter_partitions
 from metadata.deciding.leader_choices import elect_leaders
 from metadata.deciding.named_partitions import find_topic, find_topic_by_name
 from metadata.deciding.partition_moves import reassign_partitions
-from metadata.deciding.placement import in_turns, spread
+from metadata.deciding.placement import in_turns, spread, without_crowded
 from metadata.deciding.stored_topics import new_topic_configs
-from metadata.image import OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION, Image, Topic
+from metadata.image import (
+    CONTINUITY_METADATA_VERSION,
+    OPERATIONS_METADATA_VERSION,
+    SAFEGUARDS_METADATA_VERSION,
+    Image,
+    Topic,
+)
 from metadata.keeping import GROWING, GROWN_MIN_IN_SYNC_REPLICAS, GROWN_REPLICAS
+from metadata.locations import spread_of
 from metadata.requests import (
     AllocateProducerIdsRequest,
     AlterAclsRequest,
@@ -160,6 +167,8 @@ def _create_topic(request: CreateTopicRequest, context: DecisionContext) -> Comm
         assignments=assignments,
         configs=set_configs if has_internal_id(topic_id) else new_topic_configs(request.name, set_configs, context),
     )
+    if request.replicas_assignments is None:
+        command = structs.replace(command, wanted_racks=_wanted_racks(assignments, context))
     if request.replicas_assignments is None and _requested_factor(request, context) == GROWING:
         command = _as_growing(command, context)
     if not request.validate_only:
@@ -222,8 +231,9 @@ def _spread_replicas(
     """
     with_space = context.brokers_with_space
     staying = [one for one in with_space if context.image.brokers[one].mark != "drained"]
+    candidates = next((some for some in (staying, with_space) if len(some) >= factor), context.usable_brokers)
     placed = spread(
-        next((some for some in (staying, with_space) if len(some) >= factor), context.usable_brokers),
+        without_crowded(candidates, context.crowded_brokers, factor, context.locations),
         partitions=partitions,
         replication_factor=factor,
         start=start,
@@ -233,6 +243,14 @@ def _spread_replicas(
         absent=sorted(context.image.brokers.keys() - set(context.usable_brokers)),
     )
     return _new_assignments(placed, context)
+
+
+def _wanted_racks(assignments: Sequence[PartitionAssignment], context: DecisionContext) -> int | UnsetType:
+    """Return on how many racks these new partitions would be if all brokers were usable, unless they are already."""
+    image, replicas = context.image, assignments[0].replicas
+    wanted = min(len(replicas), len({one.rack for one in image.brokers.values() if one.mark != "drained"}))
+    is_narrow = spread_of(replicas, context.locations).racks < wanted
+    return wanted if is_narrow and image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION else UNSET
 
 
 def _random_start_and_shift(context: DecisionContext) -> tuple[int, int]:
@@ -368,6 +386,8 @@ def _create_partitions(request: CreatePartitionsRequest, context: DecisionContex
             request.replicas_assignments, context, first_partition=count, factor=factor
         )
     command = CreatePartitions(topic_id=topic.topic_id, expected_partitions_count=count, assignments=assignments)
+    if request.replicas_assignments is None:
+        command = structs.replace(command, wanted_racks=_wanted_racks(assignments, context))
     if not request.validate_only:
         return command
     encode_proposal(Proposal(command=command))

@@ -68,7 +68,7 @@ class RedundancyKeeper:
         down_ms = {node_id: now_ms - since_ms for node_id, (is_down, since_ms) in self._since_ms.items() if is_down}
         lost = {node_id for node_id, ms in down_ms.items() if ms >= settings.lost_after_ms}
         lost |= {broker.broker_id for broker in image.brokers.values() if broker.mark == "lost"}
-        crowded = {broker_id for broker_id, used in disk_percents.items() if used > settings.disk_percent_max}
+        crowded = settings.crowded_brokers(disk_percents)
         # A disk above the limit gets no further copy. Halfway from there to 100 %, its running copies are cancelled.
         nearly_full = {one for one, used in disk_percents.items() if 2 * used > settings.disk_percent_max + 100}
         self._note_oversized_copies(image, nearly_full | set(context.full_brokers))

@@ -4,7 +4,7 @@ Pure: `start` and `shift` are Kafka's random numbers. Invariants: the replicas o
 on as many racks as possible, and within that on as many machines as possible.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from functools import cache
 
 from metadata.locations import Locations, Spread, spread_of
@@ -52,6 +52,20 @@ def spread(
         )
         for partition in range(first_partition, first_partition + partitions)
     ]
+
+
+def without_crowded(
+    broker_ids: Sequence[int], crowded: Collection[int], replication_factor: int, locations: Locations
+) -> Sequence[int]:
+    """Leave out the `crowded` brokers, except those that a partition needs for its replicas, racks or machines."""
+
+    def reach(some: Sequence[int]) -> list[int]:
+        return [min(count, replication_factor) for count in (len(some), *spread_of(some, locations))]
+
+    with_space = [one for one in broker_ids if one not in crowded]
+    racks = {locations[one].rack for one in with_space}
+    in_all_racks = [one for one in broker_ids if one not in crowded or locations[one].rack not in racks]
+    return next((some for some in (with_space, in_all_racks) if reach(some) == reach(broker_ids)), broker_ids)
 
 
 def in_turns(broker_ids: Iterable[int], locations: Locations) -> list[int]:

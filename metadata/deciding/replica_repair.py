@@ -1,7 +1,8 @@
 """Plans the moves of replicas that the cluster makes by itself (pure).
 
 A *repair* replaces the replicas of a lost broker, a *growth* adds replicas to a topic that grows with the cluster, and
-a *balance* moves replicas to a new broker. The commands are ordinary reassignments that are marked as automatic.
+a *balance* moves replicas to a new broker. A *spread* gives a partition a rack back that it had to do without.
+The commands are ordinary reassignments that are marked as automatic.
 
 A partition moves only while it has a leader and no operator moves it. No move begins unless most brokers are in
 service, because many fenced brokers suggest a fault of the network rather than lost machines.
@@ -13,6 +14,7 @@ full. A broker receives at most `COPIES_MAX` copies at a time.
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cache, partial
 from itertools import islice
 from typing import Final, NamedTuple
 from uuid import UUID
@@ -26,6 +28,7 @@ from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.partition_moves import reassign_partitions
 from metadata.image import MoveCause, Partition, Topic
 from metadata.keeping import GROWN_MIN_IN_SYNC_REPLICAS, GROWN_REPLICAS
+from metadata.locations import spread_of
 from metadata.reassignment_plan import least_loaded, spreads_less
 from metadata.requests import PartitionReassignment, ReassignPartitionsRequest
 from metadata.topic_configs import MIN_IN_SYNC, min_in_sync_replicas
@@ -38,6 +41,7 @@ CAUSES: Final = {
     "repair": "a broker is lost",
     "growth": "the cluster has grown",
     "balance": "a broker is new",
+    "spread": "a rack is back",
     "cancel": "the move is no longer needed, or can't end",
 }
 
@@ -87,10 +91,26 @@ def plan_replicas(
     has_new = mode == "balance" and any(broker.mark == "new" for broker in image.brokers.values())
     minimum = _plan_usual_minimum(context)
     may_grow = context.growing_factor > 1
-    if not (lost or has_new or any(one.automatic_moves or (may_grow and one.grows) for one in image.topics.values())):
+    narrow = _narrow_places(context)
+    has_marks = any(one.automatic_moves or (may_grow and one.grows) for one in image.topics.values())
+    if not (lost or has_new or narrow or has_marks):
         return minimum
-    moves = _Planner(context, mode, lost, crowded, oversized_copies).plan()
+    moves = _Planner(context, mode, lost, crowded, oversized_copies).plan(narrow)
     return ReplicaPlan([*minimum.commands, *moves.commands], [*moves.notes, *minimum.notes])
+
+
+def _narrow_places(context: DecisionContext) -> list[_Place]:
+    """Return the idle partitions that have fewer racks than their `wanted_racks`, and than are in service."""
+    spread = cache(partial(spread_of, locations=context.locations))
+    usable_count = spread(tuple(context.usable_brokers)).racks
+    return [
+        _Place(topic, index, state)
+        for topic in context.image.topics.values()
+        if topic.wanted_racks
+        for index, wanted in topic.wanted_racks.items()
+        if not (state := topic.partitions[index]).is_reassigning
+        and spread(state.replicas).racks < min(wanted, usable_count, len(state.replicas))
+    ]
 
 
 def _plan_usual_minimum(context: DecisionContext) -> ReplicaPlan:
@@ -129,7 +149,7 @@ class _Planner:
     """How many replicas each broker is receiving."""
     notes: list[str] = field(default_factory=list)
 
-    def plan(self) -> ReplicaPlan:
+    def plan(self, narrow: Sequence[_Place]) -> ReplicaPlan:
         for topic in self.context.image.topics.values():
             for index, state in enumerate(topic.partitions):
                 self.places.append(place := _Place(topic, index, state))
@@ -144,9 +164,12 @@ class _Planner:
         if (reason := self._reason_to_wait()) is not None:
             self._note_waiting(short, "a replica on a lost broker", reason)
             self._note_waiting(small, "too few replicas for the cluster's size", reason)
+            self._note_waiting(narrow, "too few racks", reason)
         elif not commands:
             commands += self._command("repair", self._repairs(short))
             commands += self._command("growth", self._growths([one for one in small if not self._has_lost(one)]))
+            if not commands:
+                commands += self._command("spread", self._spreads(narrow))
             if not commands and self.mode == "balance":
                 commands += self._balance(idle, is_moving=bool(moving))
         return ReplicaPlan([*commands, *islice(self._ends_of_growth(), CONSIDERED_MAX)], self.notes)
@@ -215,6 +238,30 @@ class _Planner:
                 in_topic[topic_id, leader] += 1
                 leads[leader] += 1
                 yield place, (leader, *(one for one in replicas if one != leader))
+
+    def _spreads(self, narrow: Sequence[_Place]) -> Iterator[tuple[_Place, tuple[int, ...]]]:
+        """Yield targets that each have one more rack.
+
+        The replica that leaves is the last of those that share a rack. So the leader stays, and a replica that a repair
+        has added goes first.
+        """
+        locations, receivers = self.context.locations, self._receivers
+        behind, homeless, placeable = list[_Place](), list[_Place](), list[_Place]()
+        for place in narrow:
+            racks = [locations[one].rack for one in place.target]
+            if place.state.is_under_replicated or place.state.leader == -1:
+                behind.append(place)
+            elif not any(locations[one].rack not in racks and self._fits(place, one) for one in receivers):
+                homeless.append(place)
+            elif len(placeable) < CONSIDERED_MAX and (added := self._add(place, place.target, 1)):
+                leaving = next(one for one in reversed(place.target) if racks.count(locations[one].rack) > 1)
+                self.load[leaving] -= 1
+                yield place, (*(one for one in place.target if one != leaving), *added)
+            else:
+                placeable.append(place)
+        self._note_waiting(behind, "too few racks", "a replica is not in sync")
+        self._note_waiting(homeless, "too few racks", "the brokers of the other racks are drained, or lack space")
+        self._note_waiting(placeable, "too few racks", f"a broker copies {COPIES_MAX} at a time")
 
     def _placeable(self, places: Sequence[_Place], trouble: str) -> list[_Place]:
         """Return up to `CONSIDERED_MAX` partitions that have a leader and a broker that can take another replica.

@@ -9,8 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from broker.health.cluster_health import PartitionSurvey
 from kraft.generations import INDEX_JUMP
 from metadata.broker_settings import CLUSTER_WIDE, throttle_bytes_per_s
+from metadata.codec import encode_snapshot
 from metadata.commands import BeginTimeline
 from metadata.deciding import recovery_plan, voter_choice
 from metadata.deciding.decision_context import TopicPolicy
@@ -24,6 +26,7 @@ from metadata.requests import (
     AllocateProducerIdsRequest,
     AlterBrokerConfigsRequest,
     ConfigChange,
+    CreatePartitionsRequest,
     CreateTopicRequest,
     DrainBrokerRequest,
     PartitionReassignment,
@@ -369,3 +372,92 @@ def test_metadata_from_before_a_lost_majority_is_recovered_without_skipping_the_
 def test_v10_a_missing_jump_is_found(jump):
     with patch.object(recovery_plan, jump, 0), pytest.raises(AssertionError):
         recovery_gives_nothing_twice()
+
+
+ZONES = dict(zip(range(1, 7), "abcabc", strict=True))
+
+
+def in_zones():
+    world = Kept(1)
+    world.die(1)
+    for broker_id, zone in ZONES.items():
+        world.start(broker_id, incarnation=2, rack=zone)
+    return world
+
+
+def lose_zone_c(world, meanwhile=lambda: None):
+    world.lose(3, 6)
+    world.finish()
+    meanwhile()
+    world.restore()
+    for broker_id in 3, 6:
+        world.start(broker_id, incarnation=3, rack="c")
+
+
+def zones_of(world, name):
+    return {len({ZONES[one] for one in replicas}) for replicas in world.replicas(name)}
+
+
+def rack_notices(world):
+    (survey := PartitionSurvey(world.image)).finish()
+    return [finding.text for finding in survey.rack_notices()]
+
+
+def test_v13_a_zone_that_returns_gets_its_replicas_back_but_an_operators_placement_stays():
+    world = in_zones()
+    world.ask(CreateTopicRequest(name="old", partitions_count=24, replication_factor=3))
+    world.ask(CreateTopicRequest(name="grows", partitions_count=2))
+    for name, replicas in {"narrow": (1, 4, 3), "moved": (1, 2, 3), "led": (1, 2, 3)}.items():
+        world.create(name, replicas)
+
+    def meanwhile():
+        assert ({2}, []) == (zones_of(world, "old"), rack_notices(world))
+        world.ask(CreateTopicRequest(name="new", replication_factor=3))
+        world.ask(CreatePartitionsRequest(name="old", partitions_count=26))
+        world.create("chosen", (1, 2, 4))
+        world.move("moved", 2, 4, 5)
+        world.move("led", *reversed(world.partition("led").replicas))
+        world.configure(controller_quorum_wanted_voters="3")
+        world.finish()
+
+    lose_zone_c(world, meanwhile)
+    leader = world.partition("led").replicas[0]
+    world.finish()
+    assert [{3}] * 4 == [zones_of(world, name) for name in ("old", "new", "led", "grows")]
+    assert [{2}] * 3 == [zones_of(world, name) for name in ("narrow", "moved", "chosen")]
+    assert leader == world.partition("led").replicas[0]
+    (notice,) = rack_notices(world)
+    assert notice.startswith("3 partitions, such as chosen-0, are in fewer racks")
+    assert notice.endswith("`kraft partition move --all --to 1,2,3,4,5,6`")
+
+
+def test_the_spread_waits_for_space_and_begins_again_after_the_zone_is_lost_during_it():
+    world = in_zones()
+    world.create("t", (1, 2, 3))
+    lose_zone_c(world)
+    world.disk_percents = {3: 81, 6: 81}
+    assert (False, True) == (world.keep(), "lack space" in world.notes)
+    world.disk_percents = {}
+    assert world.keep()
+    world.lose(3, 6)
+    world.finish()
+    world.start(6, incarnation=4, rack="c")
+    world.finish()
+    assert [{1, 2, 6}] == world.replicas("t")
+
+
+def test_before_metadata_version_7_a_lost_zone_stores_nothing_new_and_health_warns():
+    world = in_zones()
+    world.image = replace(world.image, cluster_metadata_version=6)
+    world.create("t", (1, 2, 3))
+    lose_zone_c(world, lambda: world.ask(CreateTopicRequest(name="new", replication_factor=3)))
+    assert b"wanted_racks" not in encode_snapshot(world.image)
+    assert (False, 1) == (world.keep(), len(rack_notices(world)))
+
+
+@pytest.mark.parametrize(("crowded", "spared"), [({4}, {4}), ({3, 4, 6}, {4}), (set(ZONES), set())])
+def test_a_new_topic_spares_full_disks_unless_it_needs_their_zone(crowded, spared):
+    world = in_zones()
+    with patch.object(type(world.controller), "disk_percents", lambda _: dict.fromkeys(crowded, 81)):
+        world.ask(CreateTopicRequest(name="t", partitions_count=24, replication_factor=3))
+    assert (spared, {3}) == (set(ZONES).difference(*world.replicas("t")), zones_of(world, "t"))

@@ -107,6 +107,8 @@ class KeepingData(Answer, tag_field="kind", tag="KraftKeeping"):
     """Which moves of replicas the cluster makes by itself (`auto.replica.moves`): `off`, `repair` or `balance`."""
     lost_after_ms: int
     """How long a broker must be down before the cluster may replace it (`broker.lost.after.ms`)."""
+    disk_percent_max: int
+    """How full a disk may be to get more replicas (`auto.replica.moves.max.disk.percent`)."""
 
 
 async def get_quorum(request: web.Request) -> web.Response:
@@ -204,7 +206,13 @@ async def put_keeping(request: web.Request) -> web.Response:
 def _keeping(node: Node) -> web.Response:
     settings = _settings(node)
     return json_reply(
-        KeepingData(node.cluster_id, settings.wanted_voters, settings.replica_moves, settings.lost_after_ms)
+        KeepingData(
+            node.cluster_id,
+            settings.wanted_voters,
+            settings.replica_moves,
+            settings.lost_after_ms,
+            settings.disk_percent_max,
+        )
     )
 
 

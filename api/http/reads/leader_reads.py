@@ -313,7 +313,9 @@ async def _fetch_locally(context: Context, replica: Replica, wanted: FetchQuery,
 
 
 def _as_batches(replica: Replica, fetched: Fetched, start: int, wanted: FetchQuery, leader: Broker) -> Batches:
-    replica.counts.bytes_out += len(fetched.slice.data)
+    read_bytes = len(fetched.slice.data)
+    replica.counts.bytes_out += read_bytes
+    replica.bytes_out += read_bytes
     return Batches(
         fetched.slice.data,
         start,

@@ -48,6 +48,10 @@ class PartitionData(Resource, tag="KafkaPartition"):
     """Whether transactions have written to the partition. Their markers and aborted records use up offsets."""
     size_bytes: int | None
     """The size of the partition's log on the leader's disk."""
+    bytes_in: int | None
+    """Counts the bytes that were written at this leader. Two values of the same `leader_epoch` give a rate."""
+    bytes_out: int | None
+    """Counts the bytes that this leader has read for consumers, in the same way."""
     remote: StoredState | None
     """What tiered storage holds of the partition. Null without `remote.storage.enable`, or if no leader answers."""
     followers: list[FollowerState] | None
@@ -141,6 +145,8 @@ def partition_resource(
         last_stable_offset=None if state is None else state.last_stable_offset,
         has_transactions=None if state is None else state.has_transactions,
         size_bytes=None if state is None else state.size_bytes,
+        bytes_in=None if state is None else state.bytes_in,
+        bytes_out=None if state is None else state.bytes_out,
         remote=None if state is None else state.remote,
         followers=None if state is None else state.followers,
         leader=None if leader_id is None else links.relationship(f"{path}/replicas/{leader_id}"),

@@ -74,6 +74,8 @@ class PartitionState(Struct):
     last_stable_offset: int | None = None
     has_transactions: bool = False
     remote: StoredState | None = None
+    bytes_in: int | None = None
+    bytes_out: int | None = None
 
     def __post_init__(self) -> None:
         if self.last_stable_offset is None or self.high_watermark is None:
@@ -153,6 +155,8 @@ def _local_state(node: Node, topic: Topic, partition: int, replica: Replica) -> 
         replica.last_stable_offset,
         log.producers.has_transactions,
         _stored_state(node, replica) if log.config.remote_storage_enable else None,
+        replica.bytes_in,
+        replica.bytes_out,
     )
 
 

@@ -235,7 +235,9 @@ class _Fetch:
             else:
                 assert answered.fetched is not None
                 if partition.replica is not None and self.fetched.follower is None:
-                    partition.replica.counts.bytes_out += len(answered.fetched.slice.data)
+                    read_bytes = len(answered.fetched.slice.data)
+                    partition.replica.counts.bytes_out += read_bytes
+                    partition.replica.bytes_out += read_bytes
                 found.append(self._partition(partition.index, answered.fetched))
         return refused
 

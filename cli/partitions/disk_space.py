@@ -1,0 +1,42 @@
+"""Finds out how much each broker may receive before its disk reaches `auto.replica.moves.max.disk.percent`."""
+
+from collections.abc import Sequence
+from http import HTTPStatus
+
+from cli.client.http_client import HttpClient, RequestFailure
+from kraft_log.api_types import BrokerData
+from metadata.balance_plan import BrokerSpace
+from metadata.broker_settings import DISK_PERCENT_MAX, DYNAMIC_SETTINGS
+from metadata.locations import location_of
+
+
+def read_spaces(client: HttpClient, brokers: Sequence[BrokerData]) -> dict[int, BrokerSpace]:
+    """Return the space of each of these brokers that answers. It is negative for a disk that is past the mark.
+
+    A broker chooses the directory of a new replica itself, so the directory with the least space counts. Brokers on one
+    machine are taken to share a disk if their disks have the same size.
+    """
+    # Nodes of release 0.4.0 do not name the mark.
+    percent = client.api.get_keeping().get("disk_percent_max", int(DYNAMIC_SETTINGS[DISK_PERCENT_MAX].default))
+    directories = {one["broker_id"]: one["log_directories"] for one in client.api.list_log_directories()["data"]}
+    spaces = {}
+    for broker in brokers:
+        disks = [
+            (one["usable_bytes"] - one["total_bytes"] * (100 - percent) // 100, one["total_bytes"])
+            for one in directories.get(broker["broker_id"]) or ()
+            if one["usable_bytes"] is not None and one["total_bytes"] is not None
+        ]
+        if disks:
+            (space_bytes, total_bytes), location = min(disks), location_of(broker["rack"], broker["peer"]["host"])
+            spaces[broker["broker_id"]] = BrokerSpace(location, (location, total_bytes), space_bytes)
+    return spaces
+
+
+def crowded_brokers(client: HttpClient, brokers: Sequence[BrokerData]) -> set[int]:
+    """Return the brokers whose disks are past the mark, or none if the nodes' release is too old to say."""
+    try:
+        return {broker_id for broker_id, one in read_spaces(client, brokers).items() if one.space_bytes < 0}
+    except RequestFailure as failure:
+        if failure.status not in (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN):
+            raise
+        return set()
