@@ -8,14 +8,16 @@ import pytest
 import pytest_asyncio
 
 from api.http.shares import acknowledge, acquire
+from broker.errors import OutcomeUnknownError
 from broker.replication.replica import ACKS_ALL
 from broker.shares import budget
 from broker.shares.calls import OpenShare
 from broker.shares.context import ShareContext
+from broker.shares.leader import ShareLeader
 from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import C, group_cluster
 from tests.waiting import until
-from wire.errors import RefusedError
+from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker
 from wire.record_batch import build_batch
 
@@ -227,3 +229,21 @@ async def test_what_a_worker_says_of_its_renewals_and_failures_counts_from_versi
     await failed.acknowledge("release", await failed.acquire(), delay_ms=0, is_ordinary_failure=True)
     last = (await failed.ask()).body
     assert ((2, False) if has_version_7 else (1, True)) == (len(last["records"]), last["must_run_alone"])
+
+
+async def test_an_answer_that_is_lost_between_nodes_costs_no_delivery(nodes, monkeypatch):
+    queue, acquire, lost = (
+        await HttpQueue(nodes).create("a", share_delivery_count_limit=1),
+        ShareLeader.acquire_jobs,
+        [],
+    )
+
+    async def lose_once(leader, call):
+        if (taken := await acquire(leader, call)).jobs and not lost:
+            lost.append(taken)
+            raise OutcomeUnknownError(ErrorCode.REQUEST_TIMED_OUT, "the link has broken")
+        return taken
+
+    monkeypatch.setattr(ShareLeader, "acquire_jobs", lose_once)
+    assert [("a", 1)] == deliveries(await queue.acquire(lock_ms=100, renews_first=True, timeout=30_000))
+    assert lost

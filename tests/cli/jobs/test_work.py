@@ -131,3 +131,13 @@ async def test_no_request_waits_for_an_advertised_address_that_does_not_answer(n
             with pytest.raises(BlockingIOError):  # the worker has its answer, and has not given this address up yet
                 question.recv(1, socket.MSG_DONTWAIT)
         run(session.runtime.close())
+
+
+async def test_a_worker_goes_on_at_an_advertised_address_that_answers(nodes):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        access = access_of(HttpClient([Server("http", *closed.getsockname())]), nodes.cluster.cluster_id, 60)
+        node = parse_server(f"127.0.0.1:{nodes.cluster.nodes[0].http.port}")
+        session = WorkerSession(access._replace(advertised=[node]))
+        assert (await asyncio.to_thread(run, session.ask(CALLS.list_clusters(), patient=True)))["data"]
+        run(session.runtime.close())
