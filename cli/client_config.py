@@ -74,7 +74,7 @@ def client_config(
         raise click.UsageError("client-config prints key=value lines, no JSON: leave out --format.")
     login = None if user is None else _application_login(invocation, user)
     server, cluster = _describe(servers(invocation), login)
-    own = server.access.login
+    own = server.access.login if isinstance(server.access.login, Login) else None
     if login is None or (own is not None and own.user == login.user and login.password_file is None):
         login = own
     chosen = _listener(cluster["listeners"], listener)

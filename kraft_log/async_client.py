@@ -47,6 +47,8 @@ class AsyncClient(BaseClient):
     cancelled `send` is written once or not at all.
     """
 
+    _can_await = True
+
     async def __aenter__(self) -> Self:
         """Return the client, which is closed when the block ends."""
         return self
@@ -166,7 +168,7 @@ class AsyncClient(BaseClient):
 
         The iterator stops at the topic's present end. With `follow`, it keeps waiting for new records.
         """
-        return _Items(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
+        return _Items(Reader(self._parts.lasting_session(), topic, start, partition, follow=follow, schema=schema))
 
     def consume(
         self,
@@ -184,10 +186,11 @@ class AsyncClient(BaseClient):
 
         Enter the consumer with `async with`, and read its records with `async for`.
         """
-        parts = self._parts
+        session = self._parts.lasting_session()
+        writers = self._parts.writers.using(session)
         reading = Reading(topic_names(topics), group, start, isolation, rebalance_timeout_s, schema)
         return AsyncConsumer(
-            Member(parts.session, reading, writers=parts.writers, auto_commit=auto_commit, skip_damaged=skip_damaged)
+            Member(session, reading, writers=writers, auto_commit=auto_commit, skip_damaged=skip_damaged)
         )
 
     def atomic(self, *, commit: AsyncConsumer | None = None) -> AsyncBatch:
@@ -217,7 +220,7 @@ class AsyncClient(BaseClient):
         event `stop` instead, the running handlers finish first.
         """
         order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, time_limit_s, accept_late)
-        await work(self._parts.session, order, handler, stop)
+        await work(self._parts.lasting_session(), order, handler, stop)
 
 
 class _Items(Generic[Item]):

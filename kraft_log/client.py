@@ -179,7 +179,7 @@ class Client(BaseClient):
         While you work on a page of records, a node already prepares the next page. That request is cancelled when you
         drop the iterator, as `break` does, or close the client.
         """
-        return _Items(Reader(self._parts.session, topic, start, partition, follow=follow, schema=schema))
+        return _Items(Reader(self._parts.lasting_session(), topic, start, partition, follow=follow, schema=schema))
 
     def consume(
         self,
@@ -213,11 +213,10 @@ class Client(BaseClient):
         raise `Refused`, unless `skip_damaged` lets the consumer log a warning and go on after them. With `schema`, a
         key or value that was encoded with a schema arrives as JSON.
         """
-        parts = self._parts
+        session = self._parts.lasting_session()
+        writers = self._parts.writers.using(session)
         reading = Reading(topic_names(topics), group, start, isolation, rebalance_timeout_s, schema)
-        return Consumer(
-            Member(parts.session, reading, writers=parts.writers, auto_commit=auto_commit, skip_damaged=skip_damaged)
-        )
+        return Consumer(Member(session, reading, writers=writers, auto_commit=auto_commit, skip_damaged=skip_damaged))
 
     def atomic(self, *, commit: Consumer | None = None) -> Batch:
         """Return a batch for a `with` block, whose records are written all together or not at all, and only once.
@@ -262,7 +261,7 @@ class Client(BaseClient):
         from kraft_log.core.worker import WorkOrder, work  # noqa: PLC0415 - inspect and logging are slow to import
 
         order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, time_limit_s, accept_late)
-        run(work(self._parts.session, order, handler, stop))
+        run(work(self._parts.lasting_session(), order, handler, stop))
 
 
 def _owner() -> tuple[int, type]:

@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from broker.configuration.config_file import Setting, read_config_file, refuse, unescaped
+from broker.configuration.config_file import Setting, read_config_file, refuse
 from broker.configuration.config_keys import (
     KAFKA_ONLY_KEYS,
     KAFKA_ONLY_PREFIXES,
@@ -31,6 +31,7 @@ from broker.configuration.kafka_defaults import adapt_kafka_defaults
 from broker.configuration.listener_keys import LISTENER_KEYS, is_path, is_secret, listener_key
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
 from broker.configuration.units import without_unit
+from kraft_log.core.access.properties import unescaped
 
 __all__ = ["ConfigError", "Listener", "NodeConfig", "PeerTlsFiles", "TlsFiles", "load_config"]
 

@@ -31,6 +31,8 @@ PASSING_MEMBERS_MAX: Final = 10_000
 """How many members' leaves a broker passes on at a time. The work outlives its connection, so it needs a limit."""
 MOVING: Final = frozenset({ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
 
+Codes = list[ErrorCode] | ErrorCode
+"""An error code for each member, or one code for a leave that may not be stored."""
 Response = TypeVar("Response", ConsumerGroupHeartbeatResponse, ShareGroupHeartbeatResponse)
 
 
@@ -56,20 +58,18 @@ class Leaves:
         self._passing_count = 0
         calls.incoming.serve(PassLeave, self._on_passed)
 
-    def leave(
-        self, group_id: str, members: Sequence[tuple[str, str | None]]
-    ) -> NowOrLater[list[ErrorCode] | ErrorCode]:
+    def leave(self, group_id: str, members: Sequence[tuple[str, str | None]]) -> NowOrLater[Codes]:
         """Handle a leave of the classic protocol as `GroupHost.leave` does, at whichever broker is the coordinator."""
         first = self._groups.leave(group_id, members)
-        if isinstance(first, list):
-            return first
 
-        async def finish() -> list[ErrorCode] | ErrorCode:
-            answer = await result_of(first)
+        async def finish() -> Codes:
+            answer: Codes = await result_of(first)
             if isinstance(answer, list) or answer not in MOVING:
                 return answer
             return await self._pass_on(PassLeave(group_id, GroupType.CLASSIC, members)) or answer
 
+        if isinstance(first, list):
+            return first
         return asyncio.shield(self._node.tasks.start(finish(), "leave of a member"))
 
     def follow_heartbeat(
@@ -114,7 +114,7 @@ class Leaves:
         return None
 
     async def _on_passed(self, leave: PassLeave) -> list[ErrorCode]:
-        answer = await result_of(
+        answer: Codes = await result_of(
             self._groups.leave(leave.group_id, leave.members, protocol=leave.protocol, keeps_place=leave.keeps_place)
         )
         if isinstance(answer, ErrorCode):

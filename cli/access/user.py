@@ -12,7 +12,6 @@ from typing import Final
 
 import click
 
-from broker.configuration.saved_text import NotTextError, decode_text
 from cli.client.bootstrap import keep_password
 from cli.client.completion import complete_users
 from cli.client.deletion import delete_each
@@ -24,6 +23,7 @@ from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
 from cli.terminal.rendering import Column, Columns, print_document, print_rows
+from kraft_log.core.access.saved_text import NotTextError, decode_text
 
 COMMANDS: Final = {
     "create": ("cli.access.user:create", "Create a user with a password."),

@@ -4,22 +4,21 @@ For a secure cluster on this machine, each listener comes with the cluster's cer
 administrator's login.
 """
 
-import os
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from broker.file_writing import write_file
 from cli.client.login import OPEN, Login, ServerAccess, chosen_access
 from cli.local.data_directory import ADMIN, HOST, LocalCluster, LocalNode, read_cluster, require_cluster
-from cli.local.ports import FIRST_HTTP_PORT, usual_http_port
 from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.invocation import DEFAULT_DATA_DIRECTORY, Invocation
+from cli.terminal.invocation import Invocation
 from kraft_log.core.access import addresses
+from kraft_log.core.access.addresses import FIRST_HTTP_PORT
+from kraft_log.core.access.local_cluster import LOOPBACK_HOSTS, LocalListener, default_folder
+from kraft_log.core.access.search import encrypted_listener, named_servers
 from kraft_log.core.cluster_check import ClusterCheck
-
-LOOPBACK_HOSTS: Final = ("localhost", HOST, "::1")
 
 
 class Server(NamedTuple):
@@ -58,7 +57,8 @@ def servers(invocation: Invocation) -> list[Server]:
         found = with_access(_named_servers(invocation.bootstrap_servers, chosen), readable_cluster(), chosen)
         for server in found:
             if server.access.login is not None and server.scheme == "http" and server.host not in LOOPBACK_HOSTS:
-                invocation.notice(f"kraft: {server} gets the password unencrypted; use https:// if it has it")
+                secret = "password" if isinstance(server.access.login, Login) else "token"
+                invocation.notice(f"kraft: {server} gets the {secret} unencrypted; use https:// if it has it")
         return found
     if (cluster := folder_cluster(invocation)) is not None:
         return local_servers(cluster, chosen=chosen)
@@ -103,32 +103,20 @@ def is_default_address(found: Sequence[Server]) -> bool:
 
 def _named_servers(bootstrap_servers: str | None, chosen: ServerAccess) -> list[Server]:
     """Return the servers of `-b`, or else HTTP listeners derived from the Kafka addresses in `--command-config`."""
-    text = bootstrap_servers if bootstrap_servers is not None else str(chosen.kafka_servers)
-    scheme = "https" if chosen.is_encrypted else "http"
-    found = [
-        parse_server(one if "://" in one else f"{scheme}://{one}") for one in map(str.strip, text.split(",")) if one
-    ]
+    source = "-b" if bootstrap_servers is not None else "bootstrap.servers in --command-config"
+    _refuse_login_in(bootstrap_servers or "")
+    try:
+        found = named_servers(bootstrap_servers, chosen.kafka_servers, is_encrypted=chosen.is_encrypted)
+    except ValueError as error:
+        raise Failure(f"{source} {error}", ExitCode.USAGE) from None
     if not found:
-        empty = "-b" if bootstrap_servers is not None else "bootstrap.servers in --command-config"
-        raise Failure(f"{empty} is empty: name an HTTP listener, such as 127.0.0.1:8082", ExitCode.USAGE)
-    return found if bootstrap_servers is not None else [_beside(server, readable_cluster()) for server in found]
-
-
-def _beside(kafka: Server, cluster: LocalCluster | None) -> Server:
-    """Return the HTTP listener of the node that has this Kafka listener.
-
-    For a node of the local cluster the HTTP port is known. For any other node it is guessed from the default ports, so
-    9092 becomes 8082. A port that is not a default port stays unchanged.
-    """
-    for node in () if cluster is None else cluster.nodes:
-        if node.kafka_port == kafka.port and kafka.host in (*LOOPBACK_HOSTS, node.host):
-            return kafka._replace(port=node.http_port)
-    return kafka._replace(port=usual_http_port(kafka.port) or kafka.port)
+        raise Failure(f"{source} is empty: name an HTTP listener, such as 127.0.0.1:8082", ExitCode.USAGE)
+    return [Server(**server._asdict()) for server in found]
 
 
 def default_cluster() -> LocalCluster | None:
     """Return the cluster in KRAFT_DATA_DIR or ./kraft-data, which commands use without `-b`. None if there is none."""
-    return read_cluster(Path(os.environ.get("KRAFT_DATA_DIR", DEFAULT_DATA_DIRECTORY)))
+    return read_cluster(default_folder())
 
 
 def readable_cluster() -> LocalCluster | None:
@@ -150,7 +138,10 @@ def local_servers(
     In a secure cluster, the servers log in as the administrator unless `chosen` has a login.
     """
     if cluster.secure is not None:
-        chosen = ServerAccess(chosen.login or Login(ADMIN, cluster.password_file), cluster.authority_file)
+        login = chosen.login
+        if login is None or (isinstance(login, Login) and login.user == ADMIN and login.lacks_password):
+            login = Login(ADMIN, cluster.password_file)
+        chosen = ServerAccess(login, cluster.authority_file)
     return [
         Server(node.http_scheme, HOST, node.http_port, _trusting(chosen, node.trusted_file))
         for node in (cluster.nodes if nodes is None else nodes)
@@ -165,11 +156,11 @@ def with_access(found: Sequence[Server], cluster: LocalCluster | None, chosen: S
     """
     if cluster is None:
         return [server._replace(access=chosen) for server in found]
-    hosts = {*LOOPBACK_HOSTS, *(node.host for node in cluster.nodes)}
-    encrypted = {server.port: server for server in local_servers(cluster, chosen=chosen) if server.scheme == "https"}
+    listeners = [LocalListener(one.host, one.http_port, one.kafka_port, one.trusted_file) for one in cluster.nodes]
+    local = {server.port: server for server in local_servers(cluster, chosen=chosen)}
     return [
-        encrypted[server.port]._replace(host=server.host, prefix=server.prefix)
-        if server.host in hosts and server.port in encrypted
+        local[server.port]._replace(host=server.host, prefix=server.prefix)
+        if encrypted_listener(server.host, server.port, listeners)
         else server._replace(access=chosen)
         for server in found
     ]
@@ -193,10 +184,14 @@ def _trusting(access: ServerAccess, file: Path | None) -> ServerAccess:
     return access if file is None or has_authority else replace(access, authority_file=file)
 
 
-def parse_server(text: str) -> Server:
-    """Parse `[http[s]://]host[:port][/path]`, where an IPv6 host is in brackets."""
+def _refuse_login_in(text: str) -> None:
     if "@" in text:  # not repeated in the message: it may be a password
         raise Failure("-b takes no user: name the user with --user, and the password's file", ExitCode.USAGE)
+
+
+def parse_server(text: str) -> Server:
+    """Parse `[http[s]://]host[:port][/path]`, where an IPv6 host is in brackets."""
+    _refuse_login_in(text)
     try:
         return Server(**addresses.parse_server(text)._asdict())
     except ValueError as error:

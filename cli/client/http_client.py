@@ -15,16 +15,16 @@ from typing import TYPE_CHECKING, Any, Final, Unpack
 import click
 
 from cli.client.bootstrap import Server, default_cluster_of, is_default_address, servers
-from cli.client.login import Login
+from cli.client.login import Login, TokenLogin
 from cli.local.data_directory import ADMIN
-from cli.local.ports import usual_http_port
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
 from cli.terminal.output import check_reader
 from kraft_log import errors
 from kraft_log.api import Api
+from kraft_log.core.access.search import usual_http_port
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
-from kraft_log.core.calls import Answer, Call, Options, T
+from kraft_log.core.calls import Answer, Call, Options, T, TokenKeeper
 from kraft_log.core.cluster_check import ClusterCheck
 from kraft_log.core.foreign_answers import is_from_node
 from kraft_log.core.requester import Requester, read_answer
@@ -102,7 +102,7 @@ class _Credentials:
     def __init__(self) -> None:
         self._contexts: dict[tuple[Path | None, str | None], ssl.SSLContext] = {}
 
-    def authorization(self, server: Server) -> str | None:
+    async def authorization(self, server: Server, _: TokenKeeper | None, /) -> str | None:
         return None if server.access.login is None else server.access.login.authorization
 
     def tls_context(self, server: Server) -> ssl.SSLContext:
@@ -206,7 +206,7 @@ class HttpClient:
         Raises RequestFailure for a refusal, OutcomeUnknown or NoAnswer for a lost answer, and Failure if no server is
         reachable. The cause of each is the `KraftError`.
         """
-        if (login := self.server.access.login) is not None:
+        if isinstance(login := self.server.access.login, Login):
             # Read the password before the timeout starts, because it may be typed at a prompt.
             login.read_password()
         self._requester.timeout_s, self._requester.user_agent = self.timeout_s, self.user_agent
@@ -219,7 +219,7 @@ class HttpClient:
             failure, cause = RequestFailure(error), error
         if failure.status == HTTPStatus.UNAUTHORIZED:
             login = self.server.access.login
-            if not failure.outcome_is_unknown and login is not None and login.try_with_mark():
+            if not failure.outcome_is_unknown and isinstance(login, Login) and login.try_with_mark():
                 return self.request(call, **options)
             failure.message = failure.message.removesuffix(": log in") + _login_hint(login)
         raise failure from cause
@@ -304,9 +304,11 @@ def _trust_hint(error: ssl.SSLCertVerificationError, *, is_local: bool) -> str:
     return f"; SSL_CERT_FILE={given} {'does not help' if Path(given).is_file() else 'is not a file'}"
 
 
-def _login_hint(login: Login | None) -> str:
+def _login_hint(login: Login | TokenLogin | None) -> str:
     if login is None:
         return "; log in with --user NAME"
+    if isinstance(login, TokenLogin):
+        return f"; check the token in {login.file.path}"
     source = f" ({login.password_file})" if login.password_file is not None else ""
     return f"; check the password of {login.user}{source}"
 

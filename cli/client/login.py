@@ -1,22 +1,21 @@
 """The login of the command line at a server, and the certificate authority that it trusts there.
 
-Invariant: a password is never an argument of a command, and nothing prints it. It is read when the first request needs
-it.
+Invariant: a password or token is never an argument of a command, and nothing prints it. It is read when the first
+request needs it.
 """
 
 import base64
-import codecs
 import os
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import click
 
-from broker.configuration.saved_text import BYTE_ORDER_MARK, NotTextError, decode_text
-from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.failure import ExitCode, Failure, failing_with
 from cli.terminal.invocation import Invocation
-
-PASSWORD_VARIABLE = "KRAFT_PASSWORD"  # noqa: S105 - a name, no password
+from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
+from kraft_log.core.access.search import PASSWORD_VARIABLE, LoginSource, choose_login, read_password
+from kraft_log.core.access.tokens import TokenFile
 
 
 @dataclass(slots=True, eq=False)
@@ -54,11 +53,14 @@ class Login:
         """The value of HTTP's `Authorization` header."""
         return "Basic " + base64.b64encode(f"{self.user}:{self.read_password()}".encode()).decode()
 
+    @property
+    def lacks_password(self) -> bool:
+        return self._password is None and not (self.password_file or self.may_ask or PASSWORD_VARIABLE in os.environ)
+
     def _read(self) -> str:
-        if self.password_file is not None:
-            return read_password_file(self.password_file, keeps_mark=True)
-        if (found := os.environ.get(PASSWORD_VARIABLE)) is not None:
-            return found
+        with failing_with(ExitCode.DENIED):
+            if (found := read_password(self.password_file, os.environ)) is not None:
+                return found
         if not self.may_ask:
             raise Failure(
                 f"the password of {self.user} is needed: name its file with --password-file or KRAFT_PASSWORD_FILE, or "
@@ -69,10 +71,27 @@ class Login:
 
 
 @dataclass(frozen=True, slots=True)
+class TokenLogin:
+    """A login with the token that a file has at the time of each request."""
+
+    file: TokenFile
+    user: str = "the token's user"
+    """The user in messages. Only the nodes know which claim of a token has the name."""
+
+    def read_token(self) -> str:
+        with failing_with(ExitCode.DENIED):
+            return self.file.read()
+
+    @property
+    def authorization(self) -> str:
+        return f"Bearer {self.read_token()}"
+
+
+@dataclass(frozen=True, slots=True)
 class ServerAccess:
     """What a connection to a server needs besides its address."""
 
-    login: Login | None = None
+    login: Login | TokenLogin | None = None
     authority_file: Path | None = None
     """The certificate authority to trust. If this and `authority` are None, the system's and SSL_CERT_FILE count."""
     authority: str | None = None
@@ -86,37 +105,42 @@ class ServerAccess:
 OPEN = ServerAccess()
 
 
-def read_password_file(path: Path, *, keeps_mark: bool = False) -> str:
-    """Return the first line of the file. With `keeps_mark`, a UTF-8 byte-order mark stays in front of the line."""
-    try:
-        content = path.read_bytes()
-        lines = decode_text(content).splitlines()
-    except (OSError, NotTextError) as error:
-        reason = getattr(error, "strerror", None) or "not a text file in UTF-8"
-        raise Failure(f"the password file {path}: {reason}", ExitCode.DENIED) from None
-    if not lines or not lines[0]:
-        raise Failure(f"the password file {path}: its first line is empty", ExitCode.DENIED)
-    return BYTE_ORDER_MARK + lines[0] if keeps_mark and content.startswith(codecs.BOM_UTF8) else lines[0]
+def read_password_file(path: Path) -> str:
+    """Return the first line of the file, or raise Failure."""
+    return Login("", path).read_password()
 
 
 def chosen_access(invocation: Invocation) -> ServerAccess:
-    """Return the login and authority that follow from `--user`, `--password-file` and `--command-config`."""
-    access = OPEN
+    """Return the login and authority that follow from the options for logins and from `--command-config`."""
+    given, file, access = _given_login(invocation), None, OPEN
     if invocation.command_config is not None:
-        access = _configured(Path(invocation.command_config))
-    if invocation.user is not None:
-        file = invocation.password_file
-        return replace(
-            access, login=Login(invocation.user, None if file is None else Path(file), invocation.may_prompt)
-        )
-    if "password_file" in invocation.typed:
+        from cli.client.client_properties import read_client_properties  # noqa: PLC0415 - slow to import, rarely needed
+
+        file = read_client_properties(Path(invocation.command_config))
+        if file.authority_problem is not None:
+            raise Failure(file.authority_problem, ExitCode.USAGE)
+        access = ServerAccess(None, file.authority_file, file.authority, file.is_encrypted, file.bootstrap_servers)
+        if file.security_protocol in ("PLAINTEXT", "SSL"):  # Kafka's tools ignore the login of such a file too
+            file = None
+    with failing_with(ExitCode.USAGE):
+        found = choose_login(given, file, os.environ) or LoginSource()
+    if "password_file" in invocation.typed and not found.password_file:
         raise Failure("--password-file needs --user", ExitCode.USAGE)
-    return access
+    if found.token_file:
+        return replace(access, login=TokenLogin(TokenFile(found.token_file)))
+    if not found.user:
+        return access
+    password_file = Path(found.password_file) if found.password_file else None
+    return replace(access, login=Login(found.user, password_file, invocation.may_prompt, found.password))
 
 
-def _configured(path: Path) -> ServerAccess:
-    from cli.client.client_properties import read_client_properties  # noqa: PLC0415 - slow to import, rarely needed
-
-    found = read_client_properties(path)
-    login = None if found.user is None else Login(found.user, _password=found.password)
-    return ServerAccess(login, found.authority_file, found.authority, found.is_encrypted, found.bootstrap_servers)
+def _given_login(invocation: Invocation) -> LoginSource:
+    """Return the login that the options and their variables name. A typed `--token-file` goes before KRAFT_USER."""
+    if {"user", "token_file"} <= invocation.typed:
+        raise Failure("--user and --token-file exclude each other", ExitCode.USAGE)
+    # An unset variable in a script must not make the command fall back on the administrator.
+    for option, value in (("--user", invocation.user), ("--token-file", invocation.token_file)):
+        if value == "":
+            raise Failure(f"{option} is empty: give it a value, or leave it out", ExitCode.USAGE)
+    user = None if "token_file" in invocation.typed else invocation.user
+    return LoginSource(user=user, password_file=invocation.password_file, token_file=invocation.token_file)

@@ -5,9 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from cli.client.bootstrap import LOOPBACK_HOSTS, Server, readable_cluster, with_access
+from cli.client.bootstrap import Server, readable_cluster, with_access
 from cli.client.cluster_partitions import list_brokers
 from cli.client.login import chosen_access
+from kraft_log.core.access.local_cluster import LOOPBACK_HOSTS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

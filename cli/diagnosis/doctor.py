@@ -17,10 +17,10 @@ from cli.client.bootstrap import Server, default_cluster_of, folder_cluster, nam
 from cli.client.http_client import HttpClient, trusting_context
 from cli.client.login import chosen_access
 from cli.local.data_directory import HOST, read_cluster
-from cli.local.ports import usual_http_port
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.rendering import count, print_document, table_lines
+from kraft_log.core.access.search import usual_http_port
 
 if TYPE_CHECKING:
     from broker.configuration.node_config import NodeConfig

@@ -31,7 +31,7 @@ from cli.client.cluster_partitions import (
     without_links,
 )
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.client.login import OPEN, ServerAccess, chosen_access
+from cli.client.login import OPEN, Login, ServerAccess, chosen_access
 from cli.client.node_servers import add_nodes
 from cli.cluster import read_version
 from cli.diagnosis.status_document import NodeStatus, Status
@@ -72,8 +72,10 @@ def status(*, data_directory: str, watch_s: float | None) -> None:
     directory = Path(data_directory)
     if (cluster := _local_cluster(invocation, directory)) is not None:
         chosen = chosen_access(invocation)
-        if chosen.login is not None:
+        if isinstance(chosen.login, Login):
             chosen.login.read_password()  # may ask for it
+        elif chosen.login is not None:
+            chosen.login.read_token()  # so that a bad file is not taken for silent nodes
         watch(
             watch_s,
             lambda: _report(lambda: gather(require_cluster(cluster.directory), timeout_s=timeout_s, chosen=chosen)),

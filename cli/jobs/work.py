@@ -175,7 +175,8 @@ def _function_environment(invocation: Invocation, settings: Settings) -> dict[by
     chosen = {
         b"KRAFT_BOOTSTRAP_SERVER": ",".join(urls) if is_typed else None,
         b"KRAFT_DATA_DIR": None if "bootstrap_servers" in invocation.typed else invocation.data_directory,
-        b"KRAFT_USER": invocation.user,
+        b"KRAFT_USER": "" if "token_file" in invocation.typed else invocation.user,
+        b"KRAFT_TOKEN_FILE": invocation.token_file,
         b"KRAFT_PASSWORD_FILE": invocation.password_file,
         b"KRAFT_COMMAND_CONFIG": invocation.command_config,
     }

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from cli.client.bootstrap import Server
 from cli.client.client_properties import certificates_in
 from cli.client.http_client import HttpClient, trusting_context
+from cli.client.login import Login, TokenLogin
 from kraft_log.core.access import addresses
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import Answer
@@ -44,9 +45,9 @@ def access_of(client: HttpClient, cluster_id: str | None, timeout_s: float | Non
         [server.url for server in servers if server.learned_by is None],
         {},  # the command has read the environment already
         finds_nodes=True,
-        user=None if login is None else login.user,
-        password=None if login is None else login.read_password(),
-        token=None,
+        user=login.user if isinstance(login, Login) else None,
+        password=login.read_password() if isinstance(login, Login) else None,
+        token=login.read_token if isinstance(login, TokenLogin) else None,
         ca_file=None,
         certificate=None,
         tls=trusting_context(None, certificates_in("".join(texts)) or None) if is_encrypted else None,
@@ -59,7 +60,7 @@ def access_of(client: HttpClient, cluster_id: str | None, timeout_s: float | Non
 
 def _login_of(server: Server) -> object:
     login = server.access.login
-    return login and (login.user, login.password_file)
+    return (login.user, login.password_file) if isinstance(login, Login) else login
 
 
 class _Runtime(BlockingRuntime):

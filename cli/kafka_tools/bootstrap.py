@@ -9,9 +9,11 @@ import socket
 from collections.abc import Iterator
 from typing import Any, Final
 
-from cli.client.bootstrap import LOOPBACK_HOSTS, Server, local_servers, parse_server, readable_cluster
-from cli.local.ports import FIRST_HTTP_PORT, FIRST_KAFKA_PORT, usual_http_port
+from cli.client.bootstrap import Server, local_servers, parse_server, readable_cluster
 from cli.terminal.failure import ExitCode, Failure
+from kraft_log.core.access.addresses import FIRST_HTTP_PORT
+from kraft_log.core.access.local_cluster import LOOPBACK_HOSTS
+from kraft_log.core.access.search import FIRST_KAFKA_PORT, usual_http_port
 
 TIMEOUT_S: Final = 3.0
 RESPONSE_BYTES_MAX: Final = 1 << 20

@@ -8,7 +8,8 @@ from typing import Final
 from broker.configuration.config_file import read_config_file
 from broker.configuration.config_values import ConfigError
 from broker.configuration.from_kafka.container_settings import ContainerSettings, container_settings
-from cli.client.bootstrap import LOOPBACK_HOSTS, Server
+from cli.client.bootstrap import Server
+from kraft_log.core.access.local_cluster import LOOPBACK_HOSTS
 
 START_SCRIPT: Final = Path("/etc/kafka/docker/launch")
 MOUNTED_SETTINGS: Final = Path("/mnt/shared/config/server.properties")

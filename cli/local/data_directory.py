@@ -20,13 +20,13 @@ from typing import Any, Final
 from broker.configuration.config_file import read_config_file, read_text, with_lines
 from broker.configuration.config_values import ConfigError, format_endpoint, listeners, split_list
 from cli.terminal.failure import ExitCode, Failure
+from kraft_log.core.access import local_cluster
 
 FORMAT_VERSION: Final = 1
-HOST: Final = "127.0.0.1"
+HOST: Final = local_cluster.HOST
 STORED_FIELDS: Final = ("node_id", "http_port", "kafka_port", "peer_port", "is_voter")
 STORE_FOLDER: Final = "remote"
-ADMIN: Final = "admin"
-"""The user that `kraft up --secure` creates, who may do everything."""
+ADMIN: Final = local_cluster.ADMIN
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +147,7 @@ class LocalCluster:
     @property
     def authority_file(self) -> Path:
         """The certificate that clients trust."""
-        return self.security_directory / "ca.pem"
+        return self.directory / local_cluster.AUTHORITY_FILE
 
     @property
     def authority_key_file(self) -> Path:
@@ -157,7 +157,7 @@ class LocalCluster:
     @property
     def password_file(self) -> Path:
         """The password of `ADMIN`."""
-        return self.security_directory / "admin-password"
+        return self.directory / local_cluster.PASSWORD_FILE
 
     def reached_by(self, secure: SecureAccess) -> "LocalCluster":
         """Return a copy of this cluster that is marked as secure, with all nodes at the address `secure.host`."""
@@ -178,7 +178,8 @@ def read_cluster(directory: Path) -> LocalCluster | None:
         cluster = replace(cluster, adding=tuple(document.get("adding", ())))
         if (secure := document.get("secure")) is not None:
             return cluster.reached_by(SecureAccess(secure["host"], tuple(secure["names"])))
-        return replace(cluster, nodes=tuple(map(_with_own_certificate, nodes)))
+        nodes = tuple(replace(node, trusted_file=local_cluster.own_certificate(node.directory)) for node in nodes)
+        return replace(cluster, nodes=nodes)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:
@@ -186,14 +187,6 @@ def read_cluster(directory: Path) -> LocalCluster | None:
         raise Failure(f"{path}: {error.strerror}{hint}", ExitCode.DENIED) from None
     except (ValueError, KeyError, TypeError):
         raise Failure(f"{path} is damaged; restore it from the ports in each node's server.properties") from None
-
-
-def _with_own_certificate(node: LocalNode) -> LocalNode:
-    """Return the node with `trusted_file` set if the operator has turned on HTTPS in its file, and else unchanged."""
-    found = _stated(node) or {}
-    if not found.get("http.listeners", "").lower().startswith("https://") or "http.ssl.certificate" not in found:
-        return node
-    return replace(node, trusted_file=node.directory / found["http.ssl.certificate"])
 
 
 def _stated(node: LocalNode) -> dict[str, str] | None:

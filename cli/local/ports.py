@@ -6,11 +6,9 @@ from pathlib import Path
 from typing import Final
 
 from cli.local.data_directory import HOST
+from kraft_log.core.access.addresses import FIRST_HTTP_PORT
+from kraft_log.core.access.search import FIRST_KAFKA_PORT, FIRST_PEER_PORT, PORTS_A_NODE, usual_http_port
 
-FIRST_KAFKA_PORT: Final = 9092
-FIRST_PEER_PORT: Final = 9093
-FIRST_HTTP_PORT: Final = 8082
-PORTS_A_NODE: Final = 10
 _LISTENING: Final = "0A"
 """The state of a listening socket in /proc/net/tcp."""
 _TRIES_A_PORT: Final = 1000
@@ -23,14 +21,6 @@ def usual_ports(node_id: int) -> tuple[int, int, int]:
     """
     step = PORTS_A_NODE * (node_id - 1)
     return FIRST_HTTP_PORT + step, FIRST_KAFKA_PORT + step, FIRST_PEER_PORT + step
-
-
-def usual_http_port(port: int) -> int | None:
-    """Return the default HTTP port that goes with a default Kafka or peer port, such as 8082 for 9092, or else None."""
-    for first in (FIRST_KAFKA_PORT, FIRST_PEER_PORT):
-        if 0 <= port - first < 1000 and (port - first) % PORTS_A_NODE == 0:
-            return FIRST_HTTP_PORT + port - first
-    return None
 
 
 def is_free(port: int, host: str = HOST) -> bool:

@@ -125,7 +125,7 @@ def add(cluster: LocalCluster, hosts: Sequence[Host]) -> LocalCluster:
             _write_node(cluster, node, [*common_settings(cluster), *places])
             certify_node(node, authority, _certified(host))
     grown = _reread(cluster.directory)
-    _write_client_settings(grown, read_client_properties(client_settings_file(cluster)).password)
+    _write_client_settings(grown, read_client_properties(client_settings_file(cluster)).password or "")
     return grown
 
 

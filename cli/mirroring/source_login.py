@@ -14,10 +14,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from cli.client.client_properties import certificates_in, login_in, read_properties, security_protocol_in
+from cli.client.client_properties import certificates_in
 from cli.client.http_client import trusting_context
 from cli.client.login import Login, ServerAccess
-from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.failure import ExitCode, Failure, failing_with
+from kraft_log.core.access.client_properties import login_in, login_problem, read_properties, security_protocol_in
 from runtime.tls.contexts import client_context
 
 _PEM: Final = b"-----BEGIN "
@@ -39,13 +40,16 @@ def read_source_login(path: Path | None) -> SourceLogin:
     """Return the TLS context and login from a properties file, if one is given. Raises Failure for a bad file."""
     if path is None:
         return SourceLogin()
-    found = read_properties(path)
-    protocol = security_protocol_in(path, found)
+    with failing_with(ExitCode.USAGE):
+        found = read_properties(path)
+        protocol = security_protocol_in(path, found) or "PLAINTEXT"
     tls = _TlsSettings(path, found).context() if protocol.endswith("SSL") else None
     if not protocol.startswith("SASL"):
         return SourceLogin(tls)
-    user, password = login_in(path, found)
-    return SourceLogin(tls, found["sasl.mechanism"].upper(), user, password)
+    if problem := login_problem(path, found):
+        raise Failure(problem, ExitCode.USAGE)
+    user, password = login_in(found)
+    return SourceLogin(tls, found["sasl.mechanism"].upper(), user or "", password or "")
 
 
 def read_registry_access(path: Path | None) -> ServerAccess:
@@ -55,7 +59,8 @@ def read_registry_access(path: Path | None) -> ServerAccess:
     """
     if path is None:
         return ServerAccess()
-    found = read_properties(path)
+    with failing_with(ExitCode.USAGE):
+        found = read_properties(path)
     user, _, password = found.get(f"{_REGISTRY}basic.auth.user.info", found.get("basic.auth.user.info", "")).partition(
         ":"
     )

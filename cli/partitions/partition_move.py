@@ -11,7 +11,6 @@ from typing import Any, Final
 
 import click
 
-from broker.configuration.saved_text import decode_text
 from broker.configuration.units import parse_bytes_per_s
 from cli.client.bootstrap import default_cluster_of
 from cli.client.cluster_partitions import (
@@ -41,6 +40,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.rendering import Column, Columns, count, print_rows, size
 from kraft_log.api_types import NamedPartition, PartitionData, PartitionFailure, Reassignment, Reassignments
+from kraft_log.core.access.saved_text import decode_text
 from kraft_log.core.error_codes import PARTITION_NOT_FOUND, TOPIC_NOT_FOUND
 from metadata.broker_settings import DISK_PERCENT_MAX
 from metadata.locations import location_of

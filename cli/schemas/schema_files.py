@@ -7,9 +7,9 @@ from typing import Final
 
 import click
 
-from broker.configuration.saved_text import BYTE_ORDER_MARK, NotTextError, decode_text
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.api_types import RegisterSchemaRequest, SchemaReference
+from kraft_log.core.access.saved_text import BYTE_ORDER_MARK, NotTextError, decode_text
 from schemas.model import BUILT_IN_FILES, LATEST
 
 TYPES_BY_ENDING: Final = {".avsc": "AVRO", ".avro": "AVRO", ".json": "JSON", ".proto": "PROTOBUF"}

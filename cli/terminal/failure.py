@@ -1,5 +1,7 @@
 """Failures that end a command with a message on stderr and an exit code."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from enum import IntEnum
 
 
@@ -38,3 +40,12 @@ class OutputClosed(Failure):
 
 class NoRecordFailure(Failure):
     """Ends `kraft consume` because no record arrived within --timeout."""
+
+
+@contextmanager
+def failing_with(exit_code: ExitCode) -> Iterator[None]:
+    """Turn the ValueError with which `kraft_log` refuses a setting into a Failure."""
+    try:
+        yield
+    except ValueError as error:
+        raise Failure(str(error), exit_code) from None

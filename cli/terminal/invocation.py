@@ -33,6 +33,7 @@ class Invocation:
     command_config: str | None = None
     data_directory: str | None = None
     """The value of `--data-dir` if the operator typed that option. None if it comes from the environment or default."""
+    token_file: str | None = None
     typed: set[str] = field(default_factory=set)
     """The names of the shared options that the operator typed, as opposed to those set by environment variables."""
 
@@ -129,10 +130,18 @@ def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
             callback=_store,
         ),
         click.Option(
+            ["--token-file"],
+            metavar="FILE",
+            envvar="KRAFT_TOKEN_FILE",
+            help="Log in with the token in FILE, which is read again when it changes.",
+            expose_value=False,
+            callback=_store,
+        ),
+        click.Option(
             ["--command-config"],
             metavar="FILE",
             envvar="KRAFT_COMMAND_CONFIG",
-            help="Read servers, login and TLS settings from a Java or librdkafka client properties file.",
+            help="Read servers, login and TLS settings from a file of a Java, librdkafka or Python client.",
             expose_value=False,
             callback=_store,
         ),

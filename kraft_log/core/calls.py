@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import json
+from collections.abc import Awaitable, Callable
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -13,6 +14,7 @@ from typing import (
     NamedTuple,
     ParamSpec,
     Protocol,
+    TypeAlias,
     TypedDict,
     TypeVar,
     overload,
@@ -20,7 +22,7 @@ from typing import (
 from urllib.parse import quote, urlencode
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Mapping
+    from collections.abc import Coroutine, Mapping
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -50,6 +52,10 @@ class Call(NamedTuple, Generic[T_co]):
         return f"<Call {self.method} {self.target}>"  # the body may have a password
 
 
+TokenKeeper: TypeAlias = Callable[[Callable[[], Awaitable[str]]], Awaitable[str]]
+"""Gets a token with the given function, and may return an earlier token if that function fails."""
+
+
 class Options(TypedDict, total=False):
     """The options for sending a call, which `kraft.api.using` takes."""
 
@@ -69,6 +75,8 @@ class Options(TypedDict, total=False):
     first_page: bool
     """Whether to return only the first page of a list. By default the answer's `data` has the items of all pages."""
     headers: Mapping[str, str]
+    _token_keeper: TokenKeeper | None
+    """Set only by `LastingSession`."""
 
 
 class Answer(NamedTuple):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from kraft_log.core.producer import Producer
-from kraft_log.core.session import Session
+from kraft_log.core.session import LastingSession, Session
 from kraft_log.core.writers import Writers
 
 if TYPE_CHECKING:
@@ -25,6 +25,10 @@ class Parts:
         self.session = Session(settings, runtime)
         self.producer = Producer(self.session)
         self.writers = Writers(self.session)
+
+    def lasting_session(self) -> Session:
+        """Return the session for a new worker, consumer or reader."""
+        return LastingSession(self.session)
 
     async def close(self) -> None:
         """Wait for the sends that are under way, and close the connections."""

@@ -196,7 +196,7 @@ class Reader:
     async def _ask_ahead(self) -> None:
         """Send the request for the next page, if the cluster has more records and no partition is failing."""
         if not self._failing_since_s and (self._behind or self._has_more):
-            self._early = self._session.send_early(*self._next_call())
+            self._early = await self._session.send_early(*self._next_call())
             if self._early is not None:
                 await self._early.sent.let_leave()
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     import ssl
     from collections.abc import Awaitable, Callable, Sequence
 
-    from kraft_log.core.calls import Answer, Call, Options, T
+    from kraft_log.core.calls import Answer, Call, Options, T, TokenKeeper
     from kraft_log.core.cluster_check import ClusterCheck
     from kraft_log.core.runtime import Runtime, SentRequest
 
@@ -40,7 +40,7 @@ S_contra = TypeVar("S_contra", bound=Address, contravariant=True)
 class Credentials(Protocol[S_contra]):
     """Provides the client's login and its TLS context for each server."""
 
-    def authorization(self, server: S_contra) -> str | None:
+    async def authorization(self, server: S_contra, keeper: TokenKeeper | None, /) -> str | None:
         """Return the value of the header `Authorization` for this server, or None to send no login."""
 
     def tls_context(self, server: S_contra) -> ssl.SSLContext:
@@ -165,7 +165,7 @@ class Requester(Generic[S]):
             raise NoAnswerError(server, f"{reason}: write :{PUBLIC_PORT} if it leads to one", is_sent=False)
         return PUBLIC_PORT
 
-    def send_early(self, call: Call[Any], preferred: S | None = None) -> EarlyAttempt[S] | None:
+    async def send_early(self, call: Call[Any], options: Options, preferred: S | None = None) -> EarlyAttempt[S] | None:
         """Send a read that a later `request` will make, or return None if that needs a wait. It raises no error.
 
         The caller must cancel the attempt in the end, whether or not `request` has used it.
@@ -174,9 +174,11 @@ class Requester(Generic[S]):
         server, identity = preferred or self.servers[0], self.cluster.identity
         if server.guesses_port or not self.cluster.admits_at_once(server, last_silence_s=self.last_silence_s(server)):
             return None
-        attempts = Attempts(call, {}, servers_count=len(self.servers), timeout_s=self.timeout_s, now_s=time.monotonic())
+        attempts = Attempts(
+            call, options, servers_count=len(self.servers), timeout_s=self.timeout_s, now_s=time.monotonic()
+        )
         try:
-            attempt = self._attempt(server, call, {}, attempts, identity)
+            attempt = await self._attempt(server, call, {}, attempts, identity)
         except Exception:  # noqa: BLE001 - of the application's token function, which `request` calls again
             return None
         sent = self.runtime.send_early(attempt)
@@ -221,7 +223,7 @@ class Requester(Generic[S]):
         """Send the call to this server if it leads to the client's cluster (N1). Raises NoAnswerError."""
 
         async def ask(server: S, timeout_s: float) -> Answer:
-            question = self._attempt(server, Routes().list_clusters(), {}, attempts, UNKNOWN)
+            question = await self._attempt(server, Routes().list_clusters(), {}, attempts, UNKNOWN)
             try:
                 return await self._send(question._replace(connect_s=timeout_s, answer_s=timeout_s))
             except NoAnswerError as silence:
@@ -235,7 +237,7 @@ class Requester(Generic[S]):
             expected = cluster.identity
             if not cluster.knows(server):  # another thread has just followed
                 break
-            answer = await self._send(self._attempt(server, call, options, attempts, expected))
+            answer = await self._send(await self._attempt(server, call, options, attempts, expected))
             if not is_misdirected(answer):
                 cluster.note_answer(server, answer)
                 if self._lost_s and (lost_s := self._lost_s.pop(str(server), None)) is not None:
@@ -257,14 +259,16 @@ class Requester(Generic[S]):
             raise ProxyFailureError(attempt.server, answer)
         return answer
 
-    def _attempt(self, server: S, call: Call[Any], options: Options, attempts: Attempts, expected: str) -> Attempt:
+    async def _attempt(
+        self, server: S, call: Call[Any], options: Options, attempts: Attempts, expected: str
+    ) -> Attempt:
         headers = {"Accept": call.accept, HEADER: expected}
         if call.body is not None:
             headers["Content-Type"] = call.content_type
         if self.user_agent is not None:
             headers["User-Agent"] = self.user_agent
         try:
-            authorization = self._credentials.authorization(server)
+            authorization = await self._credentials.authorization(server, attempts.token_keeper)
         except Exception as error:
             if not attempts.is_in_doubt:
                 raise

@@ -85,6 +85,7 @@ class Attempts:
             raise Refused(f"a name is empty: give the name of the topic, group or other resource ({call.target})")
         self._call = call
         self._options = options
+        self.token_keeper = options.get("_token_keeper")
         self._is_repeatable = options.get("repeatable", call.is_repeatable)
         self._servers_count = servers_count
         self._timeout_s = options.get("timeout_s", timeout_s)

@@ -13,20 +13,22 @@ import time
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
 from kraft_log.core.access.addresses import Server
+from kraft_log.core.access.local_cluster import LOOPBACK_HOSTS
+from kraft_log.core.access.tokens import LastToken
 from kraft_log.core.cluster_check import ClusterCheck
 from kraft_log.core.requester import Requester
 from kraft_log.core.retries import WRITE_ATTEMPT_S
 from kraft_log.core.routes import Routes
-from kraft_log.core.settings import LOOPBACK_HOSTS, Settings
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Mapping, Sequence
 
     from kraft_log.api_types import NewTopic
-    from kraft_log.core.calls import Answer, Call, Options, T
+    from kraft_log.core.calls import Answer, Call, Options, T, TokenKeeper
     from kraft_log.core.requester import EarlyAttempt
     from kraft_log.core.runtime import Runtime
+    from kraft_log.core.settings import Settings
 
 CALLS: Final = Routes()
 """The builder of calls: each of its methods returns the `Call` for a route, and sends nothing."""
@@ -39,6 +41,8 @@ _NEVER_READ: Final = (0, -math.inf)
 
 class Session:
     """A client's access to its cluster in one process or event loop. Any thread may call it."""
+
+    _token_keeper: TokenKeeper | None = None
 
     def __init__(self, settings: Settings, runtime: Runtime, *, program: str = "kraft_log") -> None:
         self.runtime = runtime
@@ -59,6 +63,7 @@ class Session:
     async def _prepare(self, options: Options) -> Options:
         """Refresh the list of nodes if that is due, and return the options with the remaining time as timeout."""
         began_s = time.monotonic()
+        options["_token_keeper"] = self._token_keeper
         await self._find_nodes(options)
         left_s = options.get("timeout_s", self.timeout_s) - (time.monotonic() - began_s)
         # A cluster that has answered before is worth waiting for. A wrong address should fail at once.
@@ -91,10 +96,12 @@ class Session:
             self._leaders[leader_of] = int(leader_id)
         return answer
 
-    def send_early(self, call: Call[Any], leader_of: tuple[str, int] | None = None) -> EarlyAttempt[Server] | None:
+    async def send_early(
+        self, call: Call[Any], leader_of: tuple[str, int] | None = None
+    ) -> EarlyAttempt[Server] | None:
         """Send a read before `request` is called for it, as `Requester.send_early` describes."""
         leader = None if leader_of is None else self._usable_leader(self._leaders.get(leader_of, -1))
-        return self._requester.send_early(call, leader)
+        return await self._requester.send_early(call, {"_token_keeper": self._token_keeper}, leader)
 
     def _usable_leader(self, leader_id: int) -> Server | None:
         """Return None if the client may not reach this leader. Any other node then passes the request on."""
@@ -116,8 +123,9 @@ class Session:
             return
         self._nodes_read_s = now_s
         timeout_s = min(options.get("timeout_s", self.timeout_s), self.attempt_s)
+        once: Options = {"timeout_s": timeout_s, "retry": False, "_token_keeper": self._token_keeper}
         try:
-            brokers = await self._requester.ask(CALLS.list_brokers(), {"timeout_s": timeout_s, "retry": False})
+            brokers = await self._requester.ask(CALLS.list_brokers(), once)
         except KraftError:
             # Try again after `TOPIC_AGE_S`, instead of a whole `NODES_AGE_S`.
             self._nodes_read_s = time.monotonic() - NODES_AGE_S + TOPIC_AGE_S
@@ -204,6 +212,17 @@ class Session:
                 await self.size(name)
             except Refused:
                 raise error from None
+
+
+class LastingSession(Session):
+    """The view of a session for one worker, consumer or reader, which outlasts failures of the token function."""
+
+    __slots__ = ("_token_keeper",)
+
+    def __init__(self, shared: Session) -> None:
+        # The view shares every attribute, and so the connections and caches, except for the one in its slot.
+        self.__dict__ = shared.__dict__
+        self._token_keeper = LastToken().renew
 
 
 def lacks_right(status: int | None, *, has_login: bool) -> bool:

@@ -1,4 +1,4 @@
-"""Finds a client's servers and login: in its arguments, or else in the places where the `kraft` command looks.
+"""A client's servers and login: its arguments, completed by the search that the `kraft` command uses too.
 
 Invariant: no `repr` and no error shows a password or a token.
 """
@@ -8,33 +8,37 @@ from __future__ import annotations
 import base64
 import contextlib
 import functools
-import json
+import inspect
+import math
 import os
-import re
 import ssl
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
 
-from kraft_log.core.access.addresses import FIRST_HTTP_PORT, Server, parse_server
+from kraft_log.core.access.addresses import FIRST_HTTP_PORT, Server
+from kraft_log.core.access.client_properties import ClientProperties, read_client_properties
+from kraft_log.core.access.local_cluster import (
+    ADMIN,
+    HOST,
+    LocalListener,
+    default_folder,
+    read_listeners,
+    readable_listeners,
+)
+from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
+from kraft_log.core.access.search import LoginSource, choose_login, encrypted_listener, named_servers, read_password
+from kraft_log.core.access.tokens import TokenFile, checked_token
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+
+    from kraft_log.core.calls import TokenKeeper
 
 File: TypeAlias = str | os.PathLike[str]
 
-LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
-FIRST_KAFKA_PORT: Final = 9092
-PORTS_A_NODE: Final = 10
 TOKENS_KEPT: Final = 8
 """How many results of a token function count as secrets. A long job may have seen a token that was replaced since."""
-_PASSWORD_FILE: Final = "sasl.password.file"  # noqa: S105 - a name, no password
-_VARIABLES_OF_KEYS: Final = {"bootstrap.servers": "KRAFT_BOOTSTRAP_SERVER", "sasl.username": "KRAFT_USER"}
-_SYNONYMS: Final = {
-    "sasl.plain.username": "sasl.username",
-    "sasl.plain.password": "sasl.password",
-    "ssl.cafile": "ssl.ca.location",
-    "ssl.truststore.location": "ssl.ca.location",
-}
 
 
 class BaseClient:
@@ -42,6 +46,7 @@ class BaseClient:
 
     _environment: ClassVar[Mapping[str, str]] = os.environ
     _finds_nodes = True
+    _can_await = False
 
     def __init__(
         self,
@@ -49,7 +54,7 @@ class BaseClient:
         *,
         user: str | None = None,
         password: str | None = None,
-        token: str | Callable[[], str] | None = None,
+        token: str | Callable[[], str | Awaitable[str]] | None = None,
         ca_file: File | None = None,
         certificate: File | tuple[File, File] | None = None,
         tls: ssl.SSLContext | None = None,
@@ -61,6 +66,7 @@ class BaseClient:
         - `servers` are HTTP listeners, such as `"a:8082,b:8082"` or `"https://a:8082"`. Without them, the client looks
           in `config_file`, KRAFT_BOOTSTRAP_SERVER and the folder `kraft-data`, and finally uses 127.0.0.1:8082.
         - `user` and `password`, or `token`, are the login. If `token` is a function, it is called for each request.
+          With `AsyncClient`, that function may be async.
         - `ca_file` is a PEM file with the certificate authority to trust.
         - `certificate` is the client's own certificate with its key, as one file or as `(chain, key)`.
         - `tls` is a context to use in place of `ca_file` and `certificate`.
@@ -79,6 +85,7 @@ class BaseClient:
             tls=tls,
             config_file=config_file,
             timeout_s=timeout_s,
+            can_await=self._can_await,
         )
         self._parts_by_owner: dict[Any, Any] = {}
         """The `Parts` of each process, or event loop, that has used the client."""
@@ -98,12 +105,13 @@ class Settings:
         finds_nodes: bool,
         user: str | None,
         password: str | None,
-        token: str | Callable[[], str] | None,
+        token: str | Callable[[], str | Awaitable[str]] | None,
         ca_file: File | None,
         certificate: File | tuple[File, File] | None,
         tls: ssl.SSLContext | None,
         config_file: File | None,
         timeout_s: float,
+        can_await: bool = False,
     ) -> None:
         if not timeout_s > 0:
             raise ValueError(f"timeout_s must be above 0, not {timeout_s}")
@@ -113,33 +121,22 @@ class Settings:
             raise ValueError("give either tls, or ca_file and certificate")
         self.timeout_s = timeout_s
         self.finds_nodes = finds_nodes
-        file = config_file or environment.get("KRAFT_COMMAND_CONFIG")
-        config = _read_config(Path(file)) if file else {}
-        if config_file:  # the environment may be about another cluster, which must not get this file's login
-            replaced = {variable for key, variable in _VARIABLES_OF_KEYS.items() if key in config}
-            environment = {name: value for name, value in environment.items() if name not in replaced}
-        asks_for_tls = bool(tls or ca_file or certificate or config.get("security.protocol", "").endswith("SSL"))
-        named = environment.get("KRAFT_BOOTSTRAP_SERVER") if servers is None else servers
-        scheme = "https" if asks_for_tls else "http"
-        if named is not None:
-            self.servers = _parse_servers(named if isinstance(named, str) else ",".join(named), scheme)
-            # The `kraft` command may have set the variable. So use TLS and the local cluster's login, as it does.
-            if servers is None and _are_local_secure_nodes(self.servers):
-                self.servers = [server._replace(scheme="https") for server in self.servers]
-                config = _local_cluster(scheme)[1] | config
-        elif "bootstrap.servers" in config:
-            self.servers = [_beside(kafka) for kafka in _parse_servers(config["bootstrap.servers"], scheme)]
-        else:
-            self.servers, local_config = _local_cluster(scheme)
-            config = local_config | config
-        self._token = token
+        self._can_await = can_await
+        file = _read_file(config_file, environment)
+        if config_file:
+            environment = _without_settings_of(file, environment)
+        asks_for_tls = bool(tls or ca_file or certificate or file.is_encrypted)
+        self.servers, local = _find_servers(servers, file, environment, is_encrypted=asks_for_tls)
+        if (tls or certificate) and file.user is None:  # the client's certificate may be its login
+            file = replace(file, login_problem=None)
+        login = None if token is not None else _find_login(user, password, file, environment, local)
+        self._token = TokenFile(login.token_file).read if login and login.token_file else token
         self._used_tokens: tuple[str, ...] = ()
-        self._basic = None if token is not None else _basic_login(user, password, config, environment)
+        self._basic = _basic_login(login, environment) if login and login.user else None
         self._tls = tls
         self._create_tls: Callable[[], ssl.SSLContext] | None = None
         if tls is None and any(server.scheme == "https" for server in self.servers):
-            trusted = ca_file or config.get("ssl.ca.location"), config.get("ssl.truststore.certificates")
-            self._create_tls = functools.partial(tls_context, *trusted, certificate)
+            self._create_tls = functools.partial(tls_context, *_find_authorities(ca_file, file, local), certificate)
             self._tls = self._create_tls()
 
     @property
@@ -147,16 +144,29 @@ class Settings:
         """Whether requests carry a secret."""
         return self._token is not None or self._basic is not None
 
-    def authorization(self, server: Server) -> str | None:  # noqa: ARG002 - the same for all nodes
+    async def authorization(self, _: Server, keeper: TokenKeeper | None = None, /) -> str | None:
         """Return the value of the header `Authorization`, or None without a login. A token function is called here."""
         if self._token is None:
             return self._basic
-        token = (self._token() if callable(self._token) else self._token).strip()
-        if not (token.isascii() and token.isprintable()):  # the HTTP library would quote it in its error
-            raise ValueError("the token must be one line of ASCII")
+        return f"Bearer {await (self._fetch_token() if keeper is None else keeper(self._fetch_token))}"
+
+    async def _fetch_token(self) -> str:
+        token = self._token() if callable(self._token) else self._token
+        if inspect.isawaitable(token):
+            if not self._can_await:
+                if inspect.iscoroutine(token):
+                    token.close()
+                raise TypeError("the token function is async: use AsyncClient, or give Client a plain function")
+            import asyncio  # noqa: PLC0415 - slow to import, and `Client` does not need it
+
+            async with asyncio.timeout(None if self.timeout_s == math.inf else self.timeout_s):
+                token = await token
+        if not isinstance(token, str):
+            raise TypeError(f"the token must be a str, not {type(token).__name__}")
+        token = checked_token(token)
         if token not in self._used_tokens:
             self._used_tokens = (token, *self._used_tokens[: TOKENS_KEPT - 1])
-        return f"Bearer {token}"
+        return token
 
     def secrets(self) -> list[str]:
         """Return the texts that would give this process's login away: its password or its latest tokens."""
@@ -175,46 +185,102 @@ class Settings:
         return self._tls
 
 
-def _parse_servers(text: str, scheme: str) -> list[Server]:
-    # Refuse a login in an address before the text is split. A password may have a comma, and the error about a piece of
-    # the text would show a part of that password.
-    if "@" in text:
-        parse_server(text)
-    if servers := [parse_server(address, scheme) for address in text.replace(",", " ").split()]:
-        return list(dict.fromkeys(servers))
-    raise ValueError("the list of servers is empty: name an HTTP listener, such as 127.0.0.1:8082")
+@contextlib.contextmanager
+def _with_os_errors() -> Iterator[None]:
+    """Raise the OSError of a file that can't be opened, which programs expect, instead of the search's ValueError."""
+    try:
+        yield
+    except ValueError as error:
+        if isinstance(error.__cause__, OSError):
+            raise error.__cause__ from None
+        raise
 
 
-def _basic_login(
-    user: str | None, password: str | None, config: Mapping[str, str], environment: Mapping[str, str]
-) -> str | None:
-    """Return the header value for HTTP Basic authentication, or None if no user is named anywhere.
+def _read_file(config_file: File | None, environment: Mapping[str, str]) -> ClientProperties:
+    path = config_file or environment.get("KRAFT_COMMAND_CONFIG")
+    with _with_os_errors():
+        file = read_client_properties(Path(path)) if path else ClientProperties()
+    if config_file and file == ClientProperties():
+        raise ValueError(f"{path} has no bootstrap.servers: write it with kraft client-config --for python")
+    return file
 
-    The user comes from the argument, else from KRAFT_USER, else from the file. Raises ValueError without a password.
-    """
-    user = user or environment.get("KRAFT_USER")
-    if user is None:
-        user, password = config.get("sasl.username"), config.get("sasl.password") if password is None else password
-    if user is None:
-        if password is not None:
-            raise ValueError("a password needs a user")
-        return None
+
+def _without_settings_of(file: ClientProperties, environment: Mapping[str, str]) -> Mapping[str, str]:
+    """Drop the variables that the program's own file replaces. They may name a cluster that must not get its login."""
+    in_file = {"KRAFT_BOOTSTRAP_SERVER": file.bootstrap_servers, "KRAFT_USER": file.user, "KRAFT_TOKEN_FILE": file.user}
+    return {name: value for name, value in environment.items() if in_file.get(name) is None}
+
+
+def _find_servers(
+    given: str | Sequence[str] | None, file: ClientProperties, environment: Mapping[str, str], *, is_encrypted: bool
+) -> tuple[list[Server], list[LocalListener]]:
+    """Return the servers, and their listeners in the local cluster if the client may use that cluster's secrets."""
+    variable = environment.get("KRAFT_BOOTSTRAP_SERVER") or None
+    text = variable if given is None else given if isinstance(given, str) else ",".join(given)
+    servers = named_servers(text, file.bootstrap_servers, is_encrypted=is_encrypted)
+    if servers is None:
+        scheme, local = "https" if is_encrypted else "http", read_listeners(default_folder())
+        servers = [Server("https" if one.trusted_file else scheme, HOST, one.http_port) for one in local]
+        return servers or [Server(scheme, HOST, FIRST_HTTP_PORT)], local
+    if not servers:
+        raise ValueError("the list of servers is empty: name an HTTP listener, such as 127.0.0.1:8082")
+    # The `kraft` command may have set the variable. A client has one login, so all its servers must be local.
+    listeners = readable_listeners() if given is None and variable else []
+    local = [one for server in servers if (one := encrypted_listener(server.host, server.port, listeners))]
+    if len(local) < len(servers):
+        return servers, []
+    return [server._replace(scheme="https") for server in servers], local
+
+
+def _find_login(
+    user: str | None,
+    password: str | None,
+    file: ClientProperties,
+    environment: Mapping[str, str],
+    local: Sequence[LocalListener],
+) -> LoginSource | None:
+    given = LoginSource(
+        user=user or environment.get("KRAFT_USER"),
+        password=password,
+        password_file=environment.get("KRAFT_PASSWORD_FILE"),
+        token_file=environment.get("KRAFT_TOKEN_FILE"),
+    )
+    login = choose_login(given, file, environment)
+    if local and local[0].password_file and (login is None or login.user == ADMIN):
+        own = login or given
+        password_file = own.password_file or str(local[0].password_file)
+        return LoginSource(user=ADMIN, password=own.password, password_file=password_file)
+    if login is None and password is not None:
+        raise ValueError("a password needs a user")
+    return login
+
+
+def _basic_login(login: LoginSource, environment: Mapping[str, str]) -> str:
+    """Return the header value for HTTP Basic authentication. Raises ValueError without a password."""
+    user, password = login.user, login.password
     if password is None:
-        file = environment.get("KRAFT_PASSWORD_FILE") or (
-            user == config.get("sasl.username") and config.get(_PASSWORD_FILE)
-        )
-        password = _first_line(Path(file)) if file else environment.get("KRAFT_PASSWORD")
-    if password is None:
-        raise ValueError(f"the password of {user} is needed: give it, or set KRAFT_PASSWORD_FILE or KRAFT_PASSWORD")
+        with _with_os_errors():
+            password = read_password(login.password_file, environment)
+        if password is None:
+            raise ValueError(f"the password of {user} is needed: give it, or set KRAFT_PASSWORD_FILE or KRAFT_PASSWORD")
+        password = password.removeprefix(BYTE_ORDER_MARK)
     return "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
 
 
-def _first_line(path: Path) -> str:
-    return (path.read_text(encoding="utf-8-sig").splitlines() or [""])[0]
+def _find_authorities(
+    ca_file: File | None, file: ClientProperties, local: Sequence[LocalListener]
+) -> tuple[Sequence[File], str | None]:
+    """Return the files with the certificates to trust, and the certificates that count if there is no such file."""
+    if not ca_file and file.authority_problem is not None:
+        raise ValueError(file.authority_problem)
+    own = ca_file or file.authority_file
+    return [own] if own else sorted({one.trusted_file for one in local if one.trusted_file}), file.authority
 
 
-def tls_context(file: File | None, text: str | None, certificate: File | tuple[File, File] | None) -> ssl.SSLContext:
-    """Return a client's TLS context that trusts the certificates in `file` or `text`, or else those of the system.
+def tls_context(
+    files: Sequence[File], text: str | None, certificate: File | tuple[File, File] | None
+) -> ssl.SSLContext:
+    """Return a client's TLS context that trusts the certificates in `files` or `text`, or else those of the system.
 
     It verifies as nodes do. Each given certificate is trusted by itself, even if it is not a root, and the checks are
     the same in every version of Python. Raises ValueError for a file that can't be used.
@@ -222,9 +288,13 @@ def tls_context(file: File | None, text: str | None, certificate: File | tuple[F
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
+    file = None
     try:
-        if file or text:
-            context.load_verify_locations(cafile=file, cadata=None if file else text)
+        if files:
+            for file in files:
+                context.load_verify_locations(cafile=file)
+        elif text:
+            context.load_verify_locations(cadata=text)
         else:
             context.load_default_certs()
     except OSError as error:  # its message does not name the file
@@ -235,97 +305,3 @@ def tls_context(file: File | None, text: str | None, certificate: File | tuple[F
     except OSError as error:
         raise ValueError(f"the certificate with its key ({certificate}): {error.strerror}") from None
     return context
-
-
-# ---- the file of `kraft client-config`
-
-
-def _read_config(path: Path) -> dict[str, str]:
-    """Read a client's settings for Java, librdkafka or kafka-python, and return them under librdkafka's names."""
-    config: dict[str, str] = {}
-    for line in path.read_text(encoding="utf-8-sig").splitlines():
-        key, _, value = (part.strip() for part in line.partition("="))
-        if "_" in key and value.startswith('"'):
-            key, value = key.replace("_", "."), json.loads(value.removesuffix(","))
-        elif key.startswith(("sasl.jaas", "ssl.truststore")):
-            value = _unescape(value)
-        config[_SYNONYMS.get(key, key)] = value
-    for name, quoted in re.findall(
-        r'\b(username|password)\s*=\s*"((?:[^"\\]|\\.)*)"', config.get("sasl.jaas.config", "")
-    ):
-        config[f"sasl.{name}"] = _unescape(quoted)
-    if not config.keys() & {"bootstrap.servers", "security.protocol"}:
-        raise ValueError(f"{path} has no bootstrap.servers: write it with kraft client-config --for python")
-    config["security.protocol"] = config.get("security.protocol", "").upper()
-    return config
-
-
-def _unescape(text: str) -> str:
-    """Undo the backslash escapes of a Java properties file, which writes a character beyond 16 bits as two escapes."""
-
-    def character(escape: re.Match[str]) -> str:
-        return chr(int(escape[1][1:], 16)) if len(escape[1]) > 1 else {"n": "\n", "t": "\t"}.get(escape[1], escape[1])
-
-    return re.sub(r"\\(u[0-9a-fA-F]{4}|.)", character, text).encode("utf-16", "surrogatepass").decode("utf-16")
-
-
-def _beside(kafka: Server) -> Server:
-    """Return the HTTP listener of the node that has this Kafka listener, because a config file names only the latter.
-
-    For a node of the local cluster, the port is in `cluster.json`. Otherwise the ports must follow the default scheme,
-    in which 9092 belongs to 8082, 9102 to 8092, and so on. Raises ValueError for any other port.
-    """
-    cluster = _local_description()
-    own_hosts = (*LOOPBACK_HOSTS, (cluster.get("secure") or {}).get("host"))
-    for node in cluster.get("nodes", ()):
-        if node["kafka_port"] == kafka.port and kafka.host in own_hosts:
-            return kafka._replace(port=node["http_port"])
-    distance = kafka.port - FIRST_KAFKA_PORT
-    if 0 <= distance < 1000 and distance % PORTS_A_NODE == 0:
-        return kafka._replace(port=FIRST_HTTP_PORT + distance)
-    raise ValueError(f"the file names the Kafka listener {kafka.host}:{kafka.port}: give the HTTP listeners as servers")
-
-
-# ---- the cluster of `kraft up`
-
-
-def _local_folder() -> Path:
-    return Path(os.environ.get("KRAFT_DATA_DIR", "kraft-data"))
-
-
-def _local_description() -> dict[str, Any]:
-    """Return the content of `cluster.json` of the cluster that `kraft up` has created, or {} if there is none."""
-    try:
-        description: dict[str, Any] = json.loads((_local_folder() / "cluster.json").read_text(encoding="utf-8"))
-    except (FileNotFoundError, NotADirectoryError):
-        return {}
-    return description
-
-
-def _are_local_secure_nodes(servers: Sequence[Server]) -> bool:
-    """Whether all servers are nodes of the secure cluster on this machine. Only then may the client use its login."""
-    try:
-        cluster = _local_description()
-    except (OSError, ValueError):  # the folder of another user, whose cluster can still be asked by its address
-        return False
-    if (secure := cluster.get("secure")) is None:
-        return False
-    ports = {node["http_port"] for node in cluster["nodes"]}
-    return all(server.host in (*LOOPBACK_HOSTS, secure.get("host")) and server.port in ports for server in servers)
-
-
-def _local_cluster(scheme: str) -> tuple[list[Server], dict[str, str]]:
-    """Return the HTTP listeners of the cluster of `kraft up`, or 127.0.0.1:8082 if there is none, and its settings.
-
-    Only a secure cluster has settings: its certificate authority, its administrator and the administrator's password
-    file.
-    """
-    cluster, security = _local_description(), _local_folder() / "security"
-    ports = [node["http_port"] for node in cluster.get("nodes", ())] or [FIRST_HTTP_PORT]
-    if cluster.get("secure") is None:
-        return [Server(scheme, "127.0.0.1", port) for port in ports], {}
-    return [Server("https", "127.0.0.1", port) for port in ports], {
-        "ssl.ca.location": str(security / "ca.pem"),
-        "sasl.username": "admin",
-        _PASSWORD_FILE: str(security / "admin-password"),
-    }

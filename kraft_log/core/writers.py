@@ -63,6 +63,12 @@ class Writers:
         self._session = session
         self._idle: list[tuple[str, int]] = []
 
+    def using(self, session: Session) -> Writers:
+        """Return a view of the same writers that sends with this session."""
+        view = Writers(session)
+        view._idle = self._idle
+        return view
+
     async def write(
         self,
         entries: list[AtomicBatchRequestEntry],

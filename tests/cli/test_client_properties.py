@@ -22,7 +22,7 @@ def test_it_reads_what_client_config_writes(tmp_path):
     found = read_client_properties(tmp_path / "client.properties")
     assert ("al ice", 'a"b\\c é € 😀') == (found.user, found.password)
     assert (at.authority, True) == (found.authority, found.is_encrypted)
-    assert "a" not in repr(found).partition("password")[2]
+    assert "😀" not in repr(found)
 
 
 def test_it_reads_the_file_for_librdkafka_which_has_no_escapes(tmp_path):
@@ -63,7 +63,7 @@ def test_kafkas_other_spellings_are_read(tmp_path):
         ("security.protocol=SASL_SSL", "sasl.mechanism=GSSAPI"),
         ("security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.jaas.config=x required password=secret;", "username="),
         ("security.protocol=SSL\nssl.truststore.location=/x.jks", "ssl.truststore.type=JKS"),
-        ('bootstrap_servers="a:1",', "expected bootstrap.servers"),
+        ("bootstrap_server=a:1", "expected bootstrap.servers"),
         ("security.protocol=SASL_SSL\nsasl.mechanisms=PLAIN\nsasl.username=a", "needs sasl.username and sasl.password"),
         ("=secret", "expected key=value"),
     ],
@@ -71,7 +71,7 @@ def test_kafkas_other_spellings_are_read(tmp_path):
 def test_a_file_that_does_not_help_is_refused_without_its_secrets(tmp_path, text, reason):
     (tmp_path / "client.properties").write_text(text)
     with pytest.raises(Failure, match=reason) as refused:
-        read_client_properties(tmp_path / "client.properties")
+        servers(Invocation(command_config=str(tmp_path / "client.properties")))
     assert "secret" not in refused.value.message
 
 

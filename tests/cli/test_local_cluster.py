@@ -18,10 +18,11 @@ from cli.client.bootstrap import parse_server, servers
 from cli.local import node_process
 from cli.local.data_directory import LocalCluster, LocalNode, exclusive, read_cluster
 from cli.local.formation import voter_count
-from cli.local.ports import free_ports, holder_of, is_free, usual_http_port, usual_ports
+from cli.local.ports import free_ports, holder_of, is_free, usual_ports
 from cli.local.startup import exit_cause
 from cli.membership import growth
 from cli.terminal.invocation import Invocation
+from kraft_log.core.access.search import usual_http_port
 
 pytestmark = pytest.mark.usefixtures("fake_nodes")
 FOLDER = ("--data-dir", "kraft-data")

@@ -55,7 +55,7 @@ def test_a_password_without_a_user_is_refused(kraft):
 
 def test_a_wrong_password_is_named_by_its_file_and_not_printed(kraft, cluster, away):
     (away / "secret").write_text("wonderland")
-    cluster.rules.append(lambda *_: (401, {"message": "wrong user or password"}))
+    cluster.rules.append(lambda *_: (401, {"error_code": 40101, "message": "wrong user or password"}))
     ended = kraft("topic", "list", "--user", "alice", "--password-file", "secret")
     assert 6 == ended.code
     assert "kraft: wrong user or password; check the password of alice (secret)\n" == ended.err

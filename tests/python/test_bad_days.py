@@ -74,7 +74,7 @@ async def test_no_task_factory_gets_the_clients_tasks(kraft_cluster, topic):
 
 
 def test_a_failing_token_does_not_hide_that_a_record_may_be_written(connect, proxy, topic, monkeypatch):
-    def authorization(settings, server):
+    async def authorization(*_):
         if any("/records" in request for request in proxy.requests):
             raise ConnectionError("the issuer of tokens is away")
 

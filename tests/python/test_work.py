@@ -15,7 +15,7 @@ import pytest
 
 from kraft_log import AsyncClient, Client, Refused, Reject, Retry, Unavailable
 from kraft_log.core import job_locks
-from kraft_log.core.blocking_runtime import BlockingRuntime
+from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import Answer
 from kraft_log.core.handlers import ACCEPT
 from kraft_log.core.job_locks import HeldJob, JobLocks
@@ -269,8 +269,8 @@ def test_a_reason_has_no_part_of_the_workers_password_or_tokens(show):
     with_password = Client("a", user="u", password=password)._settings
     with_tokens = Client("a", token=lambda: next(tokens))._settings
     for settings, secrets in (
-        (with_password, [password, with_password.authorization(None)]),
-        (with_tokens, [with_tokens.authorization(None), with_tokens.authorization(None)]),
+        (with_password, [password, run(with_password.authorization(None))]),
+        (with_tokens, [run(with_tokens.authorization(None)), run(with_tokens.authorization(None))]),
     ):
         for secret, position in itertools.product(secrets, (0, 485)):
             reason = stored_reason(f"{'.' * position}{show(secret)}", settings.secrets())

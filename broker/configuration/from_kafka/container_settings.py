@@ -20,7 +20,7 @@ from broker.configuration.config_values import (
     voters,
 )
 from broker.configuration.host_placeholders import KEYS_WITH_PLACEHOLDERS, with_host_name
-from broker.configuration.saved_text import NotTextError, decode_text
+from kraft_log.core.access.saved_text import NotTextError, decode_text
 
 SHARED_CLUSTER_ID: Final = "5L6g3nShT-eMCtK--X86sw"
 """The id of a cluster with several voters and no CLUSTER_ID, as in `apache/kafka`. A single voter makes its own id."""

@@ -12,9 +12,9 @@ import pytest_asyncio
 from cli.client.bootstrap import Server
 from cli.client.http_client import HttpClient
 from cli.jobs.worker_sessions import WorkerSession, access_of
+from kraft_log.core.access.addresses import parse_server
 from kraft_log.core.blocking_runtime import run
 from kraft_log.core.session import CALLS
-from kraft_log.core.settings import parse_server
 from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import group_cluster
 from tests.cli.jobs.workers import KRAFT, ended, is_running, lines, said, worker_of

@@ -1,0 +1,157 @@
+"""Reads a client's settings for Java, librdkafka or kafka-python: servers, login and the authority to trust.
+
+A file that can't be used raises ValueError, with a message that reveals none of its secrets.
+"""
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from kraft_log.core.access.properties import parse_properties, read_text, unescaped
+
+_PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
+_MECHANISMS: Final = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
+_LOGIN: Final = re.compile(r"""\b(username|password)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+))""")
+_OF_LIBRDKAFKA: Final = re.compile(
+    r"^[ \t]*(sasl\.username|sasl\.password|ssl\.ca\.location)[ \t]*=(.*)$", re.MULTILINE
+)
+"""Matches settings that only librdkafka has. They are read literally, because its files have no backslash escapes."""
+_OF_PYTHON: Final = re.compile(r'^[ \t]*([a-z]+_\w+)[ \t]*=[ \t]*(".*"),?[ \t]*$', re.MULTILINE)
+"""Matches a keyword argument of kafka-python."""
+_BRACKETS: Final = re.compile(r"^[ \t]*(\[[\w.-]+\]|[\w.]*[(){}],?)[ \t]*$", re.MULTILINE)
+"""Matches the heading of an INI file, and the lines around the arguments of a call."""
+_SYNONYMS: Final = {
+    "metadata.broker.list": "bootstrap.servers",
+    "sasl.mechanisms": "sasl.mechanism",
+    "sasl.plain.username": "sasl.username",
+    "sasl.plain.password": "sasl.password",
+    "ssl.cafile": "ssl.ca.location",
+}
+_NEEDED: Final = re.compile(r"\W*(bootstrap[._-]?servers?|security[._-]?protocol)\W*", re.IGNORECASE)
+"""Matches `bootstrap.servers` and `security.protocol` and their misspellings, which are refused.
+
+If a misspelled key were ignored, a client would go to another cluster, or would connect without encryption.
+"""
+_LISTENER_NAME: Final = re.compile(r"(?<![^,])(?!https?:)([\w-]+)://")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClientProperties:
+    """The settings of a client's file that Kraft uses.
+
+    A problem is an error only for a caller that needs that part of the file, and has no login or authority of its own.
+    """
+
+    bootstrap_servers: str | None = None
+    security_protocol: str | None = None
+    user: str | None = None
+    password: str | None = field(default=None, repr=False)
+    password_file: str | None = None
+    login_problem: str | None = None
+    authority_file: Path | None = None
+    authority: str | None = None
+    """The certificates to trust, in PEM, if the file contains them instead of a path."""
+    authority_problem: str | None = None
+
+    @property
+    def is_encrypted(self) -> bool:
+        return (self.security_protocol or "").endswith("SSL")
+
+
+def read_client_properties(path: Path) -> ClientProperties:
+    found = read_properties(path)
+    addresses = ",".join(found.get("bootstrap.servers", "").replace(",", " ").split())
+    protocol = security_protocol_in(path, found, addresses=addresses)
+    user, password = login_in(found)
+    is_incomplete = user is None or password is None
+    wants_login = user is not None or (protocol or "").startswith("SASL")
+    location = found.get("ssl.truststore.location")
+    if not location and found.get("ssl.ca.location") != "probe":  # librdkafka's word for those of the system
+        location = found.get("ssl.ca.location")
+    return ClientProperties(
+        bootstrap_servers=_LISTENER_NAME.sub("", addresses) if "bootstrap.servers" in found else None,
+        security_protocol=protocol,
+        user=user,
+        password=password,
+        password_file=found.get("sasl.password.file"),
+        login_problem=login_problem(path, found, "PLAIN" if user else "GSSAPI")
+        if wants_login and is_incomplete
+        else None,
+        authority_file=Path(location) if location else None,
+        authority=found.get("ssl.truststore.certificates") or found.get("ssl.ca.pem"),
+        authority_problem=_truststore_problem(path, found),
+    )
+
+
+def read_properties(path: Path) -> dict[str, str]:
+    """Return all settings of a client's file. Where the libraries' names differ, a setting has that of librdkafka."""
+    text = read_text(path)
+    written = {key: value.strip() for key, value in _OF_LIBRDKAFKA.findall(text)}
+    for key, quoted in _OF_PYTHON.findall(text):
+        try:
+            written[key.replace("_", ".")] = json.loads(quoted)
+        except ValueError:
+            raise ValueError(f"{path}: {key}: expected one text in double quotes") from None
+    for other_syntax in (_OF_LIBRDKAFKA, _OF_PYTHON, _BRACKETS):
+        text = other_syntax.sub("", text)
+    written |= {one.key: one.value for one in parse_properties(text, path)}
+    found = {_SYNONYMS.get(key, key): value for key, value in written.items()}
+    for key in found:
+        meant = "bootstrap.servers" if "bootstrap" in key.lower() else "security.protocol"
+        if _NEEDED.fullmatch(key) and meant not in found:
+            raise ValueError(f"{path}: {key}: expected {meant}, as in kraft client-config --for java or librdkafka")
+    return found
+
+
+def security_protocol_in(path: Path, found: Mapping[str, str], *, addresses: str = "") -> str | None:
+    """Return `security.protocol`, or else what addresses like `SSL://host:9093` imply, or else None."""
+    if protocol := found.get("security.protocol", "").upper():
+        if protocol not in _PROTOCOLS:
+            raise ValueError(f"{path}: security.protocol={protocol}: expected one of {', '.join(_PROTOCOLS)}")
+        return protocol
+    if any(name.upper().endswith("SSL") for name in _LISTENER_NAME.findall(addresses)):
+        return "SASL_SSL" if "sasl.mechanism" in found else "SSL"
+    return None
+
+
+def login_in(found: Mapping[str, str]) -> tuple[str | None, str | None]:
+    """Return the user and the password, as far as the settings have them."""
+    parts = {
+        name: unescaped(double or single or plain)
+        for name, double, single, plain in _LOGIN.findall(found.get("sasl.jaas.config", ""))
+    }
+    return parts.get("username") or found.get("sasl.username") or None, parts.get(
+        "password", found.get("sasl.password")
+    )
+
+
+def login_problem(path: Path, found: Mapping[str, str], default_mechanism: str = "GSSAPI") -> str | None:
+    """Return why the settings are no whole login with a password, or None if they are."""
+    mechanism = found.get("sasl.mechanism", default_mechanism).upper()
+    if mechanism not in _MECHANISMS:
+        return f"{path}: sasl.mechanism={mechanism}: kraft reads only a password from it ({', '.join(_MECHANISMS)})"
+    if None not in login_in(found):
+        return None
+    if "sasl.username" in found and "sasl.jaas.config" not in found:
+        return f"{path}: a login needs sasl.username and sasl.password"
+    return f'{path}: sasl.jaas.config needs username="..." and password="..."'
+
+
+def _truststore_problem(path: Path, found: Mapping[str, str]) -> str | None:
+    kind, location = found.get("ssl.truststore.type", "JKS").upper(), found.get("ssl.truststore.location")
+    if not location or kind == "PEM" or _is_pem(Path(location)):
+        return None
+    return (
+        f"{path}: ssl.truststore.type={kind}: kraft reads PEM only: export the certificate with "
+        "keytool -exportcert -rfc, and set ssl.truststore.type=PEM"
+    )
+
+
+def _is_pem(path: Path) -> bool:
+    try:
+        return b"-----BEGIN " in path.read_bytes()
+    except OSError:
+        return False

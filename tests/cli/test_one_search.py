@@ -1,0 +1,67 @@
+"""With the same files and environment, the command and the Python client go to the same servers with the same login."""
+
+import base64
+from pathlib import Path
+
+import pytest
+
+from kraft_log import Client
+from kraft_log.core.blocking_runtime import run
+
+ALICE = "Basic " + base64.b64encode("alice:wörd".encode()).decode()
+BOB = "Basic " + base64.b64encode(b"bob:secret").decode()
+SASL = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n"
+JAAS = SASL + "sasl.jaas.config : x required \\\n  username='alice' \\\n  password=wörd;"
+OF_TOKENS = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER"
+
+
+@pytest.fixture
+def write(cluster, away, monkeypatch):
+    (away / "secret").write_text("secret\n", encoding="utf-16")
+    monkeypatch.setenv("KRAFT_COMMAND_CONFIG", "file")
+    start = f"metadata.broker.list=OUTSIDE://{cluster.address}\n"
+    return lambda text, encoding="utf-8": (away / "file").write_text(start + text, encoding=encoding)
+
+
+@pytest.mark.parametrize(
+    ("text", "encoding", "environment", "expected"),
+    [
+        (JAAS, "latin-1", {}, ALICE),
+        (JAAS, "utf-16", {"KRAFT_USER": "", "KRAFT_BOOTSTRAP_SERVER": "", "KRAFT_TOKEN_FILE": ""}, ALICE),
+        (JAAS, "utf-8", {"KRAFT_PASSWORD_FILE": "secret"}, ALICE),
+        (JAAS, "utf-8", {"KRAFT_USER": "bob", "KRAFT_PASSWORD_FILE": "secret", "KRAFT_TOKEN_FILE": "secret"}, BOB),
+        (JAAS, "utf-8", {"KRAFT_TOKEN_FILE": "secret"}, "Bearer secret"),
+        (OF_TOKENS, "utf-8", {"KRAFT_TOKEN_FILE": "secret"}, "Bearer secret"),
+        ('sasl_plain_username="alice",\nsasl_plain_password="w\\u00f6rd",', "utf-8", {}, ALICE),
+        ("[default]\nsasl.username=bob", "utf-8-sig", {"KRAFT_PASSWORD": "secret"}, BOB),
+        ("", "utf-8", {}, None),
+    ],
+)
+def test_both_log_in_alike(kraft, cluster, write, monkeypatch, text, encoding, environment, expected):
+    write(text, encoding)
+    for name, value in environment.items():
+        monkeypatch.setenv(name, value)
+    assert 0 == kraft("topic", "list").code
+    settings = Client()._settings
+    assert [cluster.address] == [*map(str, settings.servers)]
+    assert {expected} == {*cluster.authorizations, run(settings.authorization(None))}
+
+
+@pytest.mark.parametrize("text", [OF_TOKENS, SASL, "sasl.username=alice"])
+def test_neither_becomes_anonymous_with_a_login_that_it_cannot_use(kraft, write, text):
+    write(text)
+    with pytest.raises(ValueError) as refused:
+        Client()
+    assert str(refused.value) in kraft("topic", "list").err
+    assert Client(token="own")._settings.has_login
+
+
+def test_a_typed_token_file_goes_before_the_environment_and_is_read_for_each_request(kraft, cluster, away, monkeypatch):
+    monkeypatch.setenv("KRAFT_USER", "alice")
+    assert "token: No such file" in kraft("topic", "list", "--token-file", "token").err
+    assert "exclude each other" in kraft("topic", "list", "--token-file", "token", "--user", "a").err
+    assert "is empty" in kraft("topic", "list", "--token-file", "").err
+    Path("token").write_text("old")
+    cluster.rules.append(lambda *_: (away / "token").write_text("new") and None)
+    assert 0 == kraft("topic", "create", "a", "b", "--token-file", "token").code
+    assert ["Bearer old", "Bearer new"] == [*dict.fromkeys(cluster.authorizations)]
