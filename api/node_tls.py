@@ -9,11 +9,12 @@ peer certificate without this node's name. Each refusal is one line that names t
 
 import ssl
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import replace
-from functools import cache, partial
+from functools import cache
 from typing import Any, Final, NamedTuple
 
-from api.pem_files import count_certificates, load_authorities, load_chain, openssl_reason
+from api.pem_files import count_certificates, load_authorities, load_chain, openssl_reason, read_certificates
 from broker.configuration.config_values import ConfigError
 from broker.configuration.listener_tls import ClientAuth, ListenerTls, Pem
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
@@ -23,6 +24,7 @@ from kraft.peers.mutual_tls import accepting_context, dialing_context, is_certif
 from kraft.quorum_config import PeerTls
 from metadata.image import OPERATIONS_METADATA_VERSION, Image
 from runtime.tls.contexts import client_context, server_context
+from runtime.tls.expiry import chain_end_s
 from runtime.tls.renewed_context import RenewedContext
 
 FLIGHTS_MAX: Final = 4
@@ -46,6 +48,8 @@ class NodeTls(NamedTuple):
     peer: RenewedContext | None = None
     unmet: tuple[str, ...] = ()
     """A message for each certificate whose key fits none of `ssl.cipher.suites`, so that the setting is ignored."""
+    ends_s: Mapping[str, int] = {}
+    """When the certificate that each link has loaded expires, in seconds since 1970. Each renewal updates it."""
 
     @property
     def contexts(self) -> list[RenewedContext]:
@@ -60,6 +64,7 @@ def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
     """
     listener = peer = None
     unmet: list[str] = []
+    ends_s: dict[str, int] = {}
     if config.http_tls is not None and any(at.tls for at in config.http_listeners):
         certificate, key = _pems("http.ssl", config.http_tls)
         authorities = None if config.http_authorities is None else Pem("http.ssl.authorities", config.http_authorities)
@@ -70,20 +75,26 @@ def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
             client_auth=config.http_client_auth,
             choice=config.http_tls_choice,
         )
-        listener = _renewed("HTTPS listener", _listener_context, _with_usable_suites(https, unmet))
+        listener = _renewed("HTTPS listener", _listener_context, _with_usable_suites(https, unmet), ends_s)
     if config.peer_tls is not None:
         certificate, key = _pems("peer.ssl", config.peer_tls)
         authorities = Pem("peer.ssl.authorities", config.peer_tls.authorities)
         peer = _renewed(
-            "peer link", _broker_context, ListenerTls(certificate=certificate, key=key, authorities=authorities)
+            "peer link", _broker_context, ListenerTls(certificate=certificate, key=key, authorities=authorities), ends_s
         )
         _check_peer_link(config.peer_tls, config.node_id, warnings)
     kafka = {
-        name: _renewed(f"listener {name}", _listener_context, _with_usable_suites(tls, unmet))
+        name: _renewed(f"listener {name}", _listener_context, _with_usable_suites(tls, unmet), ends_s)
         for name, tls in config.kafka_tls.items()
     }
     return NodeTls(
-        listener, _proxy_context(config), kafka, _fetcher_context(config, warnings), peer, tuple(dict.fromkeys(unmet))
+        listener,
+        _proxy_context(config),
+        kafka,
+        _fetcher_context(config, warnings),
+        peer,
+        tuple(dict.fromkeys(unmet)),
+        ends_s,
     )
 
 
@@ -127,8 +138,21 @@ def _with_usable_suites(tls: ListenerTls, unmet: list[str]) -> ListenerTls:
     return tls
 
 
-def _renewed(link: str, build: Callable[[ListenerTls], ssl.SSLContext], tls: ListenerTls) -> RenewedContext:
-    return RenewedContext(link, partial(build, tls), _files(tls.certificate, tls.key, tls.authorities))
+def _renewed(
+    link: str, build: Callable[[ListenerTls], ssl.SSLContext], tls: ListenerTls, ends_s: dict[str, int] | None = None
+) -> RenewedContext:
+    """Return a context that follows its files. Whenever it has loaded a certificate, it notes its end in `ends_s`."""
+
+    def build_and_note_end() -> ssl.SSLContext:
+        context = build(tls)
+        if ends_s is not None:
+            # A metric must not keep a node from using a certificate that OpenSSL accepts.
+            with suppress(ConfigError, OSError, ValueError):
+                authorities = [] if tls.authorities is None else read_certificates(tls.authorities)
+                ends_s[link] = chain_end_s(read_certificates(tls.certificate), authorities)
+        return context
+
+    return RenewedContext(link, build_and_note_end, _files(tls.certificate, tls.key, tls.authorities))
 
 
 def _files(*pems: Pem | None) -> list[str]:

@@ -1,5 +1,6 @@
 """Loads certificates and keys into TLS contexts; an invalid one is refused with one line that names its setting."""
 
+import binascii
 import contextlib
 import re
 import ssl
@@ -44,6 +45,13 @@ def load_authorities(context: ssl.SSLContext, certificates: Pem) -> None:
             context.load_verify_locations(file)
         except ssl.SSLError:
             raise ConfigError(f"{certificates}: holds no certificate that can be read; expected PEM") from None
+
+
+def read_certificates(certificates: Pem) -> list[bytes]:
+    """Return the certificates of the PEM in DER, in their order. Raise ConfigError, OSError or ValueError."""
+    with _file(certificates) as file:
+        blocks = _BLOCK.findall(file.read_text(encoding="latin-1"))
+    return [binascii.a2b_base64(content) for kind, content in blocks if kind.endswith("CERTIFICATE")]
 
 
 def count_certificates(certificates: Pem) -> int:

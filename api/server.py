@@ -233,6 +233,7 @@ class _Process:
         self._node = Node(config, identity, formation, own if parent is None else parent.machine)
         self._node.dynamic_config.observe(self._on_config_change)
         admit_older_brokers(config, tls, lambda: self._node.image)
+        self._node.counts.certificate_ends_s = tls.ends_s
         self._served = ServedNode(KafkaContext(self._node, _kafka_settings(config), connections=self._connections))
         self._tasks = self._node.tasks.child()
         """The background tasks of the process, which are cancelled as soon as the node is asked to stop."""

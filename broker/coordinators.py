@@ -9,6 +9,7 @@ from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
 from broker.groups.cut_watch import CutWatch
 from broker.groups.host import GroupHost
 from broker.groups.leaves import Leaves
+from broker.groups.retention_watch import OvertakenGroups, StartAnnouncer
 from broker.node_context import NodeContext
 from broker.schedules.host import ScheduleHost
 from broker.schemas.host import RegistryHost
@@ -33,6 +34,8 @@ class Coordinators:
         self.calls.incoming.serve(ListAllOffsets, partial(list_coordinated_offsets, self.groups))
         self.leaves = Leaves(node, self.groups, self.calls)
         self.cut_watch = CutWatch(node, self.groups, self.calls)
+        self.start_announcer = StartAnnouncer(node, self.calls)
+        self.overtaken_groups = OvertakenGroups(node, self.groups, self.calls)
         self.shares = Shares(node, self.groups, self.calls)
         self.transactions = TransactionHost(node, node.config.transactions, self.calls, self.producer_ids)
         self.participant = Participant(node, self.transactions, self.groups, self.calls)

@@ -5,7 +5,7 @@ Totals never fall: they keep what deleted topics have counted.
 
 from bisect import bisect_left
 from collections import defaultdict, deque
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 from operator import attrgetter
 from time import perf_counter
@@ -127,6 +127,8 @@ class BrokerCounts:
         """
         self.in_sync_shrinks = 0
         self.in_sync_expands = 0
+        self.replica_dropouts = 0
+        """The replicas that have left the in-sync replicas of a led partition, although they still belong to it."""
         self.http_requests = 0
         """The number of HTTP requests from clients. Requests between nodes do not count."""
         self.refused_webhooks: Final = WebhookRefusals()
@@ -146,6 +148,8 @@ class BrokerCounts:
         self.waiting_fetches: Callable[[], int] = lambda: 0
         self.connections: Final[dict[str, Callable[[], int]]] = {}
         """For each Kafka listener by name, a function that returns its number of connections."""
+        self.certificate_ends_s: Mapping[str, int] = {}
+        """When each link's certificate expires. The owner of the listeners sets it."""
         self._topics: Final[dict[str, TopicCounts]] = {}
         self._deleted = TopicCounts()
 
@@ -173,10 +177,11 @@ class BrokerCounts:
         for code in codes:
             self.errors[api_key, code] += 1
 
-    def on_in_sync_replicas(self, before: int, after: int) -> None:
+    def on_in_sync_replicas(self, before: Sequence[int], after: Sequence[int], replicas: Sequence[int]) -> None:
         """Count a shrink or an expansion, if the number of in-sync replicas of a led partition has changed."""
-        self.in_sync_shrinks += after < before
-        self.in_sync_expands += after > before
+        self.in_sync_shrinks += len(after) < len(before)
+        self.in_sync_expands += len(after) > len(before)
+        self.replica_dropouts += len(set(before).intersection(replicas).difference(after))
 
     def by_topic(self, existing: Container[str]) -> dict[str, TopicCounts]:
         """Return the counts of the `existing` topics. The counts of all other topics are kept only in the totals."""

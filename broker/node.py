@@ -169,9 +169,12 @@ class Node:
         self._replica_context = self._new_replica_context()
         self._add_handovers()
         self.reporter = self._new_reporter()
+        self.reporter.add_source(self.coordinators.overtaken_groups.findings)
+        self._directories.on_retention = self.coordinators.start_announcer.on_start_moved
         self.reporter.add_source(lambda: flap_reasons(self._rejoin_waits.waiting_ids()))
         self.recovery = self._new_recovery()
         self._sequence = itertools.count()
+        self.started_ms = self.clock.wall_ms()
         self.failed = asyncio.Event()
         self.failure: BaseException | None = None
         self._parts = self._list_parts()
@@ -192,6 +195,7 @@ class Node:
 
         So each part is listed after the parts that it uses: transactions write to groups, and groups write to replicas.
         """
+        announcer = self.coordinators.start_announcer
         config, directories, schemas = self.config, self._directories, self.coordinators.schema_host
         cleaning = LogCleaning(
             self._cleaning_settings,
@@ -224,6 +228,7 @@ class Node:
             Part("handover by an unfit leader", run=self._unfit.run),
             Part("consumer groups", self.groups.on_image_change, self.groups.run, self.groups.close),
             Part("commits beyond cuts", run=self.coordinators.cut_watch.run),
+            Part("starts of logs", announcer.on_image_change, announcer.run),
             Part("calls between brokers", self.calls.on_image_change, close=self.calls.close),
             Part("transactions", self.transactions.on_image_change, self.transactions.run, self.transactions.close),
             Part("hanging transactions", self.hanging_watch.on_image_change, self.hanging_watch.run),
@@ -526,6 +531,7 @@ class Node:
             is_up_to_date=self._is_up_to_date,
             has_live_session=self._has_live_session,
             confirm=LeaderConfirmations(self, self._link, self.calls).confirm,
+            on_start_moved=self.coordinators.start_announcer.on_start_moved,
             on_set_aside=self._directories.on_set_aside,
             disk_speeds=self._disk_speeds,
             may_report_port=partial(may_report_port, self),

@@ -62,7 +62,7 @@ async def _delete_records(
             ErrorCode.KAFKA_STORAGE_ERROR,
             f"{log.name}: the disk failed while deleting ({error}); check it",
         ) from error
-    replica.announce_change()
+    replica.announce_start()
     leader_epoch = replica.leader_epoch
     while (reached := low_watermark(replica, image())) < start_offset:
         if replica.leader_epoch != leader_epoch:

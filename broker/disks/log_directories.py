@@ -144,6 +144,8 @@ class LogDirectories:
         self._machine = machine
         self._clock = machine.clock
         self._on_offline = on_offline
+        self.on_retention: Callable[[], None] = lambda: None
+        """Called after retention may have moved the starts of logs."""
         self._syncs = syncs
         self._deletion_ms = deletion_ms
         self._waits_for_clock = False
@@ -352,6 +354,7 @@ class LogDirectories:
             freed_bytes = directory.run_retention(now_ms)
             if freed_bytes:
                 self._log.info("old segments deleted", path=directory.path, freed_bytes=freed_bytes)
+        self.on_retention()
 
     async def close(self) -> None:
         """Sync all logs and write checkpoints and clean-shutdown markers."""

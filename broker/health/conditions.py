@@ -138,6 +138,11 @@ class Condition(Enum):
         "A group was moved back after a loss of records.",
         "guides/consumer-groups.md#when-a-log-loses-records",
     )
+    GROUP_OVERTAKEN = (
+        "notice",
+        "Records were removed before a group had read them.",
+        "guides/consumer-groups.md#when-retention-overtakes-a-group",
+    )
     DEAD_LETTERS_BLOCKED = (
         "warning",
         "A queue can't write its dead letters.",

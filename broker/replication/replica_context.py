@@ -97,6 +97,8 @@ class ReplicaContext:
     """Begins to confirm that this broker still has a leadership (see `LeaderConfirmations.confirm`)."""
     on_set_aside: Callable[[], None] = lambda: None
     """Called when a replica has moved records to `set-aside/`, where only an operator deletes them (S21)."""
+    on_start_moved: Callable[[], None] = lambda: None
+    """Called when a leader has trimmed its log."""
     disk_speeds: Callable[[], DiskSpeeds] = no_slow_disks
     may_report_port: Callable[[int], bool] = no_broker_runs
     """Whether a broker is known to run, and would report this broker's port if it did not reach it (L7)."""

@@ -252,7 +252,7 @@ class ReplicaRole:
         """
         leader = self._leader
         if leader is not None and leader.leader_epoch == state.leader_epoch:
-            self._context.counts.on_in_sync_replicas(len(leader.in_sync_replicas), len(state.in_sync_replicas))
+            self._context.counts.on_in_sync_replicas(leader.in_sync_replicas, state.in_sync_replicas, state.replicas)
             leader.on_partition_change(state, min_in_sync_replicas=min_in_sync_replicas)
             self._show_high_watermark(leader)
             self.announce_change()
@@ -390,6 +390,11 @@ class ReplicaRole:
         if log.truncate_fully_and_start_at(offset, place=place) is not None:
             logger().error("records set aside", log=self.name, stored_to=offset, end_offset=end_offset, place=place)
             self._context.on_set_aside()
+
+    def announce_start(self) -> None:
+        """Make waiting fetches and the coordinators of groups notice that a trim has moved the log's start."""
+        self.announce_change()
+        self._context.on_start_moved()
 
     def announce_change(self) -> None:
         """Make the waiting fetches read again, as when the log's start has moved or a download has ended."""

@@ -108,3 +108,21 @@ def test_a_reload_reads_everything_at_once_and_repeats_what_is_wrong(tmp_path):
         named("new").write(tmp_path)
         renewal.reload()
     assert ["certificate not renewed"] * 2 + ["certificate renewed"] == [entry["event"] for entry in log]
+
+
+def end_s(issued) -> int:
+    return int(issued.certificate.not_valid_after_utc.timestamp())
+
+
+def test_the_expiry_is_that_of_the_loaded_certificate_or_of_its_authority(tmp_path):
+    root, unrelated = (issue(name, None, AUTHORITY, days=days) for name, days in [("root", 20_000), ("old", -1)])
+    first, renewed = (issue("node", root, NAMES, days=days) for days in (5, 30_000))
+    files = Kind([first], [unrelated, root]).write(tmp_path)
+    tls, _ = node_tls(files)
+    assert dict.fromkeys(("HTTPS listener", "peer link", "listener SSL"), end_s(first)) == tls.ends_s
+    files["certificate"].write_bytes(renewed.pem)
+    CertificateRenewal(tls).reload()
+    assert {end_s(first)} == set(tls.ends_s.values()), "without its key, the new certificate is not in use"
+    Kind([renewed], [unrelated, root]).write(tmp_path)
+    CertificateRenewal(tls).reload()
+    assert {end_s(root)} == set(tls.ends_s.values())

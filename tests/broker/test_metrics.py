@@ -36,3 +36,10 @@ def test_a_duration_counts_for_the_first_bound_that_it_does_not_exceed():
     counts = dict(zip((*BOUNDS_S, inf), durations.cumulative(), strict=True))
     assert [2, 2, 3, 4, 5] == [counts[bound_s] for bound_s in (BOUNDS_S[0], 0.25, 0.5, BOUNDS_S[-1], inf)]
     assert 1_010.3005 == durations.sum_s
+
+
+def test_a_replica_that_a_move_removes_is_no_dropout():
+    counts = BrokerCounts()
+    counts.on_in_sync_replicas((1, 2, 3, 4), (1, 2, 4), (1, 2, 4))
+    counts.on_in_sync_replicas((1, 2, 4), (1, 2), (1, 2, 4))
+    assert (2, 1) == (counts.in_sync_shrinks, counts.replica_dropouts)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from aiohttp import web
 
 from api.http.groups.group_lags import states_of
-from api.http.metrics.exposition import Family, LoopTurns, gauge, labels_of
+from api.http.metrics.exposition import Family, LoopTurns, counter, gauge, labels_of
 from api.http.metrics.partition_series import named_topics
 from wire.errors import RefusedError
 
@@ -92,7 +92,14 @@ class GroupSeries:
             await turns.pause_if_due()
         for labels, lag in sums.items():
             lags.add(lag, labels)
-        return [offsets, lags, *await self._states(turns)]
+        return [offsets, lags, await self._expired(turns), *await self._states(turns)]
+
+    async def _expired(self, turns: LoopTurns) -> Family:
+        expired = counter("kraft_consumer_group_expired_records_total", "Offsets removed before the group's commit.")
+        for group_id, topic, count in self._context.node.coordinators.overtaken_groups.expired_counts():
+            expired.add(count, labels_of(consumergroup=group_id, topic=topic))
+            await turns.pause_if_due()
+        return expired
 
     async def _states(self, turns: LoopTurns) -> list[Family]:
         counts = gauge("kraft_groups", "Groups that this node coordinates, by type and state.")

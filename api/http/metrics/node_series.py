@@ -103,11 +103,20 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
             max(0.0, node.reporter.requests_wait_ms() / 1000)
         ),
         unmet,
+        *_time_families(node),
         gauge("process_open_fds", "Open files and connections.").add(open_files),
         gauge("process_max_fds", "How many the process may have.").add(resource.getrlimit(resource.RLIMIT_NOFILE)[0]),
         gauge("process_resident_memory_bytes", "Memory in use.").add(memory_bytes),
         counter("process_cpu_seconds_total", "User and system time.").add(time.process_time()),
     ]
+
+
+def _time_families(node: Node) -> list[Family]:
+    start = gauge("kraft_node_start_time_seconds", "When the node started, in seconds since 1970.")
+    expiry = gauge("kraft_certificate_expiry_time_seconds", "When the certificate in use or its authority expires.")
+    for link, end_s in node.counts.certificate_ends_s.items():
+        expiry.add(end_s, labels_of(link=link))
+    return [start.add(node.started_ms // 1000, labels_of(node_id=str(node.broker_id))), expiry]
 
 
 def _process_state() -> tuple[int, int]:

@@ -212,4 +212,7 @@ def _replica_counts(node: Node, walk: _Walk, replicas_count: int) -> list[Family
         waiting.add(node.counts.waiting_fetches(), labels_of(delayedOperation="Fetch")),
         *(gauge(f"{prefix}_{name}", meaning).add(value) for name, (value, meaning) in gauges.items()),
         *(counter(f"{prefix}_{name}_total", meaning).add(value) for name, (value, meaning) in counters.items()),
+        counter("kraft_replica_dropouts_total", "Replicas that fell out of sync, without those that moved away.").add(
+            node.counts.replica_dropouts
+        ),
     ]

@@ -30,6 +30,9 @@ async def store_families(node: Node, turns: LoopTurns) -> list[Family]:
         counter("kraft_store_deleted_files_total", "Files that this node's sweeps have deleted.").add(
             service.checkpoints.deleted_count
         ),
+        gauge("kraft_store_checkpoint_interval_seconds", "How often a checkpoint is due.").add(
+            node.config.remote.checkpoint_interval_ms / 1000
+        ),
         *await _of_topics(node, turns),
     ]
     if node.quorum.is_leader and remote.checkpoint is not None:

@@ -1,7 +1,90 @@
-# Alert rules for Prometheus: name this file under `rule_files`. They suppose one job for each cluster.
+# Alert rules for Prometheus: name this file under `rule_files`. They suppose one job for each cluster, and a scrape at
+# least every 30 s. The severity is `critical` (wake a person), `warning` (act today) or `notice` (read it).
 groups:
   - name: kraft
+    interval: 15s
     rules:
+      # ---- Series that the alerts share
+
+      # A pod gets a new address at each start, so this series follows a node by its id.
+      - record: node:kraft_start_time_seconds:max
+        expr: max by (job, node_id) (kraft_node_start_time_seconds)
+      # This series exists during a rolling restart: a node has just started, and it is not one that keeps restarting.
+      - record: job:kraft_restarted_nodes:count
+        expr: |
+          count by (job) (
+            time() - last_over_time(node:kraft_start_time_seconds:max[10m]) < 600
+            and changes(node:kraft_start_time_seconds:max[1h]) < 3
+          )
+      # A node that has just started is left out, because it still catches up with the metadata.
+      - record: job:kraft_condition:max
+        expr: |
+          max by (job, condition, severity) (
+            kraft_health_condition unless on (job, instance) time() - kraft_node_start_time_seconds < 60
+          )
+      # A target that is down has only `up`, so it is known as a node by what it has reported in the last week.
+      - record: instance:kraft_up:max
+        expr: max by (job, instance) (up and on (job, instance) last_over_time(kraft_quorum_term[7d]))
+
+      # ---- The cluster and its nodes
+
+      - alert: KraftClusterAbsent
+        expr: |
+          (count by (job) (last_over_time(kraft_quorum_term[7d])) unless count by (job) (kraft_quorum_term))
+          or absent_over_time(kraft_quorum_term[7d])
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node answers Prometheus: all are down, or the scrapes fail"
+      - alert: KraftNodeDown
+        # The second part is a node that comes and goes, which would otherwise start the five minutes again each time.
+        expr: instance:kraft_up:max == 0 or resets(instance:kraft_up:max[1h]) >= 3
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer Prometheus, or only at times"
+      - alert: KraftNodeKeepsRestarting
+        expr: changes(node:kraft_start_time_seconds:max[1h]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node_id }} has started {{ $value }} times in an hour: read its log"
+      - alert: KraftCertificateExpires
+        expr: min by (job, instance) (kraft_certificate_expiry_time_seconds) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }}, or its authority, has {{ $value | humanizeDuration }} left"
+
+      # ---- Health. These alerts take their severity from the condition, and skip conditions with an alert of their own.
+
+      - alert: KraftUnwell
+        expr: |
+          job:kraft_condition:max{
+            severity!="notice",
+            condition!~"node_down|node_hangs|not_known_yet|no_leader|too_few_in_sync|under_replicated|transaction_hangs|disk_slow"
+          } > 0
+        for: 2m
+        annotations:
+          summary: "The cluster has the condition {{ $labels.condition }}: `kraft status` says what helps"
+      - alert: KraftNodeOutOfService
+        expr: |
+          job:kraft_condition:max{condition=~"node_down|node_hangs|not_known_yet"} > 0
+          unless on (job) job:kraft_restarted_nodes:count
+        for: 10m
+        annotations:
+          summary: "The cluster waits for a node ({{ $labels.condition }}): `kraft status` names it"
+      - alert: KraftFaultKeepsReturning
+        # A fault that comes and goes never lasts for the time in `for`. This alert counts how often it has ended.
+        expr: |
+          resets((job:kraft_condition:max{severity!="notice"} unless on (job) job:kraft_restarted_nodes:count)[1h:15s]) >= 3
+        annotations:
+          summary: "The condition {{ $labels.condition }} has come and gone {{ $value }} times in an hour"
+      - alert: KraftNotice
+        expr: max_over_time(job:kraft_condition:max{severity="notice", condition!="records_lost"}[5m]) > 0
+        annotations:
+          summary: "`kraft status` has a notice: {{ $labels.condition }}"
+
+      # ---- Partitions, disks and the store
+
       - alert: KraftPartitionsWithoutLeader
         expr: sum by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m
@@ -26,10 +109,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lost {{ $value }} replicas with a log directory: mend the disk, then restart"
       - alert: KraftRecordsMayBeLost
-        expr: increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m]) > 0
+        expr: |
+          increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m]) > 0
+          or on (job) max by (job) (max_over_time(job:kraft_condition:max{condition="records_lost"}[5m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "Partitions have a new leader that may lack acknowledged records (unclean leader election)"
+          summary: "Partitions may lack acknowledged records: `kraft status` names the cause"
       - alert: KraftTransactionsHang
         expr: sum by (job, cause) (kraft_transactions_hanging) > 0
         for: 1m
@@ -37,20 +122,44 @@ groups:
         annotations:
           summary: "Readers wait for {{ $value }} transactions ({{ $labels.cause }}): see `kraft transaction list --hanging`"
       - alert: KraftDiskAlmostFull
-        expr: kraft_log_directory_free_bytes / kraft_log_directory_size_bytes < 0.1
+        # Retention frees space every few minutes, and that must not start the time in `for` again.
+        expr: min_over_time(kraft_log_directory_free_bytes[10m]) / kraft_log_directory_size_bytes < 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.path }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
       - alert: KraftUnderReplicated
-        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+        expr: |
+          sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+          unless on (job) job:kraft_restarted_nodes:count
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions lack a replica in sync: another failure may stop writes"
+      - alert: KraftReplicasKeepDroppingOut
+        # It counts minutes and not replicas, because one failure takes out the replicas of many partitions at once.
+        expr: |
+          count_over_time((
+            count by (job) (kraft_replica_dropouts_total > kraft_replica_dropouts_total offset 1m)
+            unless on (job) job:kraft_restarted_nodes:count
+          )[1h:1m]) >= 5
+        labels: {severity: warning}
+        annotations:
+          summary: "Replicas have fallen out of sync in {{ $value }} minutes of the last hour: check the network and the disks"
+      - alert: KraftCheckpointOld
+        # A node writes no checkpoint in its first interval, so a rolling restart delays the checkpoints.
+        expr: |
+          max by (job) (max_over_time(kraft_store_checkpoint_age_seconds[5m]))
+          > 3 * max by (job) (kraft_store_checkpoint_interval_seconds) + 60
+          unless on (job) job:kraft_restarted_nodes:count
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The store's last checkpoint is {{ $value | humanizeDuration }} old: a lost cluster would lose that much"
       - alert: KraftDiskSlow
-        expr: rate(kraft_log_sync_seconds_sum[5m]) / rate(kraft_log_sync_seconds_count[5m]) > 0.25
-        for: 10m
+        expr: |
+          max_over_time((rate(kraft_log_sync_seconds_sum[5m]) / rate(kraft_log_sync_seconds_count[5m]) > 0.25)[10m:1m])
+        for: 20m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} needs {{ $value | humanizeDuration }} to sync what was written: its disk is slow"
@@ -60,26 +169,53 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Syncs in {{ $labels.path }} on {{ $labels.instance }} take over 0.5 s: `kraft status` says what the node has given up"
+
+      # ---- Clients, groups and queues
+
       - alert: KraftRequestsWait
-        expr: kraft_requests_wait_seconds > 1
+        # The second part is a wait that comes and goes, for three minutes of the last fifteen.
+        expr: |
+          kraft_requests_wait_seconds > 1
+          or max_over_time(kraft_requests_wait_seconds[15m]) and count_over_time((kraft_requests_wait_seconds > 1)[15m:15s]) > 12
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Requests to {{ $labels.instance }} wait {{ $value | humanizeDuration }}: it has more work than it can do"
-      - alert: KraftConsumerFallsBehind
+      - record: group:kraft_growing_lag:sum
         expr: |
           sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 10000
           and sum by (job, consumergroup, topic) (deriv(kafka_consumergroup_lag[15m])) > 0
-        for: 15m
+      - alert: KraftConsumerFallsBehind
+        expr: max_over_time(group:kraft_growing_lag:sum[5m])
+        for: 20m
         labels: {severity: warning}
         annotations:
           summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}, and loses ground"
-      - alert: KraftJobsLost
-        # `increase` would miss the jobs that a group loses before its first scrape.
+      - alert: KraftJobOld
+        # Raise the 900 s if your jobs may run or wait for a retry that long.
+        expr: max by (job, sharegroup, topic) (max_over_time(kraft_share_group_oldest_job_age_seconds[5m])) > 900
+        labels: {severity: warning}
+        annotations:
+          summary: "A job of queue {{ $labels.sharegroup }} in {{ $labels.topic }} is {{ $value | humanizeDuration }} old: check its workers"
+      # A queue's counts move with its coordinator, and no node or two nodes may report them for a moment. The alerts
+      # compare this series with its past, because `increase` would miss the jobs that fail before the first scrape.
+      - record: queue:kraft_failed_jobs:max
+        expr: max by (job, sharegroup, topic, end) (kraft_share_group_failed_jobs_total)
+      - alert: KraftNewDeadLetters
         expr: |
-          sum by (job, sharegroup, topic, end) (kraft_share_group_failed_jobs_total{end!="dead"}) > 0
-          unless sum by (job, sharegroup, topic, end) (kraft_share_group_failed_jobs_total)
-          <= sum by (job, sharegroup, topic, end) (kraft_share_group_failed_jobs_total offset 1h)
+          queue:kraft_failed_jobs:max{end="dead"} > 0
+          unless queue:kraft_failed_jobs:max <= max by (job, sharegroup, topic, end) (
+            last_over_time(kraft_share_group_failed_jobs_total[15m] offset 15m)
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.sharegroup }} has new dead letters: see `kraft group retry {{ $labels.sharegroup }} --dry-run`"
+      - alert: KraftJobsLost
+        expr: |
+          queue:kraft_failed_jobs:max{end!="dead"} > 0
+          unless queue:kraft_failed_jobs:max <= max by (job, sharegroup, topic, end) (
+            last_over_time(kraft_share_group_failed_jobs_total[15m] offset 1h)
+          )
         for: 1m
         labels: {severity: critical}
         annotations:

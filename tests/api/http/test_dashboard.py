@@ -37,12 +37,16 @@ async def test_every_panel_shows_data_and_alerts_fire_when_a_node_is_gone(tmp_pa
         async with Prometheus(tmp_path, targets, rules=[RULES]) as prometheus:
             await until_all_have_data(prometheus)
             rules = [rule for group in (await prometheus.get("rules"))["groups"] for rule in group["rules"]]
+            rules = [rule for rule in rules if rule["type"] == "alerting"]
+            async with asyncio.timeout(60):
+                while not await prometheus.query("job:kraft_restarted_nodes:count"):  # noqa: ASYNC110 - Prometheus polls
+                    await asyncio.sleep(0.1)  # sleeps: until the rules have run
             assert set() == await firing(prometheus, rules)
             working.cancel()
             leaving = next(one for one in api.cluster.nodes if not one.node.quorum.is_leader)
             await leaving.leave()
             async with asyncio.timeout(60):
-                while {"KraftUnderReplicated"} != await firing(prometheus, rules):  # noqa: ASYNC110 - Prometheus polls
+                while {"KraftNodeDown"} != await firing(prometheus, rules):  # noqa: ASYNC110 - Prometheus polls
                     await asyncio.sleep(0.1)  # sleeps: until the next scrape
 
 

@@ -138,6 +138,7 @@ async def test_a_node_that_leaves_takes_no_partition_out_of_the_figures(api):
     assert 3 == found.sum("kafka_cluster_partition_atminisr", topic="orders")
     assert 0 == found.sum("kafka_cluster_partition_underminisr", topic="orders")
     assert 2 <= found.sum(f"{REPLICAS}_isrshrinks_total")
+    assert 2 <= found.sum("kraft_replica_dropouts_total")
 
 
 async def test_lags_come_from_the_coordinators_and_any_group_name_is_readable(api):
@@ -216,6 +217,7 @@ async def test_syncs_and_changes_of_metadata_are_timed(api):
 
 
 async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
+    api.cluster.running_nodes[0].counts.certificate_ends_s = {"peer link": 1}
     await api.ready("orders", 1)
     await api.produce("orders", 0, "a")
     assert 200 == (await api.commit("g", {("orders", 0): 0})).status
@@ -224,8 +226,9 @@ async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
     found = await scraped_with_lags(api, 1)
     served = names_of(found, "", but="?")
     served |= {f"{REQUESTS}_totaltimems", f"{REQUESTS}_errors_total"}  # no Kafka client has asked
+    served |= {"kraft_store_checkpoint_age_seconds", "kraft_store_checkpoint_interval_seconds"}  # there is no store
     for name in ("dashboard.json", "alerts.yml"):
-        asked = set(re.findall(r"\b(?:kafka|kraft|process)_\w+", (DOCS / name).read_text()))
+        asked = set(re.findall(r"(?<![\w:])(?:kafka|kraft|process)_\w+", (DOCS / name).read_text()))
         assert set() == asked - served, name
         assert len(asked) >= 8
 

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Coroutine
 from typing import Any, Final
 
+from broker.health.conditions import Condition
 from tests.simulation.course import Course
 from tests.simulation.everything.advice import Advice
 from tests.simulation.everything.backups import Backups
@@ -123,7 +124,8 @@ class EverythingCourse(Course):
         """H1: if a command has given records up, health says so."""
         ledger = self._cluster.ledger
         given_up, ledger.given_up = ledger.lacking(ledger.given_up, served), set()
-        if not any(node.health().notices for node in self._cluster.nodes().values()):
+        findings = [finding for node in self._cluster.nodes().values() for finding in node.health().findings]
+        if all(finding.is_reason or finding.condition is Condition.GROUP_OVERTAKEN for finding in findings):
             require_none("H1", given_up, "were given up without a notice")
 
     async def _check_readers(self, owed: set[Record]) -> None:

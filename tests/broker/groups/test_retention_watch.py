@@ -1,0 +1,77 @@
+"""Retention or a trim overtakes a consumer group: health has a notice, a metric counts, and the cluster stays well."""
+
+from itertools import count
+
+import pytest
+
+from broker.groups import retention_watch
+from broker.groups.retention_watch import LogStart, NoteLogStarts
+from metadata.image import LATEST_METADATA_VERSION
+from tests.api.http.real_groups import group_cluster
+from tests.api.http.scrapes import Scraped
+from tests.waiting import until
+from wire.errors import RefusedError
+
+CLUSTER = "/v3/clusters/-"
+
+
+async def trim(api, offset):
+    answer = await api("POST", f"{CLUSTER}/topics/t/partitions/0/records:trim", json={"before_offset": offset})
+    assert 200 == answer.status
+
+
+async def commit(api, group, offset):
+    assert 200 == (await api.commit(group, {("t", 0): offset})).status
+
+
+def counts(node):
+    return {group: lost for group, _, lost in node.coordinators.overtaken_groups.expired_counts()}
+
+
+async def test_a_group_on_another_node_than_the_leader_is_named_by_all_nodes(tmp_path, monkeypatch):
+    async with group_cluster(tmp_path) as api:
+        await api.ready("t", 1)
+        await api.produce("t", 0, *"abcdefghij")
+        await commit(api, "ahead", 10)
+        nodes = api.cluster.running_nodes
+        leader = api.cluster.leader(nodes[0].image.topic("t")).node
+        group = next(f"g{number}" for number in count() if api.coordinator(f"g{number}") != leader.broker_id)
+        coordinator = api.cluster.members[api.coordinator(group)]
+        await commit(api, group, 1)
+        await trim(api, 4)
+        await until(lambda: counts(coordinator.node) == {group: 3})
+        await commit(api, group, 5)
+        await trim(api, 7)
+        text = f"group '{group}' has lost up to 5 records of topic t"
+        await until(lambda: all(node.health().healthy and text in "".join(node.health().notices) for node in nodes))
+        name = "kraft_consumer_group_expired_records_total"
+        assert 5 == (await Scraped.all(api)).sum(name, consumergroup=group, topic="t")
+
+        await coordinator.leave()
+        others = [node for node in nodes if node.broker_id != coordinator.node.broker_id]
+        await until(lambda: {group: 2} in map(counts, others))  # the successor finds what the group still lacks
+
+        monkeypatch.setattr(retention_watch, "CONTINUITY_METADATA_VERSION", LATEST_METADATA_VERSION + 1)
+        assert [leader.broker_id] == leader.coordinators.start_announcer._coordinator_ids(), "older nodes get no call"
+
+
+async def test_retention_counts_once_and_its_notice_ends(tmp_path, monkeypatch):
+    async with group_cluster(tmp_path, size=1) as api:
+        (node,) = api.cluster.running_nodes
+        await api.ready("t", 1)
+        await api.produce("t", 0, *"abc")
+        for group, offset in {"deleted": 0, "stopped": 2, "done": 3}.items():
+            await commit(api, group, offset)
+        assert 300 > (await api("PUT", f"{CLUSTER}/topics/t/configs/retention.ms", json={"value": "1"})).status
+        await until(lambda: node.apply_retention() or counts(node) == {"deleted": 3, "stopped": 1})
+        await commit(api, "at a marker", 2)
+        again = [LogStart(node.image.topic_ids["t"], 0, 3, has_transactions=True)]
+        await node.calls.call(1, NoteLogStarts(again, 0))
+        with pytest.raises(RefusedError):
+            await node.calls.call(1, NoteLogStarts(again, node.image.applied_index + 1000))
+        assert {"deleted": 3, "stopped": 1} == counts(node)
+        assert 300 > (await api("DELETE", f"{CLUSTER}/consumer-groups/deleted")).status
+        (notice,) = node.health().notices
+        assert "'stopped' has lost up to 1 record of" in notice
+        monkeypatch.setattr(retention_watch, "NOTICE_MS", 0)
+        assert ([], {"stopped": 1}) == (node.health().notices, counts(node))
