@@ -6,6 +6,9 @@ image: ""
 # The number of nodes: 1, or 3 and more. Change it with `helm upgrade`, because `kubectl scale` does not drain.
 replicas: 3
 
+# Require an even spread of the pods over zones, and give each node its zone as broker.rack.
+zones: false
+
 # The volume of each node. An upgrade alone can't change these two: the manual has a recipe for each.
 storage:
   size: 20Gi

@@ -43,6 +43,7 @@ class ControlPlane:
             *(f"--tls-cert-file={folder}/api.crt", f"--tls-private-key-file={folder}/api.key"),
             *(f"--service-account-key-file={folder}/api.crt", f"--service-account-signing-key-file={folder}/api.key"),
             *(
+                "--authorization-mode=RBAC",
                 "--service-account-issuer=tests",
                 f"--token-auth-file={folder}/tokens",
                 "--enable-priority-and-fairness=false",

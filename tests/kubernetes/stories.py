@@ -13,7 +13,7 @@ from pathlib import Path
 
 from cli.security.authority import Authority
 from tests.kubernetes import second_day
-from tests.kubernetes.control_plane import CHART, NAMESPACE, ControlPlane
+from tests.kubernetes.control_plane import CHART, NAMESPACE, PORT, ControlPlane
 from tests.kubernetes.release import Release, note
 from tests.kubernetes.writers import SERVICE, TOPIC, Writers
 
@@ -143,6 +143,30 @@ def one_to_three_with_tls(plane: ControlPlane) -> None:
     texts = [json.dumps(plane.get(kind)) for kind in ("configmaps", "pods")]
     texts += [pod.log.read_text() for pod in kubelet.pods.values()]
     assert not any(secret in text for text in texts for secret in ("of $(admin)", "PRIVATE KEY"))
+
+
+def zones(plane: ControlPlane) -> None:
+    """No pod runs. The commands of both containers run here, the first with the real token of the pods' account."""
+    values = "--set=image=kraft:8,zones=true"
+    plane.run("helm", "install", "kraft", CHART, values)
+    pod = plane.get("statefulsets/kraft", "apis/apps/v1")["spec"]["template"]["spec"]
+    (first,), (node,), account = pod["initContainers"], pod["containers"], pod["serviceAccountName"]
+    assert "DoNotSchedule" == pod["topologySpreadConstraints"][0]["whenUnsatisfiable"]
+    assert not pod["automountServiceAccountToken"]
+    assert "zone-account" not in {mount["name"] for mount in node["volumeMounts"]}
+    admitted = pod | {"volumes": [*pod["volumes"], {"name": "data", "emptyDir": {}}]}
+    assert plane.change("POST", "pods?dryRun=All", {"metadata": {"name": "kraft-0"}, "spec": admitted})
+    as_account = f"--as=system:serviceaccount:{NAMESPACE}:{account}"
+    assert "Forbidden" in plane.run("kubectl", "get", "nodes", as_account, succeeds=False)
+
+    (plane.folder / "token").write_text(plane.run("kubectl", "create", "token", account))
+    server, file = ("KUBERNETES_SERVICE_HOST=127.0.0.1", f"KUBERNETES_SERVICE_PORT={PORT}"), plane.folder / "zone"
+    for name, labels in (("bare", {}), ("zoned", {"topology.kubernetes.io/zone": "eu-1b"})):
+        plane.request("POST", "/api/v1/nodes", {"metadata": {"name": name, "labels": labels}})
+        command = ("env", *server, f"NODE_NAME={name}", sys.executable, *first["command"][1:], plane.folder, file)
+        assert ("has no label" in plane.run(*command, succeeds=bool(labels))) == (not labels)
+    script = node["command"][-1].replace(first["args"][-1], str(file)).replace("/etc/kafka/docker/run", "env")
+    assert "KAFKA_BROKER_RACK=eu-1b" in plane.run("sh", "-c", script).split()
 
 
 if __name__ == "__main__":

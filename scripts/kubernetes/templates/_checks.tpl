@@ -29,8 +29,14 @@
     {{- fail (printf "podLabels: the chart sets %s itself, and finds its pods by that label: remove it" $key) }}
   {{- end }}
 {{- end }}
+{{- if and .Values.zones (hasKey (.Values.settings | default dict) "broker.rack") }}
+  {{- fail "zones gives each node its zone as broker.rack: remove broker.rack from settings" }}
+{{- end }}
+{{- if and .Values.zones (.Values.pod).automountServiceAccountToken }}
+  {{- fail "with zones, the pods' account may get nodes, and Kraft's container must not have its token: remove pod.automountServiceAccountToken" }}
+{{- end }}
 {{- range .Values.extraVolumes }}
-  {{- if has .name (list "data" "settings" "tmp" "tls" "users" "backup") }}
+  {{- if or (has .name (list "data" "settings" "tmp" "tls" "users" "backup")) (and $.Values.zones (has .name (list "zone" "zone-account"))) }}
     {{- fail (printf "extraVolumes: the chart has a volume named %s itself: choose another name" .name) }}
   {{- end }}
 {{- end }}

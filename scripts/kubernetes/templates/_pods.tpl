@@ -70,7 +70,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 {{- end }}
 
-{{/* Both rules are wishes, so that the chart also runs on one machine. */}}
+{{/* Without the value `zones`, both rules are wishes, so that the chart also runs on one machine. */}}
 {{- define "kraft.spreading" -}}
 affinity:
   podAntiAffinity:
@@ -83,7 +83,41 @@ affinity:
 topologySpreadConstraints:
   - topologyKey: topology.kubernetes.io/zone
     maxSkew: 1
-    whenUnsatisfiable: ScheduleAnyway
+    whenUnsatisfiable: {{ if .Values.zones }}DoNotSchedule{{ else }}ScheduleAnyway{{ end }}
+    {{- if .Values.zones }}
+    # The machines of a lost zone are tainted. If they counted, a pod of another zone could not start again.
+    nodeTaintsPolicy: Honor
+    {{- end }}
     labelSelector:
       matchLabels: {{- include "kraft.selector" . | nindent 8 }}
+{{- end }}
+
+{{- define "kraft.zoneAccount" -}}
+{{ (.Values.pod).serviceAccountName | default (printf "%s-zone" (include "kraft.name" .)) }}
+{{- end }}
+
+{{/* The value `pod`, with what a node's pod needs to learn its zone. The user's init containers stay. */}}
+{{- define "kraft.nodeFields" -}}
+{{- $fields := deepCopy (.Values.pod | default dict) }}
+{{- if .Values.zones }}
+  {{- $_ := set $fields "serviceAccountName" (include "kraft.zoneAccount" .) }}
+  {{- $_ := set $fields "initContainers" (prepend ($fields.initContainers | default list) (include "kraft.zoneContainer" . | fromYaml)) }}
+{{- end }}
+{{- toYaml $fields }}
+{{- end }}
+
+{{- define "kraft.zoneContainer" -}}
+name: zone
+{{ include "kraft.container" . }}
+command: [/opt/kraft/bin/python, -c, {{ .Files.Get "files/zone.py" | toJson }}]
+args: [/mnt/account, /mnt/zone/name]
+env:
+  - name: NODE_NAME
+    valueFrom:
+      fieldRef: {fieldPath: spec.nodeName}
+# The same resources as the node's container keep the pod in its class of service, and reserve nothing more.
+resources: {{ toJson .Values.resources }}
+volumeMounts:
+  - {name: zone, mountPath: /mnt/zone}
+  - {name: zone-account, mountPath: /mnt/account, readOnly: true}
 {{- end }}

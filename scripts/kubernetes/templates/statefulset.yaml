@@ -23,10 +23,13 @@ spec:
       annotations: {{- include "kraft.texts" $annotations | indent 8 }}
     spec:
       {{- $defaults := printf "%s\n%s" (include "kraft.podDefaults" .) (include "kraft.spreading" .) }}
-      {{- include "kraft.podFields" (list $defaults .Values.pod) | nindent 6 }}
+      {{- include "kraft.podFields" (list $defaults (include "kraft.nodeFields" . | fromYaml)) | nindent 6 }}
       containers:
         - name: kraft
           {{- include "kraft.container" . | nindent 10 }}
+          {{- if .Values.zones }}
+          command: [sh, -c, 'KAFKA_BROKER_RACK=`cat /mnt/zone/name` && export KAFKA_BROKER_RACK && exec /etc/kafka/docker/run']
+          {{- end }}
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: peer, containerPort: 9093}
@@ -74,11 +77,22 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/kafka/data}
             - {name: settings, mountPath: /mnt/shared/config, readOnly: true}
+            {{- if .Values.zones }}
+            - {name: zone, mountPath: /mnt/zone, readOnly: true}
+            {{- end }}
             {{- include "kraft.mounts" . | nindent 12 }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: settings
           configMap: {name: {{ include "kraft.name" . | quote }}}
+        {{- if .Values.zones }}
+        - {name: zone, emptyDir: {}}
+        - name: zone-account
+          projected:
+            sources:
+              - serviceAccountToken: {path: token, expirationSeconds: 600}
+              - configMap: {name: kube-root-ca.crt}
+        {{- end }}
         {{- include "kraft.volumes" . | nindent 8 }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
