@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
 from kraft_log.core.calls import Answer
@@ -127,10 +128,28 @@ class AsyncRuntime:
         # Python 3.11 makes a system call whenever it looks up the running loop, which every send would have to pay.
         self._loop = asyncio.get_running_loop()
         self._session: aiohttp.ClientSession | None = None
+        self._requests_counts: Counter[aiohttp.ClientSession] = Counter()
+        """The running requests of `_session`, and of each earlier session until it is closed."""
         self._tasks: set[asyncio.Task[Any]] = set()
 
     async def exchange(self, attempt: Attempt) -> Answer:
         """Send one request and return its answer. Redirects are not followed, so the login goes to no other server."""
+        session = self._open_session()
+        self._requests_counts[session] += 1
+        try:
+            return await self._exchange(session, attempt)
+        except NoAnswerError as silence:
+            # A load balancer may have tied the idle connections to the same frozen node, and aiohttp closes
+            # connections only with their session.
+            if silence.has_timed_out and session is self._session:
+                self._session = None
+            raise
+        finally:
+            self._requests_counts[session] -= 1
+            if session is not self._session and not self._requests_counts[session] and not session.closed:
+                self.start_task(self._close_session(session))
+
+    async def _exchange(self, session: aiohttp.ClientSession, attempt: Attempt) -> Answer:
         server, call = attempt.server, attempt.call
         host = f"[{server.host}]" if ":" in server.host else server.host
         url = URL(f"{server.scheme}://{host}:{server.port}{attempt.target}", encoded=True)
@@ -139,7 +158,7 @@ class AsyncRuntime:
             total=max(attempt.answer_s, attempt.connect_s + 0.05), connect=attempt.connect_s
         )
         try:
-            async with self._open_session().request(
+            async with session.request(
                 call.method,
                 url,
                 data=call.body,
@@ -217,6 +236,11 @@ class AsyncRuntime:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        if self._session is not None:
-            session, self._session = self._session, None
-            await session.close()
+        self._session = None
+        for session in list(self._requests_counts):
+            await self._close_session(session)
+
+    async def _close_session(self, session: aiohttp.ClientSession) -> None:
+        await session.close()
+        if not self._requests_counts[session]:
+            del self._requests_counts[session]

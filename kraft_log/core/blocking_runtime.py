@@ -163,6 +163,8 @@ class BlockingRuntime:
             answer = self._ask(connection, attempt, is_sent=is_sent)
         except BaseException as error:
             connection.close()  # the answer may still come, and the next request must not get it
+            if isinstance(error, TimeoutError):
+                _close_all(idle)  # a load balancer may have tied them to the same frozen node
             if isinstance(error, _FAILURES):
                 raise no_answer(attempt.server, error, is_sent=True) from error
             raise
@@ -263,9 +265,7 @@ class BlockingRuntime:
             while True:
                 self._unclaimed.pop().close()
         for idle in list(self._idle.values()):
-            with contextlib.suppress(IndexError):
-                while True:
-                    idle.pop().close()
+            _close_all(idle)
         with contextlib.suppress(IndexError):
             while True:
                 self._idle_threads.pop().put(None)
@@ -282,6 +282,12 @@ def _read_stream(response: http.client.HTTPResponse, deadline_s: float) -> bytes
             raise TimeoutError
         pieces.append(piece)
     return b"".join(pieces)
+
+
+def _close_all(idle: list[http.client.HTTPConnection]) -> None:
+    with contextlib.suppress(IndexError):
+        while True:
+            idle.pop().close()
 
 
 def _take_open(idle: list[http.client.HTTPConnection]) -> http.client.HTTPConnection | None:

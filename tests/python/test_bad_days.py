@@ -2,12 +2,14 @@
 
 import asyncio
 import gc
+import http.server
 import socket
 import subprocess
 import sys
 import threading
 import time
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -169,6 +171,35 @@ def test_a_bad_certificate_of_one_node_does_not_hide_the_lost_answer_of_another(
     attempts.on_silence(NoAnswerError("a", "expired", is_sent=False, is_final=True), 1)
     with pytest.raises(OutcomeUnknown, match="may have carried out"):
         attempts.on_silence(BROKEN, 2)
+
+
+def test_after_a_timeout_no_other_connection_to_the_frozen_node_is_used(connect, monkeypatch):
+    """A load balancer for TCP keeps each connection with its node. Here a connection freezes after its first answer."""
+    together, swallowed = threading.Barrier(3), []
+
+    class Freezing(http.server.BaseHTTPRequestHandler):
+        protocol_version, is_frozen = "HTTP/1.1", False
+
+        def do_GET(self):
+            if self.is_frozen:
+                swallowed.append(self.path)
+                return
+            if not swallowed:
+                together.wait(30)
+            self.is_frozen = True
+            self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+
+    monkeypatch.setattr("kraft_log.core.settings.BaseClient._finds_nodes", False)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Freezing) as server, ThreadPoolExecutor(4) as threads:
+        threads.submit(server.serve_forever, 0.01)
+        try:
+            api = connect(f"127.0.0.1:{server.server_port}").api
+            list(threads.map(lambda _: api.using(attempt_s=30).get_liveness(), range(3)))
+            monkeypatch.setattr("kraft_log.core.retries.CONNECT_S", 0.2)
+            api.using(attempt_s=0.2).get_liveness()
+        finally:
+            server.shutdown()
+    assert 1 == len(swallowed)
 
 
 # ---- workers
