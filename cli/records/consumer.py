@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import TYPE_CHECKING, Final, Literal
 
-from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.http_client import HttpClient, NoAnswer, RequestFailure
 from cli.records.record_format import ConsumedRecords, parse_records
 from cli.records.skipped_records import SkippedRecords
 from cli.terminal.failure import ExitCode, Failure
@@ -159,7 +159,7 @@ class TopicConsumer:
                 yield self._take(records, records.offsets[-1] + 1)
                 if self.positions[partition] >= self._ends.get(partition, self.positions[partition] + 1):
                     return
-        except (RequestFailure, UnreadableBatchError):
+        except (RequestFailure, NoAnswer, UnreadableBatchError):
             return
         headers = answer.headers
         self.positions[partition] = max(self.positions[partition], int(headers["stream-next-offset"]))
@@ -200,6 +200,10 @@ class TopicConsumer:
         )
         try:
             answer = self._client.request(call, retry=retry, attempt_s=ATTEMPT_S)
+        except NoAnswer:
+            if retry:
+                raise
+            return []
         except RequestFailure as failure:
             if failure.error_code == DAMAGED and "partition_id" in failure.document:
                 self._skip_damaged(failure.document, notice)

@@ -156,3 +156,10 @@ def test_a_lost_leader_does_not_delay_the_backlog_of_another(kraft, backlog, mon
     ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson")
     assert (0, [list(range(1000))] * 2) == (ended.code, offsets_by_partition(ended))
     assert "kraft: a partition 1: no leader at the moment; trying again\n" == ended.err
+
+
+def test_a_read_of_a_backlog_outlasts_the_failures_of_a_proxy(kraft, backlog):
+    left = [(502, None)] * 6
+    backlog.rules.append(lambda _, target: left.pop() if left and ("/records?" in target or len(left) < 6) else None)
+    ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson")
+    assert (0, [list(range(1000))] * 2, []) == (ended.code, offsets_by_partition(ended), left)
