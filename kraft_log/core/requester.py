@@ -293,7 +293,7 @@ def _log_attempt(server: Address, call: Call[Any], result: Answer | NoAnswerErro
     else:
         outcome = str(result.status)
     path, milliseconds = call.target.partition("?")[0], (time.monotonic() - began_s) * 1000
-    _log.debug("%s %s%s: %s after %.0f ms", call.method, server, path, outcome, milliseconds)
+    _log.debug("%s %s%s -> %s after %.0f ms", call.method, server, path, outcome, milliseconds)
 
 
 def _logged_reason(silence: NoAnswerError) -> str:

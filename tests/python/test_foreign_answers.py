@@ -122,10 +122,10 @@ def test_the_log_shows_each_attempt_and_no_content(balancer, caplog):
     call = IDEMPOTENT._replace(target="/t?key=content")
     balancer.request(call, page(502, b"<title>sesame"), FROZEN, refusal, DONE)
     assert [
-        "DEBUG POST 127.0.0.1:1/t: 502 after 0 ms",
+        "DEBUG POST 127.0.0.1:1/t -> 502 after 0 ms",
         "INFO 127.0.0.1:1 does not answer: a proxy answered 502",
-        "DEBUG POST 127.0.0.1:1/t: timed out after 15000 ms",
-        "DEBUG POST 127.0.0.1:1/t: 503 with error_code 50003 after 0 ms",
+        "DEBUG POST 127.0.0.1:1/t -> timed out after 15000 ms",
+        "DEBUG POST 127.0.0.1:1/t -> 503 with error_code 50003 after 0 ms",
         "INFO 127.0.0.1:1 answers again after 15.1 s",
-        "DEBUG POST 127.0.0.1:1/t: 200 after 0 ms",
+        "DEBUG POST 127.0.0.1:1/t -> 200 after 0 ms",
     ] == [f"{record.levelname} {record.message}" for record in caplog.records]

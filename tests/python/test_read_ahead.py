@@ -128,13 +128,14 @@ def test_a_failure_that_is_over_when_the_page_is_needed_is_not_raised(connect, n
     assert [0, 2, 2, 4] == node.next_asked(4)
 
 
-def test_the_timeout_counts_from_when_the_page_is_needed_and_only_once(connect, node):
+def test_the_timeout_counts_from_when_the_page_is_needed_and_only_once(connect, node, monkeypatch):
     node.faults[2] = ["silence"]
     kraft = connect(node.address, timeout_s=WAIT_S)
     records = kraft.read("t")
     assert [0, 1] == offsets(records, 2)
     getattr(records, "_twin", records)._reader._session._requester.timeout_s = 0.2
     getattr(records, "_twin", records)._reader._session.timeout_s = 0.2
+    monkeypatch.setattr("kraft_log.core.retries.WAIT_S_MIN", 0.25)  # so that one attempt uses up the timeout
     began_s = time.monotonic()
     with pytest.raises(Unavailable, match="timed out"):
         next(records)
