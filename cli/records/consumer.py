@@ -176,6 +176,18 @@ class TopicConsumer:
     def _list_partitions(self) -> dict[int, PartitionData]:
         return {entry["partition_id"]: entry for entry in self._client.api.list_partitions(self.topic)["data"]}
 
+    def _handle_refusal(self, failure: RequestFailure, notice: Notice, *, retry: bool) -> bool:
+        """Skip the records or the partition for which a poll was refused. Return False if it had another reason."""
+        if failure.error_code == DAMAGED and "partition_id" in failure.document:
+            self._skip_damaged(failure.document, notice)
+        elif failure.status == OUT_OF_RANGE:
+            self._skip_deleted(notice)
+        elif not retry and failure.status >= SERVER_ERROR and "partition_id" in failure.document:
+            self._mark_unreadable(failure.document["partition_id"], failure.message, notice)
+        else:
+            return False
+        return True
+
     def _poll(
         self, partitions: list[int], wait_ms: int | None, max_records: int | None, notice: Notice
     ) -> list[ConsumedRecords]:
@@ -200,18 +212,9 @@ class TopicConsumer:
         )
         try:
             answer = self._client.request(call, retry=retry, attempt_s=ATTEMPT_S)
-        except NoAnswer:
-            if retry:
-                raise
-            return []
-        except RequestFailure as failure:
-            if failure.error_code == DAMAGED and "partition_id" in failure.document:
-                self._skip_damaged(failure.document, notice)
-            elif failure.status == OUT_OF_RANGE:
-                self._skip_deleted(notice)
-            elif not retry and failure.status >= SERVER_ERROR and "partition_id" in failure.document:
-                self._mark_unreadable(failure.document["partition_id"], failure.message, notice)
-            elif retry:
+        except (RequestFailure, NoAnswer) as failure:
+            is_handled = isinstance(failure, RequestFailure) and self._handle_refusal(failure, notice, retry=retry)
+            if retry and not is_handled:
                 raise
             return []
         pulled: list[ConsumedRecords] = []

@@ -2,7 +2,7 @@
 
 One request carries whatever is due for all jobs. A node's answer "try again" does not mean that a lock is lost, because
 a new leader starts the lock's time again. So a lock counts as lost only when the cluster says so, or when no node has
-answered for as long as the lock lasts. A proxy's page is no answer of a node (P1). The error page of a proxy is no answer of a node (P1).
+answered for as long as the lock lasts. The error page of a proxy is no answer of a node (P1).
 """
 
 from __future__ import annotations
