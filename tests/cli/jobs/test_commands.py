@@ -73,7 +73,7 @@ def test_ending_a_job_ends_all_its_processes_and_no_others(start, number):
 
 def test_a_python_without_files_in_memory_gives_the_job_its_value(monkeypatch):
     monkeypatch.delattr(os, "memfd_create", raising=False)
-    assert Verdict("release", "exit code 3: the value") == run_job("cat >&2; exit 3")
+    assert Verdict("release", "exit code 3: the value", is_ordinary_failure=True) == run_job("cat >&2; exit 3")
 
 
 @pytest.mark.parametrize(
@@ -87,10 +87,15 @@ def test_a_python_without_files_in_memory_gives_the_job_its_value(monkeypatch):
 )
 def test_a_command_names_its_delay_on_any_line_which_is_not_its_reason(text, delay_ms, warning, caplog):
     script = f"echo KRAFT_DELAY_S=7 >&2; echo busy >&2; printf KRAFT_DELAY_S={text} >&2; exit 1"
-    assert Verdict("release", "exit code 1: busy", delay_ms) == run_job(script)
+    assert Verdict("release", "exit code 1: busy", delay_ms, is_ordinary_failure=True) == run_job(script)
     assert (warning in caplog.text, bool(warning)) == (True, "KRAFT_DELAY_S" in caplog.text)
 
 
 def test_the_reason_is_the_beginning_of_a_line_that_is_too_long():
     """A cut at the front could go through a password, whose rest would then not be masked."""
     assert run_job("printf 'begin%0200000d' 0 >&2; exit 1").reason.startswith("exit code 1: begin000")
+
+
+@pytest.mark.parametrize(("script", "is_ordinary"), [("exit 255", True), ("exit 137", False), ("kill -9 $$", False)])
+def test_the_end_of_a_command_by_a_signal_is_no_ordinary_failure(script, is_ordinary):
+    assert is_ordinary == run_job(script).is_ordinary_failure
