@@ -12,7 +12,7 @@ from typing import Any
 
 from broker.configuration.part_settings import GroupSettings
 from broker.coordination.effects import Call, Now
-from broker.groups.classic.departures import departure_tombstones, read_departure
+from broker.groups.classic.departures import departure_tombstones
 from broker.groups.classic.group import ClassicGroup
 from broker.groups.classic.member import Joining
 from broker.groups.consumer import classic_members
@@ -24,7 +24,7 @@ from broker.groups.group import Group, GroupState
 from broker.groups.kind import KindRecord, kind_record
 from broker.groups.kinds import KINDS, read_kind_record
 from broker.groups.offset_store import OffsetStore
-from broker.groups.records import GroupRecord, OffsetRecord, read_record
+from broker.groups.records import GroupRecord, OffsetRecord, read_departure, read_record
 from broker.groups.share.coordinator import ShareCoordinator
 from metadata.image import Image
 from wire.errors import ErrorCode

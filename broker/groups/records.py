@@ -24,6 +24,7 @@ from wire.schema import NEVER, NO_UUID, Int32, Int64, Message, Versions, between
 
 OFFSET_KEY_VERSION: Final = 1
 GROUP_KEY_VERSION: Final = 2
+DEPARTURE_TYPE: Final = 1100
 OFFSET_VALUE_VERSION: Final = 3
 OFFSET_VALUE_VERSION_WITH_EXPIRY: Final = 1
 OFFSET_VALUE_VERSION_WITH_TAGS: Final = 4
@@ -90,6 +91,21 @@ class GroupMetadataValue(Message, frozen=True):
     leader: str | None = None
     current_state_timestamp: Annotated[Int64, since(2)] = -1
     members: list[MemberMetadata] = empty()
+
+
+class DepartureKey(Message, frozen=True):
+    """Names a member that has left a classic group. `classic/departures.py` explains this record."""
+
+    wire_versions: ClassVar = Versions(DEPARTURE_TYPE, DEPARTURE_TYPE, flexible_from=NEVER)
+
+    group_id: str = ""
+    member_id: str = ""
+
+
+class DepartureValue(Message, frozen=True):
+    """An empty value, because the key says everything."""
+
+    wire_versions: ClassVar = Versions(0, 0, flexible_from=0)
 
 
 class OffsetRecord(NamedTuple):
@@ -159,6 +175,11 @@ def read_record(key: bytes | None, value: bytes | None) -> OffsetRecord | GroupR
         group = decode_versioned(GroupMetadataKey, key).group
         return GroupRecord(group, None if value is None else decode_versioned(GroupMetadataValue, value))
     return None
+
+
+def read_departure(key: bytes) -> DepartureKey | None:
+    """Decode the key of a departure, and return None for any other key. Raises DecodeError."""
+    return decode_versioned(DepartureKey, key) if version_of(key) == DEPARTURE_TYPE else None
 
 
 def _committed(value: OffsetCommitValue) -> CommittedOffset:

@@ -113,6 +113,42 @@ def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
             expose_value=False,
             callback=_store,
         ),
+        *_login_options(),
+        click.Option(
+            ["--format"],
+            type=click.Choice(formats),
+            default="text",
+            help="How to print data.  [default: text]",
+            expose_value=False,
+            callback=_store,
+        ),
+        click.Option(
+            ["--timeout", "timeout_s"],
+            type=seconds,
+            metavar="SECONDS",
+            help="Give up after this long.",
+            expose_value=False,
+            callback=_store,
+        ),
+        click.Option(
+            ["-q", "--quiet"],
+            is_flag=True,
+            help="Print no notices on stderr, and only the names in lists.",
+            expose_value=False,
+            callback=_store,
+        ),
+        click.Option(
+            ["-y", "--yes", "assume_yes"],
+            is_flag=True,
+            help="Answer yes to every question.",
+            expose_value=False,
+            callback=_store,
+        ),
+    ]
+
+
+def _login_options() -> list[click.Option]:
+    return [
         click.Option(
             ["--user"],
             metavar="NAME",
@@ -142,36 +178,6 @@ def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
             metavar="FILE",
             envvar="KRAFT_COMMAND_CONFIG",
             help="Read servers, login and TLS settings from a file of a Java, librdkafka or Python client.",
-            expose_value=False,
-            callback=_store,
-        ),
-        click.Option(
-            ["--format"],
-            type=click.Choice(formats),
-            default="text",
-            help="How to print data.  [default: text]",
-            expose_value=False,
-            callback=_store,
-        ),
-        click.Option(
-            ["--timeout", "timeout_s"],
-            type=seconds,
-            metavar="SECONDS",
-            help="Give up after this long.",
-            expose_value=False,
-            callback=_store,
-        ),
-        click.Option(
-            ["-q", "--quiet"],
-            is_flag=True,
-            help="Print no notices on stderr, and only the names in lists.",
-            expose_value=False,
-            callback=_store,
-        ),
-        click.Option(
-            ["-y", "--yes", "assume_yes"],
-            is_flag=True,
-            help="Answer yes to every question.",
             expose_value=False,
             callback=_store,
         ),

@@ -312,3 +312,22 @@ def test_a_member_over_http_reads_beside_one_of_kip_848_and_the_tools_show_both(
         finally:
             classic.terminate()
         wait_until(lambda: has_partitions(2), "it has all")
+
+
+def test_describe_marks_the_member_that_a_rebalance_waits_for(cluster):
+    make(cluster, "stalled", "-p", "2")
+    settings = {"bootstrap.servers": cluster.kafka_servers, "group.id": "stalled"}
+
+    def marks():
+        lines = here(cluster, "group", "describe", "stalled", "--members")[1].splitlines()
+        return {line.split()[3]: line.split()[-1] for line in lines}
+
+    with (
+        contextlib.closing(Consumer(settings | {"client.id": "new"})) as new,
+        contextlib.closing(Consumer(settings | {"client.id": "busy"})) as busy,
+    ):
+        busy.subscribe(["stalled"], on_revoke=lambda *_: None)  # so that it joins again only in a poll
+        wait_until(lambda: busy.poll(0.05) or busy.assignment())
+        assert {"CLIENT-ID": "PROTOCOL", "busy": "CLASSIC"} == marks()
+        new.subscribe(["stalled"])
+        wait_until(lambda: {"CLIENT-ID": "AWAITED", "busy": "JOIN", "new": "-"} == marks())

@@ -4,13 +4,12 @@ from typing import Any, Final
 
 import msgspec
 
-from broker.groups.classic.departures import read_departure
 from broker.groups.consumer_protocol import decode_assignment, decode_subscription
 from broker.groups.group import CONSUMER
 from broker.groups.kind import KindRecord
 from broker.groups.kinds import read_kind_record
 from broker.groups.offsets import CommittedOffset
-from broker.groups.records import GroupMetadataValue, MemberMetadata, OffsetRecord, read_record
+from broker.groups.records import GroupMetadataValue, MemberMetadata, OffsetRecord, read_departure, read_record
 from wire.codec import DecodeError
 from wire.record_batch import Record
 

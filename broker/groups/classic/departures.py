@@ -8,35 +8,13 @@ Invariant (G6): a coordinator never loads a member whose departure is in the log
 """
 
 from collections.abc import Iterable
-from typing import ClassVar, Final
 
 from broker.coordination.effects import LogRecord
-from broker.coordination.versioned import decode_versioned, version_of
 from broker.groups.classic.member import Member
 from broker.groups.context import GroupContext
 from broker.groups.kind import kind_record
+from broker.groups.records import DepartureKey, DepartureValue
 from metadata.image import CONTINUITY_METADATA_VERSION
-from wire.schema import NEVER, Message, Versions
-
-DEPARTURE_TYPE: Final = 1100
-
-
-class DepartureKey(Message, frozen=True):
-    wire_versions: ClassVar = Versions(DEPARTURE_TYPE, DEPARTURE_TYPE, flexible_from=NEVER)
-
-    group_id: str = ""
-    member_id: str = ""
-
-
-class DepartureValue(Message, frozen=True):
-    """An empty value, because the key says everything."""
-
-    wire_versions: ClassVar = Versions(0, 0, flexible_from=0)
-
-
-def read_departure(key: bytes) -> DepartureKey | None:
-    """Decode the key of a departure, and return None for any other key. Raises DecodeError."""
-    return decode_versioned(DepartureKey, key) if version_of(key) == DEPARTURE_TYPE else None
 
 
 def departure_tombstones(group_id: str, member_ids: Iterable[str]) -> list[LogRecord]:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from broker.groups.classic.departures import read_departure
+from broker.groups.records import read_departure
 from metadata.image import Image
 from tests.broker.groups.consumer_conversation import Consumer, conversation, protocols
 from tests.broker.groups.conversation import Conversation
