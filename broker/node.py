@@ -169,9 +169,6 @@ class Node:
         self._replica_context = self._new_replica_context()
         self._add_handovers()
         self.reporter = self._new_reporter()
-        self.reporter.add_source(self.coordinators.overtaken_groups.findings)
-        self._directories.on_retention = self.coordinators.start_announcer.on_start_moved
-        self.reporter.add_source(lambda: flap_reasons(self._rejoin_waits.waiting_ids()))
         self.recovery = self._new_recovery()
         self._sequence = itertools.count()
         self.started_ms = self.clock.wall_ms()
@@ -264,6 +261,7 @@ class Node:
         )
         self.replica_comparison = ReplicaComparison(self, parts.calls)
         self.lost_contact = LostContact(self, self._session, parts.send_waiting_on)
+        self._directories.on_retention = parts.start_announcer.on_start_moved
 
     @property
     def image(self) -> Image:
@@ -480,7 +478,7 @@ class Node:
         )
 
     def _new_reporter(self) -> Reporter:
-        return Reporter(
+        reporter = Reporter(
             self,
             self._session,
             directories=self._directories,
@@ -490,6 +488,9 @@ class Node:
             unfit=self._unfit,
             refusal=self._refusal_of_registration,
         )
+        reporter.add_source(self.coordinators.overtaken_groups.findings)
+        reporter.add_source(lambda: flap_reasons(self._rejoin_waits.waiting_ids()))
+        return reporter
 
     def _new_recovery(self) -> Recovery:
         return Recovery(

@@ -194,6 +194,7 @@ def _next_steps(report: RecoveryData) -> Iterator[str]:
     if report["generation"] is not None and (lost := report["silent_node_ids"]):
         drain = f"kraft broker drain {' '.join(map(str, lost))} -r {len(report['node_ids'])}"
         yield "Writes that need more replicas than are left wait until you add nodes, or the lost ones return."
+        yield "Until then, readers may also reach the end of a partition before its last records."
         yield f"To write with fewer replicas until then: {drain}"
         yield "Consumer groups need that step only if the cluster's metadata version is below 5."
 

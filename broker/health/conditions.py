@@ -22,6 +22,7 @@ class Condition(Enum):
     """One kind of reason or notice. Each row has a severity, a meaning, and the place of the recipe below docs/."""
 
     # Nodes and the quorum.
+    CLUSTER_DOWN = ("critical", "No node runs.", "operate/node-failures.md")
     NODE_DOWN = ("warning", "A node has stopped, or does not answer.", "operate/node-failures.md")
     NODE_NOT_READY = ("warning", "A node runs, but serves no clients.", "operate/monitoring.md#probes-for-programs")
     NODE_HANGS = (
@@ -174,7 +175,7 @@ class Condition(Enum):
 
 CONDITIONS: Final = {condition.label: condition for condition in Condition}
 FOUND_BY_COMMAND: Final = frozenset(
-    {Condition.NODE_NOT_READY, Condition.ADDRESS_CHANGED, Condition.CERTIFICATE_EXPIRES}
+    {Condition.CLUSTER_DOWN, Condition.NODE_NOT_READY, Condition.ADDRESS_CHANGED, Condition.CERTIFICATE_EXPIRES}
 )
 """The conditions that `kraft status` finds by itself. Nodes never report them, so they have no metric."""
 

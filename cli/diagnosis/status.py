@@ -263,7 +263,8 @@ def _local_reasons(nodes: list[NodeStatus]) -> list[Finding]:
     down = [row["node_id"] for row in nodes if row["state"] == "down"]
     reasons = []
     if down:
-        reasons.append(Finding(Condition.NODE_DOWN, f"{nodes_text(down)} down: kraft up"))
+        condition = Condition.NODE_DOWN if len(down) < len(nodes) else Condition.CLUSTER_DOWN
+        reasons.append(Finding(condition, f"{nodes_text(down)} down: kraft up"))
     soon = _date(time.time() + CERTIFICATE_DAYS_MIN * 86_400)
     reasons += [
         Finding(
