@@ -58,10 +58,14 @@ class Client:
                 method, path, body, {"Content-Type": "application/json", **self._headers, **(headers or {})}
             )
             response = connection.getresponse()
-            return Answer(response.status, dict(response.headers), response.read())
+            answer = Answer(response.status, dict(response.headers), response.read())
         except (OSError, http.client.HTTPException) as error:
             self.close()
             raise DoubtfulError(f"{type(error).__name__}: {error}") from error
+        if answer.status == 429 and response.will_close and b"too many connections" in answer.body:
+            self.close()
+            raise NotSentError("the node has refused the connection")
+        return answer
 
     def get(self, path: str) -> Answer:
         return self.request("GET", path)
