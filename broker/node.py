@@ -185,7 +185,7 @@ class Node:
         self._in_sync_changes = InSyncReplicasChanges(self, self._reconciler.led_replicas, leaving.before_report)
         self._catching_up = CatchingUp(self.broker_id)
         wait_ms_max = self.config.replica_rejoin_wait_max_ms
-        self._rejoin_waits = RejoinWaits(self.broker_id, wait_ms_max, self.clock.monotonic_ms, self._epoch)
+        self._rejoin_waits: RejoinWaits = RejoinWaits(self.broker_id, wait_ms_max, self.clock.monotonic_ms, self._epoch)
 
     def _list_parts(self) -> list[Part]:
         """Return the parts in the order in which they see a new image and start. They are closed in reverse order.
@@ -248,10 +248,11 @@ class Node:
         self.handover = LeadershipHandover(self, self._reconciler)
         self._slow_disks = SlowDisks(self, self._directories, self._in_sync_changes.consider)
         self._unfit = UnfitHandover(self, self.handover, self._slow_disks)
-        self._port_probes = PortProbes(self, self._fetchers, self.calls.records, self._send_heartbeat_soon)
+        self._port_probes = PortProbes(self, self._fetchers, self.coordinators.calls.records, self._send_heartbeat_soon)
 
     def _add_coordinators(self) -> None:
-        self.coordinators = parts = Coordinators(self, self.authorizer)
+        parts = Coordinators(self, self.authorizer)
+        self.coordinators: Coordinators = parts
         self.groups, self.transactions, self.schemas = parts.groups, parts.transactions, parts.schemas
         self.producer_ids, self.participant, self.shares = parts.producer_ids, parts.participant, parts.shares
         self.transaction_search, self.hanging_watch, self.calls = (

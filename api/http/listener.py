@@ -1,7 +1,7 @@
 """A port that serves the application, with deadlines and limits against clients that only occupy connections.
 
 This module adds what aiohttp lacks: a deadline for request heads (the request line and the headers), and a check every
-second whether clients read their answers. `access/surplus.py` decides what a connection beyond the limits gets.
+second whether clients read their answers. `routing/surplus.py` decides what a connection beyond the limits gets.
 
 Invariants: a connection is closed if any of its request heads is still incomplete after `header_deadline_s`. Each
 connection is counted exactly once, from its accept to its close.
@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Any, Final
 from aiohttp import EMPTY_PAYLOAD, web
 
 from api.connection_count import ConnectionCount, Slot
-from api.http.access.surplus import Surplus
 from api.http.protocol.errors import BAD_REQUEST, ApiError
 from api.http.protocol.pinned_aiohttp import PinnedConnection
 from api.http.protocol.replies import error_reply
 from api.http.protocol.sending import UnsentAnswers
 from api.http.routing.context import CONTEXT
 from api.http.routing.dispatch import DISPATCHER
+from api.http.routing.surplus import Surplus
 from broker.batch_checks import BatchSample
 from broker.configuration.config_values import Listener
 from broker.event_log import logger

@@ -7,9 +7,9 @@ import aiohttp
 import pytest
 
 from api.connection_count import FOR_NODES_MAX, PROBES_MAX, REPORTED_S, UNIDENTIFIED_MAX, ConnectionCount
-from api.http.access.surplus import PROBES
 from api.http.routes import STAGES
 from api.http.routing.context import CONTEXT
+from api.http.routing.surplus import PROBES
 from api.http.settings import HttpSettings
 from api.kafka.login import login
 from api.kafka.settings import KafkaSettings

@@ -26,8 +26,8 @@ from broker.schemas.turns import CONNECTION
 if TYPE_CHECKING:
     from aiohttp import web
 
-    from api.http.access.surplus import Surplus
     from api.http.routing.route import Handler
+    from api.http.routing.surplus import Surplus
 
 
 async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -45,7 +45,7 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     client = await context.node_signature.client_of(request) if has_node_headers(request.headers) else None
     surplus: Surplus | None = request.surplus  # type: ignore[attr-defined]  # all are of `NodeRequest`
     if surplus is not None:
-        surplus.check(route, is_signed=client is not None)
+        surplus.check(None if route is None else route.name, is_signed=client is not None)
     if client is None:
         node.counts.http_requests += 1
         if route is None or not route.is_open:

@@ -16,8 +16,8 @@ from api.http.routing.partition_choice import PartitionChoice
 if TYPE_CHECKING:
     from collections.abc import Coroutine
 
-    from api.http.access.surplus import Surplus
     from api.http.routing.route import Route
+    from api.http.routing.surplus import Surplus
     from api.http.settings import HttpSettings
     from broker.node import Node
     from metadata.answers import AdminAnswer

@@ -12,7 +12,7 @@ from api.http.protocol.errors import THROTTLED, ApiError
 
 if TYPE_CHECKING:
     from api.connection_count import ConnectionCount, Slot
-    from api.http.routing.route import Route
+
 
 PROBES: Final = frozenset(
     {
@@ -34,11 +34,11 @@ class Surplus(NamedTuple):
     def stays_open(self) -> bool:
         return self.connections.is_kept_for_node(self.slot)
 
-    def check(self, route: Route | None, *, is_signed: bool) -> None:
+    def check(self, route_name: str | None, *, is_signed: bool) -> None:
         """Raise 429 unless the request may use the reserve."""
         if is_signed and self.connections.keep_for_node(self.slot):
             return
-        if route is None or route.name not in PROBES or not self.connections.keep_for_probe(self.slot):
+        if route_name not in PROBES or not self.connections.keep_for_probe(self.slot):
             raise self.refusal()
 
     def refusal(self) -> ApiError:
