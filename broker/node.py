@@ -38,6 +38,7 @@ from broker.controller.failover import Failover
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.in_sync_changes import InSyncReplicasChanges
 from broker.controller.registration import Registration
+from broker.controller.returning_replicas import ReturningReplicas
 from broker.coordinators import Coordinators
 from broker.disks.log_cleaning import LogCleaning
 from broker.disks.log_directories import DirectoryState, LogDirectories
@@ -180,6 +181,7 @@ class Node:
         """Create the parts that give replicas their roles, copy their logs, and keep them in sync."""
         self._fetchers = Fetchers(self._fetch_settings(), self.tasks)
         self._damage_reports = DamageReports(self, self._fetchers, self._started_heartbeats)
+        self._returning = ReturningReplicas(self, self._directories, self._started_heartbeats)
         self._reconciler = self._new_reconciler()
         leaving = LeavingLeaders(self, self._reconciler)
         self._in_sync_changes = InSyncReplicasChanges(self, self._reconciler.led_replicas, leaving.before_report)
@@ -235,6 +237,7 @@ class Node:
             Part("tiered storage", self.remote.on_image_change, close=self.remote.close),
             Part("controller", self._controller.on_image_change),  # it runs from `start_quorum` on
             Part("unclean elections", elections.on_image_change, elections.run),
+            Part("returning replicas", self._returning.on_image_change, self._returning.run),
             Part("failover", self.failover.on_image_change),
             Part("lost contact", run=self.lost_contact.run),
             Part("catching up", self._catching_up.on_image_change),
@@ -329,6 +332,7 @@ class Node:
             report=self.reporter.report,
             missing_replicas=self._reconciler.missing_replicas,
             shortened_replicas=partial(self._directories.shortened_partitions, self._reconciler.config_of),
+            synced_end=self._returning.synced_end,
             has_no_disk=self._has_no_disk,
             on_registered=self._reconciler.on_registered,
             on_reported=self._reconciler.reconcile_soon,
@@ -585,6 +589,7 @@ class Node:
             replication_listener=self.config.replication_listener if listeners else None,
             rack=self.config.rack,
             clean_shutdown=self._directories.was_clean_shutdown,
+            crash=self._directories.crash,
         )
         return Registration(self, request, self._link, self._directories)
 

@@ -7,7 +7,7 @@ node. So a late command of a deposed controller is refused, and a retry with the
 Unlike requests, commands with unknown fields are refused: a node that skipped one would diverge from its peers.
 """
 
-from typing import Annotated, ClassVar, TypeAlias
+from typing import Annotated, ClassVar, Literal, TypeAlias
 from uuid import UUID
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -28,10 +28,12 @@ from metadata.image import (
     BrokerMark,
     CommandId,
     Configs,
+    Crash,
     DirectoryIds,
     Endpoint,
     Listeners,
     MoveCause,
+    SyncedEnds,
 )
 from metadata.integers import MAX_INT32
 from metadata.remote.remote_changes import RemoteChange
@@ -66,6 +68,8 @@ class RegisterBroker(_Command, frozen=True, kw_only=True):
     rack: bounds.RackField | None
     clean_shutdown: bool
     metadata_version_max: bounds.VersionField
+    crash: Crash | UnsetType = UNSET
+    """From metadata version 7 on."""
 
 
 class UnregisterBroker(_Command, frozen=True, kw_only=True):
@@ -210,6 +214,10 @@ class ChangePartitions(_Command, frozen=True, kw_only=True):
     replication_throttle_bytes_per_s: bounds.BytesPerSecondField | None = None
     automatic: MoveCause | UnsetType = UNSET
     is_cut: bool | UnsetType = UNSET
+    election: Literal["compared", "returned"] | UnsetType = UNSET
+    """Whether each new leader has the best of several logs (S29), or reaches its offline end (S30). From version 7."""
+    offline_ends: SyncedEnds | UnsetType = UNSET
+    """The entries that these changes add to `Topic.offline_ends`. From metadata version 7 on."""
 
 
 class MarkBroker(_Command, frozen=True, kw_only=True):

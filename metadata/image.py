@@ -55,6 +55,8 @@ BrokerMark = Literal["new", "drained", "lost"]
 - `drained`: an operator is emptying the broker.
 - `lost`: a recovery of the quorum has gone on without the broker.
 """
+Crash = Literal["plain", "doubtful"]
+"""How a broker has found its logs after a crash. `doubtful` means that the last write to a redo log was broken."""
 MoveCause = Literal["repair", "growth", "balance", "spread", "cancel"]
 """Why the cluster starts or cancels a reassignment by itself (`metadata/deciding/replica_repair.py`)."""
 
@@ -102,6 +104,8 @@ class Broker(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Whether the broker is new, drained or lost. It is set only from metadata version 4 on, or by a recovery."""
     is_fenced_early: bool | UnsetType = UNSET
     """Whether the broker was fenced because it seemed dead, before its session ended (S24, from metadata version 5)."""
+    crash: Crash | UnsetType = UNSET
+    """Set from a registration after a crash until no replica of the broker is merely eligible (S29, from version 7)."""
 
     @property
     def in_service(self) -> bool:
@@ -165,6 +169,20 @@ class Partition(Struct, frozen=True, kw_only=True, array_like=True, gc=False, fo
         return max(needed, len(self.in_sync_replicas) + 1) if self.eligible_leader_replicas else needed
 
 
+class SyncedEnd(Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """How far a replica had acknowledged records when its disk failed. `last_epoch` is that of its last one, or -1."""
+
+    broker_id: bounds.BrokerIdField
+    end_offset: bounds.LogIndexField
+    last_epoch: bounds.EpochField
+
+
+SyncedEnds = Annotated[
+    tuple[tuple[UUID, bounds.PartitionIndexField, SyncedEnd], ...], Meta(max_length=bounds.MAX_CHANGES_PER_COMMAND)
+]
+"""The topic id, partition and end of each of some replicas."""
+
+
 class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One topic. Its log folders are named by `topic_id`, so a later topic of the same name shares nothing (S17)."""
 
@@ -211,6 +229,20 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     The cluster moves such a partition back to that many racks when it can. An operator's move removes the entry, so a
     partition without one is never moved for its spread (V13). From metadata version 7 on.
     """
+
+    doubtful_epochs: Mapping[bounds.CountField, bounds.EpochField] | UnsetType = UNSET
+    """By partition, the last leader epoch that began after a doubtful crash without a comparison of the logs.
+
+    Earlier records that the leader lacks may have been acknowledged (S29). From metadata version 7 on.
+    """
+    offline_ends: Mapping[bounds.CountField, SyncedEnd] | UnsetType = UNSET
+    """By partition, its last complete replica, if that replica's disk has failed and no replica has led since (S30).
+
+    From metadata version 7 on.
+    """
+
+    def offline_end(self, partition: int) -> SyncedEnd | None:
+        return (self.offline_ends or {}).get(partition)
 
     def cuts_of(self, partition: int) -> tuple[int, ...]:
         """Return the leader epochs before which the partition's log may have lost committed records, oldest first."""

@@ -19,14 +19,17 @@ from metadata.broker_reports import BrokerReport
 from metadata.directory_proofs import DirectoryProof
 from metadata.image import (
     ACCESS_METADATA_VERSION,
+    CONTINUITY_METADATA_VERSION,
     FIRST_METADATA_VERSION,
     LATEST_METADATA_VERSION,
     OPERATIONS_METADATA_VERSION,
     TRANSACTIONS_METADATA_VERSION,
     CommandId,
+    Crash,
     DirectoryIds,
     Endpoint,
     Listeners,
+    SyncedEnds,
 )
 from metadata.remote.remote_changes import RemoteChange
 
@@ -174,6 +177,8 @@ class RegistrationRequest(_Request, frozen=True, kw_only=True):
     has_partitions: bool = False
     proofs: Annotated[tuple[DirectoryProof, ...], Meta(max_length=bounds.MAX_DIRECTORIES)] = ()
     has_foreign_journal: bool = False
+    crash: Crash | UnsetType = UNSET
+    """What the broker has found after a crash. Releases before 0.5.0 neither send nor read it."""
 
 
 class Heartbeat(_Request, frozen=True, kw_only=True):
@@ -220,6 +225,23 @@ class LostReplicasRequest(_Request, frozen=True, kw_only=True):
     loss: Literal["DAMAGED", "MISSING", "SHORTENED"]
     replicas: Annotated[
         tuple[tuple[UUID, bounds.PartitionIndexField], ...],
+        Meta(min_length=1, max_length=bounds.MAX_CHANGES_PER_COMMAND),
+    ]
+    synced_ends: SyncedEnds | UnsetType = UNSET
+    """For `MISSING` replicas that were complete until their disk failed, how far they were synced (S30)."""
+
+
+class ReturnedReplicasRequest(_Request, frozen=True, kw_only=True):
+    """Elect a broker whose logs reach their `Topic.offline_ends` (S30).
+
+    `replicas` has the topic id, the partition, and the partition epoch at which the broker has checked its log.
+    """
+
+    METADATA_VERSION: ClassVar[int] = CONTINUITY_METADATA_VERSION
+    broker_id: bounds.BrokerIdField
+    broker_epoch: bounds.EpochField
+    replicas: Annotated[
+        tuple[tuple[UUID, bounds.PartitionIndexField, bounds.EpochField], ...],
         Meta(min_length=1, max_length=bounds.MAX_CHANGES_PER_COMMAND),
     ]
 
@@ -379,6 +401,7 @@ DecidedRequest: TypeAlias = (
     | DrainBrokerRequest
     | SetMetadataVersionRequest
     | LostReplicasRequest
+    | ReturnedReplicasRequest
     | AlterPartitionRequest
     | ReassignPartitionsRequest
     | ElectLeadersRequest

@@ -14,6 +14,7 @@ from typing import Final
 from msgspec import UNSET, structs
 
 from broker.controller.cluster_keeping import ClusterKeeping
+from broker.controller.unclean_elections import list_logs
 from broker.event_log import logger
 from broker.node_context import NodeContext
 from kraft.errors import NotLeader, OutcomeUnknown
@@ -24,6 +25,7 @@ from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.commands import BeginTimeline, ChangePartitions, Proposal
 from metadata.deciding.clock_comparison import ClockComparison
 from metadata.deciding.controller import Controller
+from metadata.deciding.crash_elections import CrashElections, Key
 from metadata.deciding.recovery_plan import RecoveryPlan
 from metadata.delta import Delta
 from metadata.image import CommandId, Image
@@ -37,6 +39,7 @@ from metadata.requests import (
     Heartbeat,
     LostReplicasRequest,
     RegistrationRequest,
+    ReturnedReplicasRequest,
 )
 from metadata.versions import readable_answer, version_of
 from runtime.background.backoff import wait_for_event
@@ -54,6 +57,7 @@ BARRIER_TIMEOUT_S: Final = 5.0
 REMOTE_REQUEST_TIMEOUT_S: Final = 10.0
 BROKER_REQUESTS: Final = (
     RegistrationRequest, Heartbeat, LostReplicasRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
+    ReturnedReplicasRequest,
 )  # fmt: skip
 """Requests that a broker may send only about itself."""
 
@@ -76,6 +80,8 @@ class ActiveController:
         self._ended_leader: tuple[int, int] | None = None  # the previous leader, and its last contact in monotonic ms
         self._soon = asyncio.Event()
         self._keeping_task: asyncio.Task[None] | None = None
+        self._crash_elections = CrashElections()
+        self._comparison: asyncio.Task[None] | None = None
         self._keeping = ClusterKeeping(
             quorum,
             controller,
@@ -233,6 +239,7 @@ class ActiveController:
         ended = dict([self._ended_leader] if self._ended_leader is not None else ())
         self._controller.activate(self._node.image, int(self._clock.monotonic_ms()), ended)
         self._active_term = term
+        self._crash_elections = CrashElections()
         self._log.info("became active controller", term=term)
         self._stop_keeping()
         self._keeping_task = self._node.tasks.start(self._keeping.keep(), "keeping")
@@ -243,6 +250,19 @@ class ActiveController:
         proposals = self._controller.tick(image, now_ms)
         for proposal in proposals if upgrade is None else [upgrade, *proposals]:
             self._node.tasks.start(self._propose_and_log(proposal), "proposal")
+        wait_ms = self._node.config.broker_session_timeout_ms or image.session_timeout_ms
+        due = self._crash_elections.due(image, self._controller.undecided, now_ms=now_ms, wait_ms=wait_ms)
+        if due and (self._comparison is None or self._comparison.done()):
+            self._comparison = self._node.tasks.start(self._elect_best_logs(image, due), "comparison of logs")
+
+    async def _elect_best_logs(self, image: Image, due: dict[Key, list[int]]) -> None:
+        """Ask the candidates of these partitions for their logs, and propose the elections (S29)."""
+        logs = await list_logs(self._node, sorted({one for candidates in due.values() for one in candidates}))
+        if self.is_active and not self._is_recovering and self._controller.undecided:
+            now_ms = int(self._clock.monotonic_ms())
+            context = self._controller.context(image, now_ms, new_id=self._new_id())
+            for command in self._crash_elections.decide(context, due, logs, now_ms=now_ms):
+                await self._propose_and_log(Proposal(command=command))
 
     async def _propose_and_log(self, proposal: Proposal) -> None:
         """Propose a command from `Controller.tick`.

@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable
 from typing import Final, Literal
 from uuid import UUID
 
+from msgspec import UNSET
+
 from broker.controller.controller_link import ControllerLink
 from broker.controller.controller_session import ControllerSession
 from broker.controller.registration import Registration
@@ -21,7 +23,7 @@ from kraft.status import RoleChange
 from metadata.answers import HeartbeatAnswer, PartitionsChanged
 from metadata.broker_reports import BrokerReport
 from metadata.delta import Delta
-from metadata.image import SAFEGUARDS_METADATA_VERSION, Image
+from metadata.image import SAFEGUARDS_METADATA_VERSION, Image, SyncedEnd, SyncedEnds
 from metadata.requests import Heartbeat, LostReplicasRequest
 from wire.errors import ErrorCode, RefusedError
 
@@ -53,12 +55,14 @@ class Heartbeats:
         on_answer: Callable[[HeartbeatAnswer], None],
         on_silence: Callable[[], None],
         shortened_replicas: Callable[[], Replicas] = tuple,
+        synced_end: Callable[[tuple[UUID, int]], SyncedEnd | None] = lambda _: None,
     ) -> None:
         """Prepare the heartbeats, which begin with `run`. The callbacks are:
 
         - `missing_replicas` returns the replicas that are assigned to this broker but have no folder on its disks.
         - `shortened_replicas` returns the replicas whose logs may have lost committed records while this broker was
           down (G4).
+        - `synced_end` returns how far a replica on a failed disk was synced, if it was intact (S30).
         - `has_no_disk` returns whether all log directories have failed, so that the controller must fence this broker
           (S19).
         - `on_registered` gets the broker epoch, once the registration is applied and the losses are reported.
@@ -74,6 +78,7 @@ class Heartbeats:
         self._node = node
         self._missing_replicas = missing_replicas
         self._shortened_replicas = shortened_replicas
+        self._synced_end = synced_end
         self._has_no_disk = has_no_disk
         self._on_registered = on_registered
         self._on_reported = on_reported
@@ -189,6 +194,7 @@ class Heartbeats:
                 broker_epoch=broker_epoch,
                 loss=loss,
                 replicas=tuple(replica for _, replica in some),
+                synced_ends=self._synced_ends(some) or UNSET,
             )
             answer = await self._link.ask(request, timeout_s=REGISTRATION_TIMEOUT_S)
             # A replica is refused if another change came first, such as the election after this registration. The
@@ -200,6 +206,12 @@ class Heartbeats:
             self._on_reported([replica for _, replica in some if replica not in refused])  # in a fixed order
             if refused:
                 await asyncio.sleep(RETRY_S)
+
+    def _synced_ends(self, losses: list[tuple[Loss, tuple[UUID, int]]]) -> SyncedEnds:
+        """Return the ends of the replicas whose disk has failed. Those that the start has missed have none."""
+        if not self._registration.proofs.has_registered:
+            return ()
+        return tuple((*key, end) for loss, key in losses if loss == "MISSING" and (end := self._synced_end(key)))
 
     async def _send_heartbeat(self) -> None:
         assert self.broker_epoch is not None

@@ -82,8 +82,7 @@ async def choose_leaders(
             if _can_elect(image, topic, name.partition) and leader in (None, *_in_service(image, state)):
                 states[name] = topic.topic_id, state
     broker_ids = sorted({broker_id for _, state in states.values() for broker_id in _in_service(image, state)})
-    answers = await gather(_list_logs(node, broker_id) for broker_id in broker_ids)
-    listed = {broker_id: logs for broker_id, logs in zip(broker_ids, answers, strict=True) if logs is not None}
+    listed = await list_logs(node, broker_ids)
     choices = {}
     for name, (topic_id, state) in states.items():
         running = _in_service(image, state)
@@ -161,6 +160,12 @@ def _log_losses(image: Image, choices: Mapping[PartitionName, Choice], refusals:
         if (image.topic_ids.get(name.name or ""), name.partition) not in refused:
             log = f"{name.name}-{name.partition}"
             logger().warning("leader elected uncleanly", log=log, leader=choice.leader, loss=choice.describe_loss())
+
+
+async def list_logs(node: NodeContext, broker_ids: Sequence[int]) -> dict[int, dict[tuple[UUID, int], LogEnd]]:
+    """Ask these brokers for their logs, and return the answers that come in time, by broker id."""
+    answers = await gather(_list_logs(node, broker_id) for broker_id in broker_ids)
+    return {broker_id: logs for broker_id, logs in zip(broker_ids, answers, strict=True) if logs is not None}
 
 
 async def _list_logs(node: NodeContext, broker_id: int) -> dict[tuple[UUID, int], LogEnd] | None:

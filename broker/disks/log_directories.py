@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 
 from broker.clock_check import NOTHING_IS_OLD_MS
 from broker.configuration.node_config import NodeConfig
@@ -37,7 +37,7 @@ from logstore.partition_log import PartitionLog
 from logstore.redo_keeper import RedoSettings
 from logstore.set_aside import SET_ASIDE, Reason, permanent_place
 from metadata.broker_reports import DiskSpeed, SetAsideRecords
-from metadata.image import PROGRESS_METADATA_VERSION, Image
+from metadata.image import PROGRESS_METADATA_VERSION, Crash, Image
 from metadata.topic_names import INTERNAL_TOPICS
 from wire.errors import ErrorCode, RefusedError
 
@@ -382,6 +382,17 @@ class LogDirectories:
     def was_clean_shutdown(self) -> bool:
         """Whether all directories were closed properly when they were last used."""
         return all(directory.was_clean_shutdown for directory in self._directories)
+
+    @property
+    def crash(self) -> Crash | UnsetType:
+        """What the registration must say about a crash before this start, if there was one (S29)."""
+        if any(directory.redo.has_doubtful_frame for directory in self._directories):
+            return "doubtful"
+        return UNSET if self.was_clean_shutdown else "plain"
+
+    def existing_log(self, key: tuple[UUID, int]) -> PartitionLog | None:
+        """Return the partition's log, even in a directory that has failed, or None if it has none."""
+        return self._homes[key].logs[key] if key in self._homes else None
 
     def logs(self) -> list[PartitionLog]:
         """The logs of all partitions, except those of a directory that another thread is still opening."""

@@ -184,6 +184,8 @@ class PartitionSurvey:
     holding: set[int] = field(default_factory=set)
     leaderless: list[NamedPartition] = field(default_factory=list)
     lost: list[NamedPartition] = field(default_factory=list)
+    on_failed_disks: dict[int, list[NamedPartition]] = field(default_factory=dict)
+    """By broker id, the partitions that wait for their last complete replica after an error of its disk."""
     under_replicated: list[NamedPartition] = field(default_factory=list)
     under_min_in_sync: list[NamedPartition] = field(default_factory=list)
     at_min_in_sync: list[NamedPartition] = field(default_factory=list)
@@ -233,15 +235,21 @@ class PartitionSurvey:
                 self._look_at(topic, index, partition, minimum)
                 yield
 
+    def _look_at_leaderless(self, topic: Topic, index: int, partition: Partition) -> None:
+        name = (topic.name, index)
+        self.leaderless.append(name)
+        candidates = {*partition.in_sync_replicas, *partition.eligible_leader_replicas}
+        self.candidates |= candidates
+        if (end := topic.offline_end(index)) is not None:
+            self.on_failed_disks.setdefault(end.broker_id, []).append(name)
+        elif not candidates:
+            self.lost.append(name)
+
     def _look_at(self, topic: Topic, index: int, partition: Partition, min_in_sync_replicas: int) -> None:
         name = (topic.name, index)
         self.holding.update(partition.replicas)
         if self.image.leader_of(topic, index) is None:
-            self.leaderless.append(name)
-            candidates = {*partition.in_sync_replicas, *partition.eligible_leader_replicas}
-            self.candidates |= candidates
-            if not candidates:
-                self.lost.append(name)
+            self._look_at_leaderless(topic, index, partition)
         missing = {*partition.replicas} - {*partition.in_sync_replicas, *partition.adding_replicas}
         if missing:
             self.under_replicated.append(name)
@@ -275,6 +283,8 @@ class PartitionSurvey:
                 Condition.NO_LEADER,
                 f"{_counted(self.leaderless, 'has', 'have')} no leader{self._candidates_hint(troubles)}",
             )
+        for node_id, partitions in sorted(self.on_failed_disks.items()):
+            yield Finding(Condition.LAST_REPLICA_OFFLINE, _failed_disk_reason(node_id, partitions))
         if self.lost:
             yield Finding(Condition.LAST_REPLICA_LOST, _lost_reason(self.lost))
         if self.under_min_in_sync:
@@ -338,6 +348,15 @@ def _counted(partitions: list[NamedPartition], verb_of_one: str, verb_of_many: s
 def _names(partitions: list[NamedPartition]) -> str:
     named = ", ".join(f"{topic}-{partition}" for topic, partition in partitions[:NAMED_MAX])
     return named + (", ..." if len(partitions) > NAMED_MAX else "")
+
+
+def _failed_disk_reason(node_id: int, partitions: list[NamedPartition]) -> str:
+    return (
+        f"{len(partitions)} of them ({_names(partitions)}) had the last replica with all records on a disk of node "
+        f"{node_id} that has failed. Repair that disk and restart the node, which leads again if its files are "
+        "complete. If it does not, accept that records may be lost: start all nodes, and run "
+        "`kraft partition transfer-leader --unclean`"
+    )
 
 
 def _lost_reason(partitions: list[NamedPartition]) -> str:

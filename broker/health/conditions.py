@@ -111,6 +111,11 @@ class Condition(Enum):
 
     # Partitions.
     NO_LEADER = ("critical", "A partition has no leader.", "operate/troubleshooting.md#partitions-in-trouble")
+    LAST_REPLICA_OFFLINE = (
+        "critical",
+        "The disk of a partition's last complete replica has failed.",
+        "operate/disk-failures.md#a-disk-error-eio-a-failed-sync",
+    )
     LAST_REPLICA_LOST = (
         "critical",
         "No replica of a partition has all its records.",

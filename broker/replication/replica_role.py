@@ -67,6 +67,7 @@ class ReplicaRole:
         "bytes_in",
         "bytes_out",
         "counts",
+        "doubtful_epoch",
         "high_watermark_key",
         "is_electable",
         "log",
@@ -93,6 +94,8 @@ class ReplicaRole:
         """Whether the store may have records before this leader's log that the metadata has forgotten (R4)."""
         self.is_electable = False
         """Whether the image has this replica in sync or eligible. The reconciler keeps it up to date."""
+        self.doubtful_epoch = NO_EPOCH
+        """The leader may lack committed records from before this epoch (S29). The reconciler keeps it up to date."""
         self.must_be_copied = False
         """Whether the log waits as damaged for `copy_again`, because the replica was still electable (S25)."""
         self._context = context
@@ -340,7 +343,8 @@ class ReplicaRole:
             return
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
         log, now_ms = self.log, self._context.clock.wall_ms()
-        if not may_be_committed and offset >= log.high_watermark:
+        is_doubted = self.doubtful_epoch > (log.leader_epochs.epoch_for(max(offset, log.log_start_offset)) or 0)
+        if not (may_be_committed or is_doubted) and offset >= log.high_watermark:
             log.truncate_to(offset, place=tail_place(now_ms))
             return
         end_offset, place = log.log_end_offset, permanent_place("cut", now_ms)

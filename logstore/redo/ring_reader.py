@@ -4,7 +4,7 @@ The newest intact frame names the tail, and all frames from the tail on are need
 so only the frame after the newest one can be torn. Any needed frame that is not intact is damage (S18).
 
 A broken frame after the newest one is *doubtful*. Nearly always the crash has torn it, and it was never acknowledged.
-But it looks the same if it was written whole and damaged later, so elections must know of it (S3).
+But it looks the same if it was written whole and damaged later, so elections must know of it (S29).
 """
 
 from __future__ import annotations

@@ -8,6 +8,7 @@ from msgspec import UNSET, UnsetType, structs
 
 from metadata.answers import AnswerWindow, Done, RegistrationAnswer
 from metadata.applying.apply_result import ApplyResult
+from metadata.applying.mishap_entries import without_past_crashes
 from metadata.applying.topic_entries import with_default_min_in_sync_replicas
 from metadata.bounds import MAX_CONFIGS
 from metadata.broker_settings import CLUSTER_WIDE
@@ -61,10 +62,10 @@ def _new_registration(index: int, command: RegisterBroker, existing: Broker | No
     """Return the broker as this registration describes it, fenced.
 
     The notes of lost directories and of a crash carry over from `existing`, so that a second restart can't hide them.
-    Only unfencing clears them.
     """
     before: tuple[Broker, ...] = () if existing is None else (existing,)
     lost = {d for b in before for d in (*b.lost_directory_ids, *b.directory_ids)} - set(command.directory_ids)
+    earlier_crash = UNSET if existing is None else existing.crash
     return Broker(
         broker_id=command.broker_id,
         epoch=index,
@@ -81,6 +82,7 @@ def _new_registration(index: int, command: RegisterBroker, existing: Broker | No
         lost_directory_ids=tuple(sorted(lost)),
         lost_everything=any(b.lost_everything or _disjoint(b, command) for b in before),
         metadata_version_max=command.metadata_version_max,
+        crash=earlier_crash if earlier_crash == "doubtful" else command.crash or earlier_crash,
     )
 
 
@@ -145,7 +147,8 @@ def unfence(image: Image, index: int, command: UnfenceBroker) -> ApplyResult:
             ErrorCode.INELIGIBLE_REPLICA,
             f"broker {broker.broker_id} is still in the in-sync replicas of topic {name!r}",
         )
-    return _replace_broker(image, index, broker, unfenced_broker(broker))
+    unfenced = without_past_crashes(structs.replace(image, brokers={broker.broker_id: unfenced_broker(broker)}))
+    return _replace_broker(image, index, broker, unfenced.brokers[broker.broker_id])
 
 
 def unfenced_broker(broker: Broker) -> Broker:

@@ -100,5 +100,7 @@ def _recovered_topic(image: Image, recovered: RecoveredTopic, epoch_step: int) -
         )
         for before, (replicas, eligible) in zip(topic.partitions, recovered.partitions, strict=False)
     )
-    topic = structs.replace(topic, partitions=partitions + topic.partitions[len(partitions) :], automatic_moves=UNSET)
+    topic = structs.replace(
+        topic, partitions=partitions + topic.partitions[len(partitions) :], automatic_moves=UNSET, offline_ends=UNSET
+    )
     return with_cuts(image, topic, range(len(partitions)))

@@ -4,7 +4,8 @@ A change that is stale or breaks an invariant is refused; the others of the same
 
 Invariants (S4): every change raises the partition epoch by one. A change of the leader or its broker epoch raises the
 leader epoch by one, so no two leaders share a leader epoch, and a restarted leader gets a new one (S10). Only a replica
-that was in sync or eligible can become eligible or leader, except in an unclean election (S3, L2).
+that was in sync or eligible can become eligible or leader, except in an unclean election (S3, L2), and except
+for the last such replica when it returns after an error of its disk (S30).
 """
 
 from collections.abc import Mapping
@@ -17,6 +18,7 @@ from metadata.answers import PartitionRefusal, PartitionsChanged
 from metadata.applying.apply_result import ApplyResult
 from metadata.applying.cut_entries import with_cuts, with_loss
 from metadata.applying.keeping_entries import with_moves
+from metadata.applying.mishap_entries import with_mishaps, with_returned_replica, without_past_crashes
 from metadata.commands import ChangePartitions, PartitionChange, Placement
 from metadata.delta import NOTHING, Delta
 from metadata.image import EPOCH_STEP, OPERATIONS_METADATA_VERSION, Broker, Image, Partition, Topic
@@ -36,7 +38,7 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
             # Check against the state that earlier changes of this same command have left.
             if (changing := partitions.get(change.topic_id)) is not None:
                 current = changing[change.partition]
-            check_change(image.brokers, current, change)
+            _check_in_command(image, command, current, change)
         except RefusedError as error:
             refusals.append(_refusal(change, error))
             continue
@@ -59,8 +61,9 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
     topics = {t: structs.replace(image.topics[t], partitions=tuple(states)) for t, states in partitions.items()}
     topics |= {topic_id: _with_unclean_epochs(topics[topic_id], epochs) for topic_id, epochs in unclean_epochs.items()}
     topics |= {topic_id: with_cuts(image, topics[topic_id], indexes) for topic_id, indexes in cuts.items()}
+    topics = {topic_id: with_mishaps(image, topic, changed[topic_id], command) for topic_id, topic in topics.items()}
     after = structs.replace(image, topics={**image.topics, **topics}, replication_throttle_bytes_per_s=throttle)
-    after = with_loss(after, index, "shorter log" if command.is_cut else "unclean election", cuts)
+    after = with_loss(without_past_crashes(after), index, "shorter log" if command.is_cut else "unclean election", cuts)
     if moves:
         after = with_moves(image, after, command, moves)
     return ApplyResult(
@@ -72,6 +75,12 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
         ),
         answer,
     )
+
+
+def _check_in_command(image: Image, command: ChangePartitions, current: Partition, change: PartitionChange) -> None:
+    if command.election == "returned":
+        current = with_returned_replica(image.topics[change.topic_id], change.partition, current)
+    check_change(image.brokers, current, change)
 
 
 def _with_unclean_epochs(topic: Topic, epochs: Mapping[int, int]) -> Topic:

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final
 from uuid import UUID
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from metadata.answers import AdminAnswer, DirectoriesJudged, HeartbeatAnswer, RegistrationAnswer
 from metadata.applying.broker_entries import unfenced_broker
@@ -38,18 +38,20 @@ from metadata.commands import (
     ChangePartitions,
     Command,
     FenceBroker,
+    PartitionChange,
     Proposal,
     RegisterBroker,
     UnfenceBroker,
 )
 from metadata.deciding.decision_context import DecisionContext, TopicPolicy
 from metadata.deciding.decisions import decide
-from metadata.deciding.elections import Election, SettledTopics, elect
+from metadata.deciding.elections import Election, SettledTopics, elect, without_hasty_changes
 from metadata.deciding.fitness import Fitness
 from metadata.deciding.hold import StaleMetadataHold
 from metadata.deciding.leader_balance import preferred_elections
 from metadata.directory_proofs import is_of_another_quorum, is_of_removed_broker, judge
 from metadata.image import (
+    CONTINUITY_METADATA_VERSION,
     EARLIER_SESSION_TIMEOUT_MS,
     FIRST_METADATA_VERSION,
     LATEST_METADATA_VERSION,
@@ -176,6 +178,8 @@ class Controller:
         self._elected_for: Image | None = None
         self._settled = SettledTopics()
         self._election = Election()
+        self.undecided: list[tuple[UUID, int]] = []
+        """The partitions that the last `tick` has left to a comparison of their logs (`crash_elections.py`)."""
         self._balanced_ms = 0
         self._overload_handover = OverloadHandover()
         self._upgraded_ms: int | None = None
@@ -452,6 +456,7 @@ class Controller:
         """
         self._session_timeout_ms = self._settings.session_timeout_ms or image.session_timeout_ms
         if self.hold.broker_ids(now_ms):
+            self.undecided = []
             return self._tick_while_held(image, now_ms)
         commands: list[Command] = list(self._fence_and_shutdown_commands(image, now_ms))
         # Elect as if the commands were applied already, so that a fence and its elections go out in the same tick.
@@ -460,8 +465,11 @@ class Controller:
         if returning:
             commands += [UnfenceBroker(broker_id=b.broker_id, broker_epoch=b.epoch) for b in returning]
             election = self._elect_with(image, _brokers_after(image.brokers, commands))
-        commands += _split(election)
-        if not commands:
+        self.undecided = election.undecided
+        if election.changes:
+            unheard = {b.broker_id for b in image.brokers.values() if self._session(b) is None}
+            commands += _split(without_hasty_changes(image, election.changes, unheard))
+        if not commands and not election.changes:
             self._proposed_ms.clear()
             commands += self._balance(image, now_ms)
         return [Proposal(command=command) for command in commands if self._is_due(command, now_ms)]
@@ -621,6 +629,7 @@ def registration_of(image: Image, request: RegistrationRequest) -> RegisterBroke
         rack=request.rack,
         clean_shutdown=request.clean_shutdown,
         metadata_version_max=request.metadata_version_max,
+        crash=request.crash if image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION else UNSET,
     )
 
 
@@ -659,8 +668,8 @@ def _may_leave(image: Image, broker: Broker, session: Session | None) -> bool:
     )
 
 
-def _split(election: Election) -> Iterator[ChangePartitions]:
-    """Yield the election's changes as commands that each fit into one log entry."""
-    for start in range(0, len(election.changes), MAX_CHANGES_PER_COMMAND):
-        changes = tuple(election.changes[start : start + MAX_CHANGES_PER_COMMAND])
-        yield ChangePartitions(cause="brokers came or went", changes=changes)
+def _split(changes: list[PartitionChange]) -> Iterator[ChangePartitions]:
+    """Yield an election's changes as commands that each fit into one log entry."""
+    for start in range(0, len(changes), MAX_CHANGES_PER_COMMAND):
+        some = tuple(changes[start : start + MAX_CHANGES_PER_COMMAND])
+        yield ChangePartitions(cause="brokers came or went", changes=some)

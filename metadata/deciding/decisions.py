@@ -17,7 +17,6 @@ from metadata.commands import (
     AlterAcls,
     AlterClientQuotas,
     AlterUser,
-    ChangePartitions,
     ChangeRemote,
     Command,
     CreatePartitions,
@@ -38,9 +37,10 @@ from metadata.deciding.config_changes import (
     topic_config_changes,
 )
 from metadata.deciding.decision_context import DecisionContext, TopicPolicy
-from metadata.deciding.elections import first_with_space, next_state, raise_partition_epoch
+from metadata.deciding.elections import first_with_space
 from metadata.deciding.in_sync_changes import alter_partitions
 from metadata.deciding.leader_choices import elect_leaders
+from metadata.deciding.lost_replicas import lost_replicas, returned_replicas
 from metadata.deciding.named_partitions import find_topic, find_topic_by_name
 from metadata.deciding.partition_moves import reassign_partitions
 from metadata.deciding.placement import in_turns, spread, without_crowded
@@ -48,7 +48,6 @@ from metadata.deciding.stored_topics import new_topic_configs
 from metadata.image import (
     CONTINUITY_METADATA_VERSION,
     OPERATIONS_METADATA_VERSION,
-    SAFEGUARDS_METADATA_VERSION,
     Image,
     Topic,
 )
@@ -72,6 +71,7 @@ from metadata.requests import (
     ElectLeadersRequest,
     LostReplicasRequest,
     ReassignPartitionsRequest,
+    ReturnedReplicasRequest,
     SetAccessControlRequest,
     SetMetadataVersionRequest,
     SetReplicationThrottleRequest,
@@ -117,7 +117,9 @@ def decide(request: DecidedRequest, context: DecisionContext) -> Command | Admin
         case SetTransactionVersionRequest():
             return decide_transaction_version(request, context.image)
         case LostReplicasRequest():
-            return _lost_replicas(request, context)
+            return lost_replicas(request, context)
+        case ReturnedReplicasRequest():
+            return returned_replicas(request, context)
         case AlterPartitionRequest():
             return alter_partitions(request, context)
         case AllocateProducerIdsRequest():
@@ -411,59 +413,3 @@ def _unregister(request: UnregisterBrokerRequest, image: Image) -> Command:
     if broker is None:
         raise RefusedError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker_id {request.broker_id} is not registered")
     return UnregisterBroker(broker_id=broker.broker_id, broker_epoch=broker.epoch)
-
-
-def _lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Command | AdminAnswer:
-    """Return the command that takes a broker's lost replicas out of the in-sync and eligible replicas, or `Done`."""
-    broker = context.image.brokers.get(request.broker_id)
-    if broker is None or broker.epoch != request.broker_epoch:
-        raise RefusedError(
-            ErrorCode.STALE_BROKER_EPOCH,
-            f"broker_epoch {request.broker_epoch} of broker {request.broker_id} is not its current one",
-        )
-    if request.loss == "SHORTENED":
-        return _shortened_logs(request, context.image)
-    changes = []
-    for topic_id, index in dict.fromkeys(request.replicas):
-        partition = context.image.partition(topic_id, index)
-        if partition is None or broker.broker_id not in partition.replicas:
-            continue
-        if request.loss == "DAMAGED" and len(partition.replicas) == 1:
-            continue  # S18: the only replica goes on serving its intact records
-        rules = context.rules_of(context.image.topics[topic_id])
-        lost = frozenset((broker.broker_id,))
-        change = next_state(
-            topic_id, index, partition, context.image.brokers, rules, lost=lost, full=context.passed_over
-        )
-        # The epochs rise even if nothing else changes, so that a leader with an old state can't add the replica to the
-        # in-sync replicas.
-        change = change or raise_partition_epoch(topic_id, index, partition, context.image.brokers)
-        changes.append(structs.replace(change, ends_leader_epoch=True))
-    if not changes:
-        return Done(index=context.image.applied_index)
-    return ChangePartitions(cause=f"broker {broker.broker_id} lost replicas", changes=tuple(changes))
-
-
-def _shortened_logs(request: LostReplicasRequest, image: Image) -> Command | AdminAnswer:
-    """Return the command that notes a cut in each partition whose next leader may be the broker with the shorter log.
-
-    A cut lets groups move their commits back (G4). A partition that has a leader needs no cut, because the shorter log
-    only catches up with that leader. Return `Done` if no partition needs a cut.
-    """
-    if image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
-        return Done(index=image.applied_index)
-    changes = []
-    for topic_id, index in dict.fromkeys(request.replicas):
-        partition = image.partition(topic_id, index)
-        if partition is None or image.leader_of(image.topics[topic_id], index) is not None:
-            continue
-        # A last leader that has crashed is not eligible now, but it will be again if the others have crashed too.
-        candidates = (*partition.in_sync_replicas, *partition.eligible_leader_replicas, partition.last_known_leader)
-        if request.broker_id in candidates:
-            change = raise_partition_epoch(topic_id, index, partition, image.brokers)
-            changes.append(structs.replace(change, ends_leader_epoch=True))
-    if not changes:
-        return Done(index=image.applied_index)
-    return ChangePartitions(
-        cause=f"logs of broker {request.broker_id} are shorter", changes=tuple(changes), is_cut=True
-    )

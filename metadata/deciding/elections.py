@@ -12,6 +12,7 @@ Invariants:
   watermark does not move during that time.
 - If a topic counts unsynced records (`flush.messages` above 1), a replica whose broker has crashed stays eligible only
   if no other replica is.
+- Among several eligible replicas, one whose broker has crashed is elected only by `crash_elections.py` (S29).
 - A restart ends the leaderships of the old broker epoch.
 - A reassignment (KIP-455) completes only under a leader that is one of the target's replicas.
 """
@@ -55,6 +56,8 @@ class Election:
 
     changes: list[PartitionChange] = field(default_factory=list)
     demoted: set[int] = field(default_factory=set)
+    undecided: list[tuple[UUID, int]] = field(default_factory=list)
+    """The partitions that get a leader only by a comparison of their logs."""
 
 
 class SettledTopics:
@@ -104,7 +107,32 @@ def elect(
             if change is not None:
                 election.changes.append(change)
                 election.demoted |= _demoted_brokers(partition, change)
+            elif candidates_to_compare(partition, brokers):
+                election.undecided.append((topic.topic_id, index))
     return election
+
+
+def candidates_to_compare(partition: Partition, brokers: Mapping[int, Broker]) -> list[int]:
+    """Return the eligible replicas in service if they all have crashed and one of them must lead, or else nothing."""
+    able = [r for r in partition.eligible_leader_replicas if _in_service(brokers, r)]
+    return able if not partition.in_sync_replicas and all(brokers[r].crash for r in able) else []
+
+
+def without_hasty_changes(image: Image, changes: list[PartitionChange], unheard: set[int]) -> list[PartitionChange]:
+    """Leave out the changes that give a crashed replica up in favour of brokers that have sent no heartbeat yet.
+
+    After a power cut of all nodes, those brokers are in sync only in the image. The first node to return would stop
+    being eligible, although it may have the best log (S29). Soon they send a heartbeat, register again or are fenced.
+    """
+
+    def is_hasty(change: PartitionChange) -> bool:
+        if not change.in_sync_replicas or not unheard.issuperset(change.in_sync_replicas):
+            return False
+        before = image.topics[change.topic_id].partitions[change.partition].in_sync_replicas
+        given_up = {*before} - {*change.in_sync_replicas, *change.eligible_leader_replicas}
+        return any(image.brokers[r].crash for r in given_up)
+
+    return [change for change in changes if not is_hasty(change)]
 
 
 def _is_settled(partition: Partition, leading: Mapping[int, int]) -> bool:
@@ -317,6 +345,8 @@ def _leader(
     before = (*partition.in_sync_replicas, *partition.eligible_leader_replicas)
     in_service = [r for r in in_sync if _in_service(brokers, r)]
     candidates = in_service or [r for r in eligible if _in_service(brokers, r) and r in before]
+    if not in_service and len(eligible) > 1:
+        candidates = [r for r in candidates if not brokers[r].crash]
     staying = [r for r in candidates if leaving == -1 or r not in partition.removing_replicas]
     return first_with_space([r for r in partition.replicas if r in staying], full)
 

@@ -92,6 +92,7 @@ class World:
         rack: str | None = None,
         host: str = "127.0.0.1",
         has_partitions: bool = False,
+        **others,
     ) -> AdminAnswer:
         numbers = directories or (100 + broker_id if directory is None else directory,)
         request = RegistrationRequest(
@@ -105,6 +106,7 @@ class World:
             has_partitions=has_partitions,
             rack=rack,
             metadata_version_max=self.releases.get(broker_id, LATEST_METADATA_VERSION),
+            **others,
         )
         decided = self.controller.register(self.image, request, now_ms=self.now_ms)
         return self.propose(decided) if isinstance(decided, Proposal) else decided

@@ -50,9 +50,10 @@ class Course(ABC):
         """The answers that producers got; `ok` counts acknowledged sends."""
 
     def check_set_aside(self) -> None:
-        """S21: whatever machines do, no node sets anything aside for good."""
+        """S21: whatever machines do, no node sets anything aside for good, except after a doubtful election."""
         for node_id, machine in self._cluster.machines.items():
-            if paths := [path for path in machine.disk.paths() if path.startswith(f"{DISK}/{SET_ASIDE}/")]:
+            paths = [path for path in machine.disk.paths() if path.startswith(f"{DISK}/{SET_ASIDE}/")]
+            if any(path.split("/")[-2] not in self._cluster.watch.doubted_folders for path in paths):
                 raise ViolationError("S21", f"no operator has erred, and node {node_id} has set aside {paths}")
 
     async def _heal_replicas(self) -> None:

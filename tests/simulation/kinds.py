@@ -17,6 +17,7 @@ from tests.simulation.nemesis import Nemesis
 from tests.simulation.operator.cluster import OperatedCluster
 from tests.simulation.operator.course import OperatorCourse
 from tests.simulation.operator.mistakes import Mistakes
+from tests.simulation.outages import OutageCourse
 from tests.simulation.progress.course import LastingCut, ProgressCourse
 from tests.simulation.queues.course import QueueCourse, QueueNemesis
 from tests.simulation.schedules.course import ScheduleCourse, ScheduleNemesis
@@ -33,6 +34,7 @@ REPLICATION: Final = "replication"
 CLOCKS: Final = "clocks"
 SLOW_DISKS: Final = "slow-disks"
 LATE_JOINS: Final = "late-joins"
+OUTAGES: Final = "outages"
 FLAPPING: Final = "flapping"
 TRANSACTIONS: Final = "transactions"
 ONE_FAILURE: Final = "one-failure"
@@ -61,6 +63,7 @@ KINDS: Final = {
     CLOCKS: Kind(ClockCourse, OnlyClocks),
     SLOW_DISKS: Kind(SlowDiskCourse, Nemesis),
     LATE_JOINS: Kind(LateJoinCourse, Nemesis),
+    OUTAGES: Kind(OutageCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
     FLAPPING: Kind(ReplicationCourse, FlappingLinks),
     TRANSACTIONS: Kind(MixedFaultsCourse, TransactionNemesis, ((3, 3), (3, 3), (4, 3))),
     GROUPS: Kind(GroupCourse, GroupNemesis, ((3, 3), (3, 3), (4, 3))),

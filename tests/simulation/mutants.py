@@ -38,7 +38,7 @@ from metadata.deciding.fitness import Handicap
 from metadata.directory_proofs import Verdict, judge
 from metadata.image import Image, Partition, Topic
 from tests.broker.replication import model_mutants
-from tests.simulation.kinds import CLOCKS, FLAPPING, LATE_JOINS, OPERATOR, REPLICATION, SLOW_DISKS
+from tests.simulation.kinds import CLOCKS, FLAPPING, LATE_JOINS, OPERATOR, OUTAGES, REPLICATION, SLOW_DISKS
 from tests.simulation.machine import Clock
 from tests.simulation.mutant import Mutant, Mutants
 from tests.simulation.watch import TOPIC
@@ -461,4 +461,16 @@ def the_session_is_a_lease() -> Iterator[None]:
 @mutant("a sign of death is believed again after it has lied", "L3", kind=FLAPPING)
 def lies_are_forgotten() -> Iterator[None]:
     with patch.object(Deaths, "doubt", lambda *_: None):
+        yield
+
+
+@mutant("after a crash of all nodes, the first eligible replica leads", "S29", "S1", kind=OUTAGES)
+def crashed_logs_are_not_compared() -> Iterator[None]:
+    with patch("metadata.deciding.crash_elections.best_replica", lambda candidates, _: candidates[0]):
+        yield
+
+
+@mutant("the last complete replica stays lost after an error of its disk", "S30", kind=OUTAGES)
+def failed_replicas_never_return() -> Iterator[None]:
+    with patch("broker.controller.returning_replicas.reaches", lambda *_: False):
         yield

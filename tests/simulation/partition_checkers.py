@@ -25,6 +25,7 @@ class PartitionCheckers(Checkers):
         self.stored_to: int | None = None
         """The end of the committed manifest; None unless the topic is stored."""
         self._sent_by_name = sent_by_name
+        self._lacks_last_write: set[int] = set()
         self._rotten: dict[int, range] = {}
         self._leading_processes: dict[int, OsProcess] = {}
         self._epoch_starts: dict[int, int] = {}
@@ -57,6 +58,8 @@ class PartitionCheckers(Checkers):
         shadow = self.shadows[node_id]
         durable = shadow.durable_end_offset
         shadow.opened(log)
+        if node_id in self._lacks_last_write:
+            self.lost(node_id, -1, counted=False)
         self.belongs(node_id, log.log_start_offset)
         self.starts_where_it_may(node_id)
         holds = log.log_end_offset >= durable
@@ -84,12 +87,24 @@ class PartitionCheckers(Checkers):
         """S8: a replica joins only when it has all records that its leader had at the start of the epoch."""
         before = self.state
         super().state_changed(state, broker_epochs)
+        for node_id in self._lacks_last_write & {*state.in_sync_replicas} - {*(before or state).in_sync_replicas}:
+            self._lacks_last_write.remove(node_id)
+            self.damaged.pop(node_id, None)
+            held = self.matching(node_id)
+            self._require(
+                "S29", held >= len(self.committed), f"{node_id} is in sync with {held} of", len(self.committed)
+            )
         if before is None or before.leader_epoch != state.leader_epoch:
             return
         start = self._epoch_starts.get(state.leader_epoch, 0)
         for joiner in {*state.in_sync_replicas} - {*before.in_sync_replicas} - self.damaged.keys():
             held = self.shadows[joiner].durable_end_offset
             self._require("S8", held >= start, f"{joiner} joins with {held}, and its leader's epoch begins at", start)
+
+    def lost_last_write(self, node_id: int) -> None:
+        """Note that a replica may lack its end without knowing it. It must be complete when it is in sync again."""
+        self._lacks_last_write.add(node_id)
+        self.lost(node_id, -1, counted=True)
 
     def rotten(self, node_id: int, offsets: range) -> None:
         """Note a flipped bit in these records, until the replica's log was emptied (`was_emptied`)."""

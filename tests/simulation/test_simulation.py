@@ -86,7 +86,7 @@ FOUND_IN_SECONDS = (
     "commits_stay_beyond_a_cut", "the_store_is_compared_by_epochs", "older_metadata_forgets_the_store",
     "a_cut_off_leader_keeps_its_readers",
     "a_second_quorum_serves_on", "the_session_is_a_lease", "lies_are_forgotten", "no_broker_epoch_check_at_a_join",
-    "compacted_logs_survive_a_cut",
+    "compacted_logs_survive_a_cut", "crashed_logs_are_not_compared",
 )  # fmt: skip
 FIRST_SEEDS = {
     "revocations_forgotten_after_failover": 88,

@@ -12,6 +12,7 @@ from unittest.mock import patch
 from uuid import UUID
 
 from broker.replication.replica import Fetched, Replica
+from logstore.files.partition_folder import folder_name
 from logstore.log_answers import AppendResult
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
@@ -48,6 +49,8 @@ class Watch:
         """Restored topics, whose logs have holes: `backups/course.py` checks them."""
         self.sent_by_name: set[int] = set()
         """Values in requests without a topic id: they may reach any topic that has the name."""
+        self.doubted_folders: set[str] = set()
+        """The folders of the partitions that have got a leader with a torn frame, without a comparison (S29)."""
         self.only_clocks_jump = False
         self.has_clock_jumped = False
         self.unreadable: set[int] = set()
@@ -101,6 +104,7 @@ class Watch:
         epochs = {broker.broker_id: broker.epoch for broker in applied.image.brokers.values()}
         for topic_id, topic in applied.image.topics.items():
             known = before.topics.get(topic_id)
+            self.doubted_folders.update(folder_name(topic_id, topic.name, one) for one in topic.doubtful_epochs or ())
             if MIRROR_SOURCE in topic.configs:
                 self.copies.add(topic_id)
             if known is topic or topic_id in self.copies:

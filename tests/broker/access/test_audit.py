@@ -168,6 +168,7 @@ def test_every_administrative_request_has_its_fields():
     """A new kind of request is audited, or listed here as one that only brokers send."""
     of_brokers = {
         requests.LostReplicasRequest,
+        requests.ReturnedReplicasRequest,
         requests.AlterPartitionRequest,
         requests.AllocateProducerIdsRequest,
         requests.RegistrationRequest,

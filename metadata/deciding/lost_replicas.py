@@ -1,0 +1,109 @@
+"""Turns a broker's reports of lost, shortened and returned replicas into commands (pure, S3, S18, S19, S30)."""
+
+from msgspec import UNSET, structs
+
+from metadata.answers import AdminAnswer, Done
+from metadata.applying.broker_entries import registered_broker
+from metadata.applying.mishap_entries import with_returned_replica
+from metadata.commands import ChangePartitions, Command, PartitionChange
+from metadata.deciding.decision_context import DecisionContext
+from metadata.deciding.elections import next_state, raise_partition_epoch
+from metadata.image import CONTINUITY_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION, Image, SyncedEnds
+from metadata.requests import LostReplicasRequest, ReturnedReplicasRequest
+from wire.errors import ErrorCode, RefusedError
+
+
+def lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Command | AdminAnswer:
+    """Return the command that takes a broker's lost replicas out of the in-sync and eligible replicas, or `Done`."""
+    broker = context.image.brokers.get(request.broker_id)
+    if broker is None or broker.epoch != request.broker_epoch:
+        raise RefusedError(
+            ErrorCode.STALE_BROKER_EPOCH,
+            f"broker_epoch {request.broker_epoch} of broker {request.broker_id} is not its current one",
+        )
+    if request.loss == "SHORTENED":
+        return _shortened_logs(request, context.image)
+    changes = []
+    for topic_id, index in dict.fromkeys(request.replicas):
+        partition = context.image.partition(topic_id, index)
+        if partition is None or broker.broker_id not in partition.replicas:
+            continue
+        if request.loss == "DAMAGED" and len(partition.replicas) == 1:
+            continue  # S18: the only replica goes on serving its intact records
+        rules = context.rules_of(context.image.topics[topic_id])
+        lost = frozenset((broker.broker_id,))
+        change = next_state(
+            topic_id, index, partition, context.image.brokers, rules, lost=lost, full=context.passed_over
+        )
+        # The epochs rise even if nothing else changes, so that a leader with an old state can't add the replica to the
+        # in-sync replicas.
+        change = change or raise_partition_epoch(topic_id, index, partition, context.image.brokers)
+        changes.append(structs.replace(change, ends_leader_epoch=True))
+    if not changes:
+        return Done(index=context.image.applied_index)
+    return ChangePartitions(
+        cause=f"broker {broker.broker_id} lost replicas",
+        changes=tuple(changes),
+        offline_ends=_ends_of_last_replicas(request, context.image, changes) or UNSET,
+    )
+
+
+def _ends_of_last_replicas(request: LostReplicasRequest, image: Image, changes: list[PartitionChange]) -> SyncedEnds:
+    """Return the reported ends of the replicas with which their partitions lose the last complete replica."""
+    if image.cluster_metadata_version < CONTINUITY_METADATA_VERSION:
+        return ()
+    if image.brokers[request.broker_id].lost_everything:
+        return ()  # its replicas are empty, even if no election has taken them out of the in-sync replicas yet
+    last = set()
+    for change in changes:
+        before = image.topics[change.topic_id].partitions[change.partition]
+        was_complete = request.broker_id in (*before.in_sync_replicas, *before.eligible_leader_replicas)
+        if was_complete and not (change.in_sync_replicas or change.eligible_leader_replicas):
+            last.add((change.topic_id, change.partition, request.broker_id))
+    ends = request.synced_ends or ()
+    return tuple((topic_id, index, end) for topic_id, index, end in ends if (topic_id, index, end.broker_id) in last)
+
+
+def returned_replicas(request: ReturnedReplicasRequest, context: DecisionContext) -> Command | AdminAnswer:
+    """Return the command that elects the broker in those of the partitions that still wait for it, or `Done`."""
+    image, changes = context.image, []
+    broker = registered_broker(image, request.broker_id, request.broker_epoch)
+    for topic_id, index, partition_epoch in dict.fromkeys(request.replicas):
+        partition = image.partition(topic_id, index)
+        if partition is None or partition.partition_epoch != partition_epoch:
+            continue
+        if (topic := image.topics[topic_id]).offline_end(index) is not None:
+            returned = with_returned_replica(topic, index, partition)
+            change = next_state(topic_id, index, returned, image.brokers, context.rules_of(topic))
+            if change is not None and change.leader == broker.broker_id:
+                changes.append(change)
+    if not changes:
+        return Done(index=image.applied_index)
+    return ChangePartitions(
+        cause=f"replicas of broker {broker.broker_id} are back", changes=tuple(changes), election="returned"
+    )
+
+
+def _shortened_logs(request: LostReplicasRequest, image: Image) -> Command | AdminAnswer:
+    """Return the command that notes a cut in each partition whose next leader may be the broker with the shorter log.
+
+    A cut lets groups move their commits back (G4). A partition that has a leader needs no cut, because the shorter log
+    only catches up with that leader. Return `Done` if no partition needs a cut.
+    """
+    if image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+        return Done(index=image.applied_index)
+    changes = []
+    for topic_id, index in dict.fromkeys(request.replicas):
+        partition = image.partition(topic_id, index)
+        if partition is None or image.leader_of(image.topics[topic_id], index) is not None:
+            continue
+        # A last leader that has crashed is not eligible now, but it will be again if the others have crashed too.
+        candidates = (*partition.in_sync_replicas, *partition.eligible_leader_replicas, partition.last_known_leader)
+        if request.broker_id in candidates:
+            change = raise_partition_epoch(topic_id, index, partition, image.brokers)
+            changes.append(structs.replace(change, ends_leader_epoch=True))
+    if not changes:
+        return Done(index=image.applied_index)
+    return ChangePartitions(
+        cause=f"logs of broker {request.broker_id} are shorter", changes=tuple(changes), is_cut=True
+    )

@@ -1,0 +1,131 @@
+"""Whole nodes that all lose their power or their disks at once: who leads afterwards, and what is said (S29, S30)."""
+
+import copy
+import errno
+from random import Random
+
+import pytest
+
+from broker.replication.replica import ACKS_LEADER
+from metadata.requests import ElectLeadersRequest
+from tests.simulation.kinds import OUTAGES
+from tests.simulation.outages import cut_power_and_damage, fail_all_disks, has_no_complete_replica, uses_redo_logs
+from tests.simulation.test_full_disks import Partition, scenario
+from tests.simulation.test_simulation import checked
+
+WRITTEN = 33
+
+
+async def damage_first(partition: Partition) -> None:
+    """Cut the power of all nodes, so that the first replica loses the last acknowledged record."""
+    cluster = partition.cluster
+    await cluster.until(lambda: uses_redo_logs(cluster), "redo logs", 5)
+    await partition.write(3)
+    cut_power_and_damage(cluster, partition.first, Random(1))
+
+
+def notices(partition: Partition) -> str:
+    return " ".join(partition.cluster.processes[partition.first].node.health().notices)
+
+
+def allow_losses(partition: Partition) -> None:
+    partition.cluster.watch.check = lambda *_, **__: None
+    partition.cluster.watch.of(partition.key).committed.clear()
+
+
+@scenario
+async def test_the_best_running_log_leads_although_its_node_was_the_first_to_return(partition):
+    await damage_first(partition)
+    cluster = partition.cluster
+    cluster.machines[partition.first].sync_s = (0.3, 0.3)
+    for node_id in (partition.second, partition.first):
+        cluster.start(node_id)
+    await cluster.until(lambda: partition.state.leader == -1, "no leader", 5)
+    await partition.led_by(partition.second, 5)
+    assert WRITTEN == partition.replica(partition.second).log.log_end_offset
+    cluster.heal()
+    await cluster.until(cluster.is_settled, "all in sync", 10)
+    assert ("", False) == (notices(partition), any(one.crash for one in cluster.watch.image.brokers.values()))
+
+
+@scenario
+async def test_what_a_doubtful_leader_lacks_is_reported_if_it_had_to_be_elected_alone(partition):
+    cluster = partition.cluster
+    cluster.kill(partition.third)
+    await cluster.until(lambda: len(partition.state.in_sync_replicas) == 2, "two in sync", 5)
+    await damage_first(partition)
+    allow_losses(partition)
+    cluster.start(partition.first)
+    await cluster.run_for(0.5)
+    cluster.kill(partition.first)  # its redo log is empty now, and it has not registered
+    for node_id in (partition.first, partition.third):
+        cluster.start(node_id)
+    await cluster.until(lambda: partition.state.leader == -1, "no leader", 5)
+    await partition.led_by(partition.first, 5)
+    assert ("", True) == (notices(partition), bool(cluster.topic.cuts_of(0)))
+    cluster.start(partition.second)
+    await cluster.until(lambda: f"node {partition.second} has set aside 1 record" in notices(partition), "a notice", 5)
+
+
+async def lose_all_disks(partition: Partition) -> int:
+    """Let all disks fail, kill all nodes, and return the node that had the last complete replica."""
+    cluster = partition.cluster
+    fail_all_disks(cluster)
+    await cluster.until(lambda: has_no_complete_replica(cluster), "all replicas offline", 5)
+    await cluster.run_for(0.2)
+    last = cluster.topic.offline_end(0).broker_id
+    assert f"on a disk of node {last} that has failed" in partition.reasons(last)
+    for node_id in cluster.node_ids:
+        cluster.kill(node_id)
+    return last
+
+
+@scenario
+async def test_the_last_replica_leads_again_after_an_error_of_all_disks(partition):
+    last = await lose_all_disks(partition)
+    partition.cluster.heal()
+    await partition.led_by(last, 5)
+    assert (30, ()) == (partition.replica(last).log.log_end_offset, partition.cluster.watch.image.losses)
+
+
+@scenario
+async def test_a_snapshot_with_a_current_proof_and_valid_crcs_does_not_lead(partition):
+    cluster = partition.cluster
+    snapshots = {node_id: copy.deepcopy(machine.disk.root) for node_id, machine in cluster.machines.items()}
+    await partition.write(3)
+    last = await lose_all_disks(partition)
+    allow_losses(partition)
+    cluster.machines[last].disk.root = snapshots[last]
+    cluster.heal()
+    await cluster.run_for(4)
+    assert (-1, 30) == (partition.state.leader, partition.replica(last).log.log_end_offset)
+    cluster.ask(last, ElectLeadersRequest(election="UNCLEAN", leader=None))
+    await cluster.until(lambda: cluster.topic.offline_end(0) is None, "another leader ends the wait", 5)
+
+
+@scenario
+async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_cut(partition):
+    cluster, last = partition.cluster, partition.first
+    for node_id in (partition.second, partition.third):
+        directory = cluster.processes[node_id].node._directories._opened[0]
+        cluster.act_as(node_id, lambda directory=directory: directory._disk.fail(OSError(errno.EIO, "failed")))
+    await cluster.until(lambda: partition.state.in_sync_replicas == (last,), "one in sync", 5)
+    log, disk = partition.replica(last).log, cluster.machines[last].disk
+    disk.fail("pwrite", errno.EIO, path="redo-log")
+    disk.fail("fdatasync", errno.EIO, path=".log")
+    file, synced_bytes = disk.file(log.segments.active.file.path), log.size_bytes
+    await partition.write(2, acks=ACKS_LEADER)
+    assert last == await lose_all_disks(partition)
+    file.sync()
+    file.durable[synced_bytes : synced_bytes + 40] = bytes(40)
+    cluster.heal()
+    await partition.led_by(last, 5)
+    assert (30, None) == (partition.replica(last).log.log_end_offset, partition.replica(last).log.damaged_from)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize("seeds", [pytest.param(range(1), marks=pytest.mark.ci), range(1, 40)])
+def test_no_record_is_lost_when_all_nodes_fail_at_once(seeds):
+    for seed in seeds:
+        checked(seed, OUTAGES)
