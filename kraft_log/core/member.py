@@ -441,7 +441,7 @@ class Member:
             for one in resets:
                 if one["offset"] < one["next_offset"]:
                     self._held.add_gap((one["topic"], one["partition"]), one["offset"])
-                self._notices.warn_of_reset(one)
+                self._notices.warn_of_reset(one, self._reading.start)
 
     async def _seek(self, positions: dict[Partition, int]) -> bool:
         """Move past records that can't be read. Return False if that is now up to a partition's new owner."""

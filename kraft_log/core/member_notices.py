@@ -37,13 +37,13 @@ class Notices:
         offsets = f"offsets {error['offset']} to {error['next_offset'] - 1}"
         self.warn(f"skipped {offsets} of {error['topic']}-{error['partition']}: {error['message']}")
 
-    def warn_of_reset(self, reset: PositionReset) -> None:
-        """Say that the member has moved on, because its partition does not have the offset that it had reached."""
+    def warn_of_reset(self, reset: PositionReset, start: str) -> None:
+        """Say that the member goes on at `start`, because its partition lacks the offset that it had reached."""
         partition, offset, next_offset = f"{reset['topic']}-{reset['partition']}", reset["offset"], reset["next_offset"]
         if offset < next_offset:
             self.warn(
                 f"skipped offsets {offset} to {next_offset - 1} of {partition}, because retention or a trim has"
-                " deleted records that the group had not read"
+                f" deleted records that the group had not read; going on at the {start} offset"
             )
         else:
             self.warn(f"offset {offset} is beyond the end of {partition}; going on at {next_offset}")

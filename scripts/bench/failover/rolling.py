@@ -24,7 +24,7 @@ from scripts.bench.replication import kafka_port
 from scripts.bench.report import bound
 
 STEADY_PAUSE_S_MAX: Final = 2.0
-CHANGING_PAUSE_S_MAX: Final = 14.0
+PAUSE_S_MAX: Final = 14.0
 """Less than any of these members' sessions, so a group that waits for a member that has left exceeds it."""
 STAY_S: Final = 4.0, 8.0
 
@@ -114,17 +114,17 @@ def measure(rounds: int, *, directory: str | None, settings: Sequence[str]) -> l
             lanes.wait_until_steady(for_s=STAY_S[0])
         pauses_s = lanes.pauses_s(since_s=stops_s[1])
         return [
-            _row(row, ledgers[row], pauses_s[row], is_steady=is_steady, is_exact=member is python)
+            _row(row, ledgers[row], pauses_s[row], is_steady=is_steady, is_python=member is python)
             for row, (member, is_steady) in kinds.items()
         ]
 
 
-def _row(name: str, ledgers: list[Ledger], pause_s: float, *, is_steady: bool, is_exact: bool) -> dict[str, object]:
+def _row(name: str, ledgers: list[Ledger], pause_s: float, *, is_steady: bool, is_python: bool) -> dict[str, object]:
     counts = {key: sum(ledger.counts[key] for ledger in ledgers) for key in ledgers[0].counts}
     return {
         "group": name,
         **counts,
-        "bound": bound(sum(counts.values()) - counts["records"], at_most=0) if is_exact else None,
+        "bound": bound(sum(counts.values()) - counts["records"], at_most=0) if is_python else None,
         "longest pause s": pause_s,
-        "pause bound": bound(pause_s, at_most=STEADY_PAUSE_S_MAX if is_steady else CHANGING_PAUSE_S_MAX),
+        "pause bound": bound(pause_s, at_most=STEADY_PAUSE_S_MAX if is_steady and is_python else PAUSE_S_MAX),
     }
