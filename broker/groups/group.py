@@ -44,6 +44,7 @@ class Event(StrEnum):
 
     SESSION = "a member sent nothing for its session timeout"
     PENDING_JOIN = "a member did not join with the id that it was assigned"
+    EXPECTED_JOIN = "rebalances have waited long enough for a member to join with its new id"
     REBALANCE = "the time to join is over"
     SYNC = "the time to fetch assignments is over"
     HEARTBEAT = "a member sent no heartbeat for its session timeout"

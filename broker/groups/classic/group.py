@@ -11,7 +11,7 @@ new member first gets its id and then joins with it (KIP-394). A static member k
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -28,6 +28,13 @@ from wire.errors import ErrorCode
 from wire.identifiers import NO_MEMBER
 from wire.messages.join_group import JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
+
+EXPECTED_JOIN_MS: Final = 3_000
+"""How long rebalances wait for a client to join with the id that it has just got. The id stays valid for a session.
+
+Kafka waits for that whole session. But librdkafka sometimes drops the answer and asks for another id, and the group
+would then stand still for a member that does not exist.
+"""
 
 
 class Gathering:
@@ -65,6 +72,7 @@ class ClassicGroup(ClassicFacts):
         self._settings = context.settings
         self._departures = Departures(group_id, context)
         self._pending: dict[str, None] = {}  # member ids that were assigned and not used yet
+        self._expected: set[str] = set()  # the pending ids for which a rebalance still waits
         self._unsynced: dict[str, None] = {}  # members of this generation that have not sent SyncGroup
         self._storing: int | None = None  # the generation whose assignments are being written
         self._gathering: Gathering | None = None  # while a new group waits for more members
@@ -84,8 +92,10 @@ class ClassicGroup(ClassicFacts):
             case Event.SESSION:
                 self.session_due(deadline.member_id, now)
             case Event.PENDING_JOIN:
-                self._context.on_note(GroupNote(self.group_id, deadline.event))
                 self.pending_join_due(deadline.member_id, now)
+            case Event.EXPECTED_JOIN:
+                self._expected.discard(deadline.member_id)
+                self._complete_if_all_joined(now)
             case Event.REBALANCE:
                 self.rebalance_due(now)
             case Event.SYNC:
@@ -104,8 +114,8 @@ class ClassicGroup(ClassicFacts):
         self.state = GroupState.DEAD
         for member in list(self.members):
             self._drop(member, ErrorCode.REBALANCE_IN_PROGRESS)
-        for member_id in self._pending:
-            self._clear_deadline(Event.PENDING_JOIN, member_id)
+        for member_id in list(self._pending):
+            self._forget_pending(member_id)
         self._clear_deadline(Event.REBALANCE)
         self._clear_deadline(Event.SYNC)
 
@@ -126,6 +136,8 @@ class ClassicGroup(ClassicFacts):
             self._join_as_instance(call, joining, request.group_instance_id, now)
         elif joining.requires_member_id:
             self._pending[joining.new_member_id] = None
+            self._expected.add(joining.new_member_id)
+            self._set_deadline(Event.EXPECTED_JOIN, now.monotonic_ms + EXPECTED_JOIN_MS, joining.new_member_id)
             self._set_deadline(Event.PENDING_JOIN, now.monotonic_ms + request.session_timeout_ms, joining.new_member_id)
             self._refuse_join(call, ErrorCode.MEMBER_ID_REQUIRED, joining.new_member_id)
         else:
@@ -157,8 +169,7 @@ class ClassicGroup(ClassicFacts):
         request = joining.request
         member_id, instance_id = request.member_id, request.group_instance_id
         if member_id in self._pending and instance_id is None:
-            del self._pending[member_id]
-            self._clear_deadline(Event.PENDING_JOIN, member_id)
+            self._forget_pending(member_id)
             self._add(call, joining.as_member(member_id, knows_its_id=True), now, request.protocol_type)
             return
         member, refusal = find_member(self, member_id, instance_id)
@@ -289,7 +300,7 @@ class ClassicGroup(ClassicFacts):
 
     def _complete_if_all_joined(self, now: Now) -> None:
         is_preparing = self.state is GroupState.PREPARING_REBALANCE and self._gathering is None
-        if is_preparing and not self._pending and self.members.joining_count == len(self.members):
+        if is_preparing and not self._expected and self.members.joining_count == len(self.members):
             self._complete(now)
 
     def _complete(self, now: Now) -> None:
@@ -481,9 +492,14 @@ class ClassicGroup(ClassicFacts):
 
     def pending_join_due(self, member_id: str, now: Now) -> None:
         """Forget a member id that was handed out but not used to join, so that a rebalance stops waiting for it."""
-        self._pending.pop(member_id, None)
-        self._clear_deadline(Event.PENDING_JOIN, member_id)
+        self._forget_pending(member_id)
         self._complete_if_all_joined(now)
+
+    def _forget_pending(self, member_id: str) -> None:
+        self._pending.pop(member_id, None)
+        self._expected.discard(member_id)
+        self._clear_deadline(Event.PENDING_JOIN, member_id)
+        self._clear_deadline(Event.EXPECTED_JOIN, member_id)
 
     def cancel_call(self, call: Call[Any], now: Now) -> None:
         """End the waiting JoinGroup or SyncGroup of a client that has disconnected.

@@ -39,6 +39,18 @@ def test_a_classic_group():
     assert [(Event.REBALANCE, "a")] == notes[3:]
 
 
+def test_an_unused_member_id_delays_a_rebalance_only_briefly_and_stays_valid():
+    group = Conversation()
+    leader_id = group.stable("a")["a"].member_id
+    unused_id = group.joined(group.join(version=4)).member_id
+    call = group.join(leader_id)
+    assert call not in group.answers
+    group.wait(3_000)
+    assert 1 == len(group.joined(call).members)
+    group.join(unused_id, version=4)
+    assert 2 == len(group.current.members)
+
+
 def test_a_group_of_kip_848():
     group = conversation()
     notes = notes_of(group)
