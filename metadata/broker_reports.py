@@ -200,7 +200,9 @@ class UnreachedPort(Struct, frozen=True, kw_only=True):
     """The port's host and number, as its owner advertises them."""
     error: bounds.MessageField
     loses_large_packets: bool | UnsetType = UNSET
-    """Whether a login works there, but a large answer does not arrive. Left out if not, and before version 7."""
+    """Whether a login works there, but a large message does not arrive. Left out if not, and before version 7."""
+    spares_fetches: bool | UnsetType = UNSET
+    """Whether only large requests vanish, so that the broker can follow the owner but not forward records to it."""
 
 
 UnreachedPorts = Annotated[tuple[UnreachedPort, ...], Meta(max_length=NAMED_MAX)]

@@ -56,6 +56,8 @@ class PortProbes:
         self._failures: dict[int, _Failure] = {}
         self._doubted_ids: set[int] = set()
         """The brokers to probe next. A broker that is out of service stays here until it is back."""
+        self._tests_requests = False
+        """Whether the probes of this round also send a large request, as forwarded records and some fetches are."""
         self._is_due = asyncio.Event()
 
     def unreached_ports(self) -> tuple[UnreachedPort, ...]:
@@ -67,9 +69,7 @@ class PortProbes:
     def on_troubles(self, troubles: ClusterTroubles) -> None:
         """Wake `run` if a port is in doubt. Each answer to a heartbeat calls this, and so sets the pace of probes."""
         silent_ids = self._fetchers.silent_leader_ids()
-        if self._links.broken_ids:  # if forwarded records never reach a leader, no fetch from it gets stuck
-            self._doubted_ids |= self._links.broken_ids
-            self._links.broken_ids.clear()
+        self._doubted_ids |= self._links.broken_ids  # if forwarded records never reach a leader, no fetch gets stuck
         is_in_doubt = silent_ids or self._failures or self._doubted_ids or troubles.unreached_ports
         if not is_in_doubt or self._node.image.cluster_metadata_version < PROGRESS_METADATA_VERSION:
             return
@@ -87,6 +87,10 @@ class PortProbes:
             self._is_due.clear()
             before = {port.owner_id for port in self.unreached_ports()}
             self._doubted_ids.update(self._failed_ids())
+            self._doubted_ids |= self._links.broken_ids
+            is_narrow = any(failure.port.loses_large_packets for failure in self._failures.values())
+            self._tests_requests = bool(self._links.broken_ids or is_narrow or self._fetchers.silent_leader_ids())
+            self._links.broken_ids.clear()
             doubted = self._peers(self._doubted_ids)
             failures = await self._probe_all(doubted)
             probed_ids = {broker.broker_id for broker in doubted}
@@ -118,7 +122,7 @@ class PortProbes:
         answers_before, packets_before = failure.progress
         answers_count, packets_count = self._fetchers.progress(failure.port.owner_id)
         is_answered = answers_count != answers_before and not failure.port.loses_large_packets
-        return is_answered or packets_count != packets_before
+        return is_answered or (packets_count != packets_before and not failure.port.spares_fetches)
 
     def _is_current(self, failure: _Failure) -> bool:
         """Whether the failure still says something about its port. The port of a dead broker fails too."""
@@ -139,7 +143,7 @@ class PortProbes:
         endpoint, progress = replication_endpoint(broker), self._fetchers.progress(owner_id)
         if endpoint is None:
             return None
-        connection, has_logged_in = None, False
+        connection, has_logged_in, has_large_answer = None, False, False
         try:
             async with _patience():
                 connection = await open_connection(
@@ -148,11 +152,12 @@ class PortProbes:
                 await connection.log_in(node.broker_id, node.image.access.secret)
             has_logged_in = True
             if node.image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION:
-                # A fetch of many partitions is large too. But the way there is tested only while a fetch is stuck,
-                # because a broker that can only receive large packets is still a good follower.
-                is_stuck = bool(self._fetchers.silent_leader_ids())
                 async with _patience():
-                    await connection.ask_for_large_answer(is_request_large=is_stuck)
+                    await connection.ask_for_large_answer(is_request_large=False)
+                has_large_answer = True
+                if self._tests_requests:
+                    async with _patience():
+                        await connection.ask_for_large_answer(is_request_large=True)
         except OSError as error:
             host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
             port = UnreachedPort(
@@ -165,6 +170,8 @@ class PortProbes:
                 if connection.answer_bytes >= PACKET_BYTES // 2:
                     return None  # the answer has begun to arrive, so the link is only slow
                 port = structs.replace(port, error="large packets vanish", loses_large_packets=True)
+                if has_large_answer and owner_id not in self._fetchers.silent_leader_ids():
+                    port = structs.replace(port, spares_fetches=True)
             return _Failure(port, broker.epoch, progress)
         finally:
             if connection is not None:

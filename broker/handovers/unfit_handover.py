@@ -114,7 +114,9 @@ class UnfitHandover:
         own_disks = {disk.path: disk for disk in full_disks_of(self._troubles) if disk.broker_id == node.broker_id}
         unconfirmed = self._unconfirmed()
         ports = (self._troubles.unreached_ports or ()) if Handicap.UNREACHED not in unconfirmed else ()
-        own_ports = {port.broker_id: port for port in ports if port.owner_id == node.broker_id}
+        own_ports = {
+            port.broker_id: port for port in ports if port.owner_id == node.broker_id and not port.spares_fetches
+        }
         plan: dict[Handicap, Successors] = {}
         for replica in node.replicas():
             state = image.partition(*replica.key) if replica.is_leader else None

@@ -61,7 +61,7 @@ class RejoinWaits:
 
     def on_troubles(self, troubles: ClusterTroubles) -> None:
         if troubles.unreached_ports or self._blocked_ids:
-            ports = troubles.unreached_ports or ()
+            ports = (port for port in troubles.unreached_ports or () if not port.spares_fetches)
             self._blocked_ids = [port.broker_id for port in ports if port.owner_id == self._broker_id]
 
     def on_drop_out(self, broker_id: int) -> None:

@@ -60,6 +60,9 @@ class Fitness:
         self._wrong_clock_ids = {clock.broker_id for clock in troubles.wrong_clocks or () if clock.ahead_ms is not None}
         links = ((port.broker_id, port.owner_id) for port in troubles.unreached_ports or ())
         self._links = {link for link in links if in_service.issuperset(link)}
+        self._spared = {
+            (port.broker_id, port.owner_id) for port in troubles.unreached_ports or () if port.spares_fetches
+        }
         self.unreached_ids = frozenset(owner_id for _, owner_id in self._links)
         """The brokers whose replication port some other broker does not reach."""
         self.cut_ids = _blame(self._links, len(in_service))
@@ -84,7 +87,8 @@ class Fitness:
         """
         if broker_id not in self.unreached_ids:
             return False
-        failing = {replica for replica in partition.replicas if (replica, broker_id) in self._links}
+        links = self._links - self._spared
+        failing = {replica for replica in partition.replicas if (replica, broker_id) in links}
         followers = self._in_service.intersection(partition.replicas) - failing - self.full_ids - {broker_id}
         return bool(failing) and 1 + len(followers) < max(2, needed_count)
 

@@ -20,7 +20,9 @@ def narrow(field: Battlefield, victim: Node, chance: random.Random) -> str:
     """Lose the large packets that the victim sends, receives, or both. Return the fault's description."""
     sent = [(victim.node_id, node.node_id) for node in field.nodes if node is not victim]
     received = [(target, source) for source, target in sent]
-    way, directions = chance.choice((("from", sent), ("to", received), ("from and to", sent + received)))
+    ways = ("from", sent), ("to", received), ("from and to", sent + received)
+    # A proxy acknowledges the requests that it holds, so their sender's kernel would notice nothing.
+    way, directions = chance.choice(ways if field.network.drops_packets else ways[:1])
     field.network.narrow(directions)
     return f"large packets lost {way} a node"
 

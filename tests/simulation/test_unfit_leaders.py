@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from broker.calls.messages import Relay, Request, raw
 from broker.errors import OutcomeUnknownError
 from broker.handovers.unfit_handover import REST_MS
 from broker.replication.leader_connection import PROBE_BYTES, LeaderConnection
@@ -295,3 +296,23 @@ def test_a_follower_that_flaps_stops_stalling_writes_until_the_partition_needs_i
             await one.write_within(5)
 
     play(story, settings=("broker.session.timeout.ms=3000",))
+
+
+@pytest.mark.parametrize("is_sender_at_fault", [True, False])
+def test_a_node_at_which_forwarded_records_vanish_gives_up_its_leaderships(is_sender_at_fault):
+    async def story(one: Story) -> None:
+        cluster, way = one.cluster, 1 if is_sender_at_fault else -1
+        cluster.network.narrow |= {(one.first, other)[::way] for other in (one.second, one.third)}
+        kept = {index: state.leader_epoch for index, state in enumerate(cluster.states()) if state.leader != one.first}
+        sender_id, receiver_id = (one.first, one.second)[::way]
+        sender = cluster.processes[sender_id]
+        large = Relay(receiver_id, Request(sender_id, -1, 0, "", raw(bytes(2000))), 10)
+        call = sender.node.calls.records.call(sender.node.image.brokers[receiver_id], large, timeout_s=10)
+        with pytest.raises(OutcomeUnknownError):
+            await cluster.loop.create_task(call, context=sender.os_process.context)
+        await cluster.until(lambda: one.state.leader != one.first, "handed over", 14)
+        await one.write_within(3, 2000)
+        assert await one.keeps_leaders(BALANCED_S)
+        assert kept == {index: cluster.states()[index].leader_epoch for index in kept}
+
+    play(story, minimum=3 if is_sender_at_fault else 2)
