@@ -308,15 +308,18 @@ class Instance:
                 raise
             except KraftError as error:
                 doubt = error if isinstance(error, OutcomeUnknown) else doubt
-                may_repeat = error.status is None and (call.is_repeatable or doubt is None)
+                # If lost answers follow a temporary refusal, the requester gives up early and raises that refusal.
+                is_passing = error.status is None or (retry and error.status in (429, 503))
+                may_repeat = is_passing and (call.is_repeatable or doubt is None)
+                pause_s = error.retry_after_s or PAUSE_S
                 # A deletion never gives up early, because the group would wait for the instance's timeout.
                 is_patient = self.is_patient or call.method == "DELETE"
                 until_s = deadline_s if is_patient else min(deadline_s, self.silent_since_s + HURRIED_RETRIES_S)
-                if not may_repeat or time.monotonic() + PAUSE_S > until_s:
+                if not may_repeat or time.monotonic() + pause_s > until_s:
                     if doubt is None or doubt is error:
                         raise
                     raise doubt from doubt.__cause__
-                await cluster.runtime.sleep(PAUSE_S)
+                await cluster.runtime.sleep(pause_s)
             else:
                 self.silent_since_s = math.inf
                 return answer
