@@ -73,6 +73,12 @@ async def test_one_creates_a_topic_and_deletes_it_by_typing_its_name(tab, cluste
     assert "86400000" == setting["value"]
     await tab.get_by_role("link", name="Settings").click()
     await expect(tab.get_by_role("table", name="Changed settings")).to_contain_text("retention.ms")
+    ask(cluster, "POST", "/topics/invoices/partitions/1/records", {"value": None})
+    await button(tab, "Delete records").click()
+    await dialog.get_by_role("textbox").fill("invoices")
+    await button(dialog, "Delete all records").click()
+    await expect(dialog).to_have_count(0)
+    assert 1 == ask(cluster, "GET", "/topics/invoices/partitions/1/offset")["earliest_offset"]
     await button(tab, "Delete topic").click()
     await dialog.get_by_role("textbox").fill("invoice")
     await button(dialog, "Delete topic").click()

@@ -2,7 +2,6 @@
 
 import { HOME } from "./addresses.js";
 import { copyButton, download } from "./clipboard.js";
-import { knownNodes } from "./connection.js";
 import { openForm } from "./dialog.js";
 import { element } from "./elements.js";
 import { count } from "./format.js";
@@ -40,8 +39,7 @@ function lineOf(topic, { partition_id, offset, timestamp, key, value, headers })
 function consumeCommand(topic, { partition }) {
   const user = login.get().user;
   const options = [partition === null ? "" : ` -p ${partition}`, user === null ? "" : ` --user ${quoted(user)}`].join("");
-  const server = new URL(HOME).pathname === "/" ? HOME : (knownNodes()[0] ?? "NODE"); // the command takes no path of a proxy
-  return `kraft consume ${topic} --from-beginning${options} -b ${server} --format ndjson > ${topic}.jsonl`;
+  return `kraft consume ${topic} --from-beginning${options} -b ${HOME} --format ndjson > ${topic}.jsonl`;
 }
 
 function searchCommand(topic, { partition, ...query }) {
