@@ -62,6 +62,8 @@ class Shared:
     numbers: Iterator[int] = field(default_factory=itertools.count)
     got: dict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     """The texts of `evidence.deliveries` by reader."""
+    proxy: str | None = None
+    """The only address of the Python clients that start from now on, if they are behind a faulty proxy."""
 
     def serialize(self, topic: str, text: str) -> tuple[bytes, bytes]:
         return records.serialize(text, self.schema_ids[topic])
@@ -193,7 +195,9 @@ class Writers(ClientThreads):
         try:
             yield {"topic": topic, "value": value, "key": key, "partition": partition}, receipts
         except kraft_log.KraftError as error:
-            outcome = Outcome.UNKNOWN if isinstance(error, kraft_log.OutcomeUnknown) else Outcome.REFUSED
+            # A proxy can hide the copy that was written, which is the exception in S15.
+            is_hidden = self._shared.proxy is not None and isinstance(error, kraft_log.Unavailable)
+            outcome = Outcome.UNKNOWN if is_hidden or isinstance(error, kraft_log.OutcomeUnknown) else Outcome.REFUSED
         self._shared.evidence.counts[f"sends of {writer} {outcome.name.lower()}"] += 1
         offsets = tuple(receipt.offset for receipt in receipts if receipt.offset >= 0)
         self._shared.evidence.sends.append(
@@ -391,7 +395,7 @@ def produce(shared: Shared, producer: confluent_kafka.Producer, topic: str, part
 
 
 def http_servers(shared: Shared) -> list[str]:
-    return [f"{node.host}:{node.port}" for node in shared.nodes]
+    return [shared.proxy] if shared.proxy else [f"{node.host}:{node.port}" for node in shared.nodes]
 
 
 def connection_settings(shared: Shared) -> dict[str, Any]:

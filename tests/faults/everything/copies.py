@@ -57,9 +57,9 @@ class Backups:
         """By the number of the checkpoint, when its command began."""
         self.url = next(self._folders)
 
-    def attempt(self, *options: str, may_be_interrupted: bool = False) -> Result:
+    def attempt(self, *options: str, at: str = "", may_be_interrupted: bool = False) -> Result:
         began_s, words = time.monotonic(), ("backup", str(self.url), "--format", "json", *options)
-        result = self._advisor.run(*words, may_be_interrupted=may_be_interrupted)
+        result = self._advisor.run(*words, at=at, may_be_interrupted=may_be_interrupted)
         self._evidence.counts[f"backups that ended with {result.code if result.code >= 0 else 'a signal'}"] += 1
         if result.code == 0:
             self._claims[result.document["checkpoint"]] = began_s

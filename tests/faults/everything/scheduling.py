@@ -7,7 +7,7 @@ import time
 
 import kraft_log
 from tests.faults.client_threads import ClientThreads
-from tests.faults.everything.clients import DELIVERY_TIMEOUT_S, THINK_S, Shared
+from tests.faults.everything.clients import DELIVERY_TIMEOUT_S, THINK_S, Shared, http_servers
 from tests.faults.everything.evidence import EVENTS, Scheduled
 from tests.faults.harness import Node
 from tests.faults.history import Outcome, Send
@@ -23,8 +23,7 @@ class Scheduler(ClientThreads):
         self._begin(self._schedule, 1)
 
     def _schedule(self, _: str, chance: random.Random) -> None:
-        servers = [f"{node.host}:{node.port}" for node in self._shared.nodes]
-        with kraft_log.Client(servers, timeout_s=DELIVERY_TIMEOUT_S) as kraft:
+        with kraft_log.Client(http_servers(self._shared), timeout_s=DELIVERY_TIMEOUT_S) as kraft:
             while not self._stopping.wait(THINK_S):
                 (schedule_id,) = self._shared.new_texts("id", 1)
                 first, _ = self._store(kraft, schedule_id, chance)

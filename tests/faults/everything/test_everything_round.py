@@ -52,3 +52,13 @@ def test_s25_compaction_before_a_cut_leaves_all_replicas_the_same(tmp_path):
     campaign = EverythingCampaign(2, tmp_path, print, ("compacted-election", "compacted-recovery"))
     campaign.run(0)
     assert ([], 2) == (campaign.violations, campaign.counts["comparisons of all replicas"])
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_a_faulty_proxy_and_broken_links_lose_nothing_while_nodes_die(tmp_path):
+    campaign = EverythingCampaign(1, tmp_path, print, ("faulty-proxy",))
+    campaign.run(0)
+    assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
+    assert campaign.counts["HTTP connections broken between nodes"]
+    assert campaign.counts["proxy: requests sent twice"]

@@ -32,6 +32,7 @@ class Fault(enum.Enum):
     TWICE = "requests sent twice"
     RACE = "requests sent twice at once"
     REFUSED_COPY = "requests carried out, whose copy was refused"
+    FULL_COPY = "requests carried out, whose copy met a full disk if it had records"
     LATE = "requests whose copy came late"
     HELD = "requests that came after their error page"
     CACHED = "answers offered to a cache"
@@ -64,6 +65,12 @@ def page(status: int) -> Reply:
     return Reply(status, {"Content-Type": "text/html"}, b"<h1>The proxy has failed</h1>")
 
 
+def _refusal(status: int, message: str) -> Reply:
+    """Imitate the answer of a node that can't serve the second copy, and knows nothing of the first."""
+    body = {"error_code": 50003, "message": message, "outcome": "not_written"}
+    return Reply(status, {"Content-Type": "application/json"}, json.dumps(body).encode())
+
+
 def once(fault: Fault, pattern: str) -> Plan:
     """Hit the first request whose method, path and body match the pattern."""
     left = [fault]
@@ -89,8 +96,8 @@ class FaultyProxy(http.server.ThreadingHTTPServer):
 
     request_queue_size = 128
 
-    def __init__(self, ports: Sequence[int], plan: Plan | None = None, *, port: int = 0) -> None:
-        super().__init__((LOOPBACK, port), _Connection)
+    def __init__(self, ports: Sequence[int], plan: Plan | None = None) -> None:
+        super().__init__((LOOPBACK, 0), _Connection)
         self.servers = f"{LOOPBACK}:{self.server_port}"
         self.plan = plan
         self.body_bytes_max: int | None = None
@@ -149,8 +156,9 @@ class FaultyProxy(http.server.ThreadingHTTPServer):
             case Fault.TWICE:
                 return self._forward(request)
             case Fault.REFUSED_COPY:
-                refusal = {"error_code": 50003, "message": "this node is starting", "outcome": "not_written"}
-                return Reply(503, {"Content-Type": "application/json"}, json.dumps(refusal).encode())
+                return _refusal(503, "this node is starting")
+            case Fault.FULL_COPY if "Producer-Seq" in request.headers:
+                return _refusal(507, "the disk is full")
             case Fault.LATE | Fault.HELD:
                 with self._lock:
                     self._late.append((self._requests_count + next(self._delays), request))

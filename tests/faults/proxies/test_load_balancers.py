@@ -1,0 +1,75 @@
+"""The manual's configurations work in real nginx and HAProxy: nothing is lost while a node dies or freezes."""
+
+import contextlib
+import os
+import re
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from kraft_log import Client
+from tests.faults.harness import KRAFT
+from tests.faults.proxies.ledger import PATIENCE_S, Ledger
+from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
+from tests.ports import free_ports
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+PAGE = Path(__file__).parents[3] / "docs/operate/load-balancer.md"
+NGINX = "daemon off; master_process off; pid nginx.pid; events {} http { access_log off; %s\n%s }"
+"""The rest of nginx's configuration, which keeps all its files in the test's folder."""
+
+
+@pytest.fixture(params=["nginx", "haproxy"])
+def program(request):
+    if (path := shutil.which(request.param, path=f"{os.environ['PATH']}:/usr/sbin")) is None:
+        pytest.skip(f"needs {request.param}")
+    return Path(path)
+
+
+@contextlib.contextmanager
+def load_balancer(program, cluster):
+    """Run the manual's configuration with this cluster's ports, and yield the public URL."""
+    text = re.search(rf"```{program.name}\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)[1]
+    ports = {"8080": free_ports(1)[0], "8082": cluster[1].port, "8092": cluster[2].port, "8102": cluster[3].port}
+    text = re.sub(rf"[\d.:]*\b({'|'.join(ports)})\b", lambda found: f"127.0.0.1:{ports[found[1]]}", text)
+    file = cluster.directory / "balancer.conf"
+    if program.name == "nginx":
+        folders = "".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+        text, options = NGINX % (folders, text), ("-e", "stderr", "-p", cluster.directory, "-c", file)
+    else:
+        options = ("-db", "-n", "200", "-f", file)
+    file.write_text(text)
+    with subprocess.Popen([program, *options]) as process:
+        try:
+            yield f"http://127.0.0.1:{ports['8080']}/kafka"
+        finally:
+            process.kill()
+
+
+@pytest.mark.parametrize(
+    "blow", [pytest.param(signal.SIGKILL, marks=pytest.mark.ci), signal.SIGSTOP], ids=["dead", "frozen"]
+)
+def test_one_address_outlasts_a_node(program, form, blow):
+    cluster = form(3, *SMALL_INTERNAL_TOPICS)
+    with (
+        load_balancer(program, cluster) as url,
+        Client(url, timeout_s=PATIENCE_S) as kraft,
+        Client(cluster.servers, timeout_s=PATIENCE_S) as direct,
+    ):
+
+        def waves():
+            yield
+            created = kraft.api.create_consumer_instance("a/b", {"name": "i"})
+            assert f"{url}/consumers/a%2Fb/instances/i" == created["base_uri"]
+            # nginx refuses a body of this size by default.
+            kraft.create_topic("large", partitions=1, configs={"max.message.bytes": 3_000_000})
+            kraft.send("large", os.urandom(2_000_000))
+            coordinator = kraft.api.get_consumer_group("ledger")["coordinator"]["related"]
+            cluster[int(coordinator.rpartition("/")[2])].signal(blow)
+            yield from range(2)
+
+        assert {} == Ledger(kraft, direct, "ledger").run(waves())
+        assert b"ledger" in subprocess.check_output([KRAFT, "-b", url, "topic", "list"], timeout=PATIENCE_S)
