@@ -51,6 +51,7 @@ from kraft.errors import DamagedError, OlderCopyError, OtherHistoryError, WrongV
 from kraft.formation import set_journal_aside
 from logstore.set_aside import SET_ASIDE, time_label
 from metadata.access.credentials import Users
+from runtime.system.allocator import keep_free_memory, release_memory_when_idle
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -97,6 +98,7 @@ def main(arguments: Sequence[str], parent: "ParentProcess | None" = None, *, com
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     # A crash of the interpreter or of a library would otherwise end the node without a word in its log.
     faulthandler.enable(STANDARD_ERROR)
+    keep_free_memory()
     options = _parse(arguments)
     try:
         config, warnings = load_config(options.config, os.environ, _overrides(options))
@@ -244,6 +246,7 @@ class _Process:
         `is_new` says that this process has just formatted the node's directory.
         """
         self._node.tasks.start(GarbageCollection().run(), "garbage collection")
+        self._tasks.start(release_memory_when_idle(), "release of free memory")
         self._loop.set_exception_handler(self._on_unhandled_exception)
         for number in (signal.SIGTERM, signal.SIGINT):
             self._loop.add_signal_handler(number, self._on_signal, number)

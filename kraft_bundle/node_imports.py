@@ -33,7 +33,6 @@ def import_node() -> None:
 
     gc.freeze()
     gc.enable()
-    _keep_large_buffers()
 
 
 def run_node(arguments: "Sequence[str]", parent: "ParentProcess | None" = None) -> int:
@@ -57,12 +56,3 @@ def _import_with(library: str, stand_ins: "Mapping[str, object]") -> None:
         for name in replaced:
             del sys.modules[name]
     __import__(library)
-
-
-def _keep_large_buffers() -> None:
-    """Let glibc reuse the memory of fetched records, instead of asking the kernel for zeroed pages each time.
-
-    It keeps up to twice the size of the largest block that was ever freed (mallopt(3), M_MMAP_THRESHOLD). This one is
-    never touched, so it takes no memory.
-    """
-    bytes(2 << 20)

@@ -47,7 +47,7 @@ run_node(sys.argv[2:])
 """
 UNUSED = (
     *("cramjam", "frozenlist._frozenlist", "cryptography", "jwt", "obstore", "re2", "avro", "fastavro", "google.*"),
-    *("bz2", "lzma", "ctypes", "importlib.metadata", "html", "idna", "urllib.request"),
+    *("bz2", "lzma", "importlib.metadata", "html", "idna", "urllib.request"),
     *("api.http.atomic.atomic_*", "api.http.consumers.consumer_*"),
     *("api.http.route_tables.records", "api.http.streams.stream", "api.http.openapi.*", "api.http.console.*"),
     *("api.http.shares.*", "api.http.copying.*", "api.kafka.groups.*", "api.kafka.shares.*", "api.kafka.admin.*.*"),
