@@ -280,9 +280,11 @@ class PartitionLog(LogState):
         """Let the basis end with the log, because its replica becomes the leader. Raises as `append` does."""
         limit_basis(self)
 
-    def offset_for_timestamp(self, timestamp_ms: int, *, upper_offset: int) -> TimestampOffset | None:
+    def offset_for_timestamp(
+        self, timestamp_ms: int, *, upper_offset: int, cached_only: bool = False
+    ) -> TimestampOffset | None:
         """Find the first record below `upper_offset` whose timestamp is at least `timestamp_ms` (ListOffsets)."""
-        return find_timestamp(self, timestamp_ms, upper_offset)
+        return find_timestamp(self, timestamp_ms, upper_offset, cached_only=cached_only)
 
     def known_producers(self) -> ProducerState:
         """Return the state of idempotent producers; raises KAFKA_STORAGE_ERROR if the disk cannot read it."""

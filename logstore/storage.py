@@ -27,6 +27,8 @@ _RWF_NOWAIT: Final[int | None] = getattr(os, "RWF_NOWAIT", None)
 """The flag that makes a read fail instead of waiting for the disk. Only Linux has it, and `is_cached` needs it."""
 _SAMPLE_BYTES: Final = 128 << 10
 """The kernel loads a file in pieces of about this size, so one cached byte stands for its neighbours."""
+_SCRATCH: Final = memoryview(bytearray(16 << 10))
+"""Takes the bytes that `is_cached` reads and never uses. Up to this size, a copy costs less than a second call."""
 _SYNC_FILE_RANGE_WRITE: Final = 2
 """The flag that makes sync_file_range(2) start writing without waiting.
 
@@ -211,12 +213,15 @@ class PosixStorage:
                 os.posix_fadvise(handle, position, size_bytes, os.POSIX_FADV_WILLNEED)
 
     def is_cached(self, handle: int, size_bytes: int, position: int, /) -> bool:
-        """Test the first and the last of these bytes, and a byte in every `_SAMPLE_BYTES` between them."""
+        """Test a small range whole. Of a larger range, test both ends and a byte in each `_SAMPLE_BYTES`."""
         if _RWF_NOWAIT is None:
             return True
-        space, last = [bytearray(1)], position + size_bytes - 1
         try:
             # These reads only test the cache: they raise BlockingIOError if they would have to wait for the disk.
+            is_small = size_bytes <= len(_SCRATCH)
+            if is_small and os.preadv(handle, (_SCRATCH[:size_bytes],), position, _RWF_NOWAIT) == size_bytes:
+                return True
+            space, last = [_SCRATCH[:1]], position + size_bytes - 1
             for sample in (*range(position, last, _SAMPLE_BYTES), last):
                 os.preadv(handle, space, sample, _RWF_NOWAIT)
         except OSError as error:

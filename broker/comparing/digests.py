@@ -1,17 +1,20 @@
 """Reduces a range of a log to a digest, which is equal on all replicas that give their readers the same records.
 
 Replicas compact their logs independently, so compacted parts differ byte for byte. There the digest covers the last
-committed value of each key. In the rest of the log it covers every batch. The functions are generators that yield
-wherever the node's loop may do other work.
+committed value of each key. In the rest of the log it covers every batch. The work pauses often, so that the
+node's loop serves its clients meanwhile.
 """
 
-from collections.abc import Generator, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from functools import partial
 from hashlib import blake2b
 from typing import Final
 
 from msgspec import Struct
 
 from broker.replication.fetched import Fetched, visible_batches
+from broker.steps import Pace
+from logstore.log_answers import LogSlice
 from logstore.partition_log import PartitionLog
 from wire.compression import TooLargeError
 from wire.record_batch import RecordBatch, iterate_batches
@@ -22,6 +25,9 @@ KEYS_MAX: Final = 500_000
 """How many keys are in memory at a time, which take about 50 MB. A log with more keys is read several times."""
 HASH_BYTES: Final = 8
 HASH_MASK: Final = 2 ** (8 * HASH_BYTES) - 1
+
+RunRead = Callable[[Callable[..., LogSlice]], Awaitable[LogSlice]]
+"""Runs a read of the log, as `Replica.read_when_cached` does."""
 
 
 class OffsetRange(Struct, frozen=True):
@@ -42,32 +48,33 @@ class Digest(Struct, frozen=True):
     checksum: int
 
 
-def digest_of(log: PartitionLog, offsets: OffsetRange) -> Generator[None, None, Digest]:
+async def digest_of(log: PartitionLog, offsets: OffsetRange, run_read: RunRead) -> Digest:
     """Return the digest of these offsets, which must be below the last stable offset. Raise as `log.read` does."""
     keys_count = records_count = checksum = 0
+    pace = Pace()
     shares = [(0, 0)] if offsets.start_offset < offsets.compacted_end_offset else []
     while shares:
-        values = yield from _last_values(log, offsets, shares)
+        values = await _last_values(log, offsets, shares, run_read, pace)
         keys_count += len(values)
         checksum += sum(values.values())
-    for fetched in _slices(log, offsets.compacted_end_offset, offsets.end_offset):
+    async for fetched in _slices(log, offsets.compacted_end_offset, offsets.end_offset, run_read):
         for batch in iterate_batches(fetched.slice.data):
             records_count += 0 if batch.is_control else batch.record_count
             checksum += _hash(_identity_of(batch))
-        yield
+        await pace.pause_if_due()
     return Digest(keys_count, records_count, checksum & HASH_MASK)
 
 
-def _last_values(
-    log: PartitionLog, offsets: OffsetRange, shares: list[tuple[int, int]]
-) -> Generator[None, None, dict[int, int]]:
+async def _last_values(
+    log: PartitionLog, offsets: OffsetRange, shares: list[tuple[int, int]], run_read: RunRead, pace: Pace
+) -> dict[int, int]:
     """Take the last entry off `shares`, and return the hash of the last record of each key in that share of the keys.
 
     A share is (mask, bits), and has the keys whose hash has these bits under the mask. A share with more than
     `KEYS_MAX` keys is halved, and its other half is added to `shares`.
     """
     (mask, bits), values = shares.pop(), dict[int, int]()
-    for fetched in _slices(log, offsets.start_offset, offsets.compacted_end_offset):
+    async for fetched in _slices(log, offsets.start_offset, offsets.compacted_end_offset, run_read):
         for batch in visible_batches(fetched):
             for key_hash, record_hash in _hashed_records(batch, offsets):
                 if record_hash is None:
@@ -79,8 +86,8 @@ def _last_values(
                 mask |= next_bit
                 shares.append((mask, bits | next_bit))
                 values = {key_hash: value for key_hash, value in values.items() if not key_hash & next_bit}
-            yield
-        yield
+            await pace.pause_if_due()
+        await pace.pause_if_due()
     return values
 
 
@@ -100,9 +107,9 @@ def _hashed_records(batch: RecordBatch, offsets: OffsetRange) -> Iterator[tuple[
             yield _hash(span.key), None if content is None else _hash(content)
 
 
-def _slices(log: PartitionLog, offset: int, end_offset: int) -> Iterator[Fetched]:
+async def _slices(log: PartitionLog, offset: int, end_offset: int, run_read: RunRead) -> AsyncIterator[Fetched]:
     while offset < end_offset:
-        found = log.read(offset, max_bytes=READ_BYTES, upper_offset=end_offset)
+        found = await run_read(partial(log.read, offset, max_bytes=READ_BYTES, upper_offset=end_offset))
         if found.next_offset <= offset:
             return
         aborted = log.aborted_transactions(offset, found.next_offset)

@@ -18,7 +18,7 @@ from broker.calls.messages import BrokerCall
 from broker.comparing.digests import Digest, OffsetRange, digest_of
 from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
-from broker.steps import Pace, gather
+from broker.steps import gather
 from runtime.background.tasks import Tasks
 from wire.errors import ErrorCode, RefusedError
 
@@ -184,8 +184,8 @@ class ReplicaComparison:
     async def _digest(self, call: DigestLog) -> Digest | RefusedError:
         async with self._turn:
             try:
-                log = self._node.replica(call.topic_id, call.partition).log
-                return await Pace().finish(digest_of(log, call.offsets))
+                replica = self._node.replica(call.topic_id, call.partition)
+                return await digest_of(replica.log, call.offsets, replica.read_when_cached)
             except RefusedError as refused:
                 return refused
             except OSError as error:

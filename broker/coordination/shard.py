@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from broker.coordination.effects import Answer, Call, Effects, Now, Write
+from broker.disks.page_loader import wait_for_loads
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.node_context import NodeContext
@@ -137,28 +138,31 @@ class Shard(ABC, Generic[Core]):
         latest: dict[bytes, bytes] = {}
         offset = self.replica.earliest_offset
         while offset < end_offset and self.leads:
-            offset = self._read_from(offset, latest)
+            offset = await self._read_from(offset, latest)
             await asyncio.sleep(0)
         records = list(latest.items())
         for at in range(0, len(records), LOAD_RECORDS):
             self._load(records[at : at + LOAD_RECORDS])
             await asyncio.sleep(0)
 
-    def _read_from(self, offset: int, latest: dict[bytes, bytes]) -> int:
+    async def _read_from(self, offset: int, latest: dict[bytes, bytes]) -> int:
         """Read one slice of the log, update `latest` with the last value of each key, and return the next offset."""
         try:
-            found = self.replica.fetch_now(offset, max_bytes=READ_BYTES).slice
+            fetched = self.replica.fetch_now(offset, max_bytes=READ_BYTES, cached_only=True)
         except DamagedRangeError as damaged:
             logger().error(self.events.lost, log=self.replica.name, reason=str(damaged))
             self.has_lost_records = True
             return damaged.next_offset
-        for batch in iterate_batches(found.data):
+        if fetched.loading is not None:
+            await wait_for_loads([fetched.loading])
+            return offset
+        for batch in iterate_batches(fetched.slice.data):
             for key, value in self._changes_of(batch).items():
                 if value is None:
                     latest.pop(key, None)
                 else:
                     latest[key] = value
-        return found.next_offset
+        return fetched.slice.next_offset
 
     def _changes_of(self, batch: RecordBatch) -> Mapping[bytes, bytes | None]:
         """Return the new value of each key in the batch; None for a tombstone."""

@@ -10,6 +10,7 @@ Invariants:
 """
 
 import asyncio
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -82,6 +83,20 @@ class PageLoader:
         loaded_s = self._loaded_s
         while loaded_s and loaded_s[oldest := next(iter(loaded_s))] < before_s:
             del loaded_s[oldest]
+
+
+async def wait_for_loads(loads: Iterable[object], *, deadline_s: float | None = None) -> bool:
+    """Wait until one of the loads has ended, and return True. Return False without loads, or at the deadline.
+
+    Each item is a result of `PageLoader.load`, which may be None. `deadline_s` is a time of the loop's clock. A
+    cancellation leaves the loads running for their other readers.
+    """
+    futures = {load for load in loads if isinstance(load, asyncio.Future)}
+    left_s = None if deadline_s is None else deadline_s - asyncio.get_running_loop().time()
+    if not futures or (left_s is not None and left_s <= 0):
+        return False
+    ended, _ = await asyncio.wait(futures, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
+    return bool(ended)
 
 
 def _read_range(storage: Storage, path: str, position: int, size_bytes: int) -> None:

@@ -308,7 +308,9 @@ class Uploads:
         log, offset, end_offset = led.log, base_offset, min(storable_end(led.log), upper_offset)
         parts: list[bytes | memoryview] = []
         while offset < end_offset and max_bytes > 0:
-            found = log.read(offset, max_bytes=min(BLOCK_BYTES, max_bytes), upper_offset=end_offset)
+            read = partial(log.read, offset, max_bytes=min(BLOCK_BYTES, max_bytes), upper_offset=end_offset)
+            found = await led.replica.read_when_cached(read, is_patient=True)
+            led.check_current()
             if found.next_offset <= offset:
                 break
             parts.append(found.data)

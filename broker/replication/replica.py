@@ -16,8 +16,10 @@ synced, and is answered when the high watermark passes it. Invariants:
 """
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
+from functools import partial
+from typing import Final, TypeVar
 
 from broker.errors import (
     CutOffError,
@@ -58,6 +60,8 @@ STORE_WAIT_MS: Final = 8_000
 STORE_POLL_S: Final = 0.5
 LOAD_WAIT_S: Final = 5.0
 """How long a read waits for a thread that loads its records from the disk (L1)."""
+
+Result = TypeVar("Result")
 
 
 class Replica(ReplicaRole):
@@ -347,6 +351,30 @@ class Replica(ReplicaRole):
             timer.cancel()
             purgatory.unwatch(self.high_watermark_key, watcher)
 
+    def load_pages(self, missing: NotCachedError) -> asyncio.Future[None] | None:
+        """Have a thread load bytes of this log for which a read would have to wait (see `PageLoader.load`)."""
+        return self._context.load_pages(self.log.disk.storage, missing)
+
+    async def read_when_cached(self, read: Callable[..., Result], *, is_patient: bool = False) -> Result:
+        """Return the result of a read of this log, while a thread and not the loop waits for the disk.
+
+        `read` takes the keyword `cached_only`, and is called again after each load. The replica's role may have changed
+        by then. Raise KAFKA_STORAGE_ERROR if a load takes too long for a client, unless `is_patient`.
+        """
+        while True:
+            try:
+                return read(cached_only=True)
+            except NotCachedError as missing:
+                loading = self.load_pages(missing)
+            if loading is None:
+                return read(cached_only=False)
+            if is_patient:
+                await asyncio.wait([loading])
+            else:
+                await self._wait_for_load(loading)
+            if self.log.is_closed:
+                raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self.name} was closed during a read: try again")
+
     async def _wait_for_load(self, loading: Load) -> None:
         assert isinstance(loading, asyncio.Future)
         await asyncio.wait([loading], timeout=LOAD_WAIT_S)
@@ -506,14 +534,17 @@ class Replica(ReplicaRole):
         """
         return self._require_leader(current_leader_epoch).end_of_epoch(self.log, leader_epoch)
 
-    def offset_for_timestamp(self, timestamp_ms: int, *, committed_only: bool = False) -> TimestampOffset | None:
+    def offset_for_timestamp(
+        self, timestamp_ms: int, *, committed_only: bool = False, cached_only: bool = False
+    ) -> TimestampOffset | None:
         """Return the first readable record of the local log at or after `timestamp_ms`, or None if there is none.
 
-        `find_timestamp` searches the store too.
+        With `cached_only`, raise NotCachedError instead of waiting for the disk. `find_timestamp` searches the store
+        too, and lets a thread wait for the disk.
         """
         self._require_leader()
         upper_offset = self.log.readable_end_offset(committed_only=committed_only)
-        return self.log.offset_for_timestamp(timestamp_ms, upper_offset=upper_offset)
+        return self.log.offset_for_timestamp(timestamp_ms, upper_offset=upper_offset, cached_only=cached_only)
 
     def may_be_in_store(self, timestamp_ms: int) -> bool:
         """Whether the store may have a record at or after `timestamp_ms` that is no longer in the local log."""
@@ -527,13 +558,17 @@ class Replica(ReplicaRole):
 
         This is the search of ListOffsets. Raise as `fetch` does.
         """
-        searched_to = 0
-        while searched_to < self.log.log_start_offset and self.may_be_in_store(timestamp_ms):
-            self._require_leader()
-            searched_to = self.log.log_start_offset  # it may move during the search
-            if (found := await self.store.find_timestamp(self.log, timestamp_ms)) is not None:
+        search_log = partial(self.offset_for_timestamp, timestamp_ms, committed_only=committed_only)
+        while True:
+            start_offset = self.log.log_start_offset
+            if start_offset and self.may_be_in_store(timestamp_ms):
+                self._require_leader()
+                if (found := await self.store.find_timestamp(self.log, timestamp_ms)) is not None:
+                    return found
+            found = await self.read_when_cached(search_log)
+            # Both searches may have missed the records that have moved from the log to the store meanwhile.
+            if start_offset == self.log.log_start_offset:
                 return found
-        return self.offset_for_timestamp(timestamp_ms, committed_only=committed_only)
 
     def _read(
         self,
@@ -569,7 +604,7 @@ class Replica(ReplicaRole):
                     )
                     break
                 except NotCachedError as missing:
-                    if (loading := self._context.load_pages(log.disk.storage, missing)) is not None:
+                    if (loading := self.load_pages(missing)) is not None:
                         return self.offsets_only(offset)._replace(loading=loading)
                     cached_only = False
             aborted = log.aborted_transactions(offset, found.next_offset) if lists_aborted else ()

@@ -8,11 +8,13 @@ Invariant (Q2): the true number of jobs lies between the two bounds of a count.
 """
 
 from bisect import bisect_right
+from functools import partial
 from typing import Final, NamedTuple
 
-from broker.replication.fetched import Fetched, visible_batches
+from broker.replication.fetched import Fetched, Load, visible_batches
 from broker.replication.replica import Replica
 from broker.shares.partition import JobCount
+from logstore.log_answers import LogSlice, NotCachedError
 from wire.errors import RefusedError
 from wire.record_batch import iterate_batches
 
@@ -34,6 +36,8 @@ class JobCensus:
     """Records which of the offsets that a queue has not given out yet are jobs, as far as this leader has read them."""
 
     def __init__(self, replica: Replica, *, committed_only: bool) -> None:
+        self.loading: Load | None = None
+        """Set if the last `look_ahead` has read nothing because a thread must load the records first."""
         self._replica = replica
         self._committed_only = committed_only
         # The census covers the offsets from `_first` to below `_end`. It downloads nothing from the store.
@@ -45,7 +49,7 @@ class JobCensus:
 
         Return whether another call would extend it further.
         """
-        log = self._replica.log
+        log, self.loading = self._replica.log, None
         if self._extend_without_reading():
             return False
         del self._gaps[: bisect_right(self._gaps, next_offset, key=lambda gap: gap.end)]
@@ -57,8 +61,8 @@ class JobCensus:
         if self._end >= end_offset or len(self._gaps) >= GAPS_MAX:
             return False
         try:
-            # Read the log directly, because `Replica.fetch_now` would count this read as a fetch in the metrics.
-            read = log.read(self._end, max_bytes=READ_BYTES, upper_offset=end_offset)
+            if (read := self._read(end_offset)) is None:
+                return False
             aborted = log.aborted_transactions(self._end, read.next_offset) if self._committed_only else ()
         except RefusedError:  # the queue deals with damage when it gets there
             return False
@@ -74,6 +78,15 @@ class JobCensus:
             self._end = batch.next_offset
         self._add_gap(read.next_offset, may_be_jobs=holes_may_be_jobs)
         return former_end < self._end < end_offset
+
+    def _read(self, end_offset: int) -> LogSlice | None:
+        # Read the log directly, because `Replica.fetch_now` would count this read as a fetch in the metrics.
+        read = partial(self._replica.log.read, self._end, max_bytes=READ_BYTES, upper_offset=end_offset)
+        try:
+            return read(cached_only=True)
+        except NotCachedError as missing:
+            self.loading = self._replica.load_pages(missing)
+        return read() if self.loading is None else None
 
     def _extend_without_reading(self) -> bool:
         """Extend the census to the high watermark if every offset of the log must be a job.

@@ -116,7 +116,7 @@ class JobFinder:
 
         Return the `read_count` at which it must end.
         """
-        self.failure = None
+        self.failure = self.log.loading = None
         self.count_lost(wall_ms)
         return self.log.read_count + READS_MAX
 

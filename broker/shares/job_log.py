@@ -8,7 +8,7 @@ from bisect import bisect_left, bisect_right
 from operator import itemgetter
 from typing import Final
 
-from broker.replication.fetched import Fetched, visible_batches
+from broker.replication.fetched import Fetched, Load, visible_batches
 from broker.replication.replica import Replica
 from broker.shares.job_batch import JobBatch
 from broker.shares.job_census import JobCensus
@@ -61,6 +61,8 @@ class JobLog:
     def __init__(self, replica: Replica, kept: KeptReads) -> None:
         self.read_count = 0
         """The number of reads that missed the cache so far. Callers use it to limit the work of one step."""
+        self.loading: Load | None = None
+        """Set by a read that has found nothing because a thread must load its records. The caller resets it."""
         self.census = JobCensus(replica, committed_only=False)
         self._replica = replica
         self._kept = kept
@@ -123,11 +125,12 @@ class JobLog:
 
     def _read(self, offset: int, max_offsets: int) -> _Read:
         fetched = self._replica.fetch_now(
-            offset, max_bytes=READ_BYTES, committed_only=self._committed_only, max_offsets=max_offsets
+            offset, max_bytes=READ_BYTES, committed_only=self._committed_only, max_offsets=max_offsets, cached_only=True
         )
         self.read_count += 1
         read = _Read(offset, fetched)
-        if read.end <= offset:  # the records are being fetched from the object store
+        if read.end <= offset:  # the records are being loaded from the disk or from the object store
+            self.loading = fetched.loading
             return read
         if read.batches:
             read.first = min(offset, read.batches[0].first)

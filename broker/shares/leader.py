@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from broker.disks.page_loader import wait_for_loads
 from broker.groups.share.coordinator import NAME_SHOWN_MAX
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import SharedPartition, Verdict
@@ -65,6 +66,8 @@ SWEEP_READS_MAX: Final = 4
 """The most reads of the log that the census of one queue makes at each sweep."""
 TRIM_READS_MAX: Final = 64
 """The number of reads that the censuses of a partition's queues share before a trim."""
+DISK_WAIT_S: Final = 0.5
+"""How long a call or a sweep waits in all for records that are not in the page cache, before it does without them."""
 REASON_SHOWN_MAX: Final = 1_000
 UNUSED_MS: Final = 120_000
 """A queue is closed if no worker or coordinator has used it for this time, because its group must have been deleted."""
@@ -186,6 +189,16 @@ class ShareLeader:
 
     async def acquire_jobs(self, call: AcquireJobs) -> Acquisition:
         queues = await self._queues_for_http(call.group_id, call.partitions, call.presets, call.worker)
+        deadline_s = self._context.node.loop.time() + DISK_WAIT_S
+        while True:
+            found = await self._acquire_cached(queues, call)
+            if found.jobs or call.has_records:
+                return found
+            # To a worker that does not wait, an empty answer would look like an empty queue.
+            if not await wait_for_loads((queue.loading for queue in queues), deadline_s=deadline_s):
+                return found
+
+    async def _acquire_cached(self, queues: list[Queue], call: AcquireJobs) -> Acquisition:
         budget = Budget(call.max_records, call.max_bytes, is_plain=True, is_busy=call.is_busy)
         budget.has_records, budget.renews_first = call.has_records, call.renews_first
         taken: list[tuple[Queue, Acquired, int]] = []
@@ -309,7 +322,11 @@ class ShareLeader:
         pace = Pace()
         queues = await pace.collect(map(self._inspected_queue, call.shares))
         await _wait_until_open([queue for queue in queues if queue is not None])
-        return await pace.collect(queue.progress() if queue and queue.is_open else None for queue in queues)
+        found, deadline_s = [], self._context.node.loop.time() + DISK_WAIT_S
+        for queue in queues:
+            found.append(None if queue is None else await queue.loaded_progress(deadline_s))
+            await pace.pause_if_due()
+        return found
 
     def _inspected_queue(self, share: InspectedShare) -> Queue | None:
         self._drop(share.group_id, [share.partition], share.epoch)
@@ -421,10 +438,11 @@ def _troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
 
 
 async def _look_ahead(queues: list[Queue], reads_max: int, pace: Pace) -> None:
+    deadline_s = asyncio.get_running_loop().time() + DISK_WAIT_S
     for queue in queues:
         for _ in range(reads_max):
             await pace.pause_if_due()
-            if not queue.look_ahead():
+            if not (queue.look_ahead() or await queue.wait_for_census(deadline_s)):
                 break
 
 

@@ -12,10 +12,11 @@ Invariants:
 
 import asyncio
 import itertools
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec import UNSET, UnsetType, structs
 
+from broker.disks.page_loader import wait_for_loads
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.settings import Presets, ShareSettings
 from broker.groups.share.state import NOT_STARTED, HttpUse, Opened, RecordState, SavedShare, SharedPartition, ShareState
@@ -34,6 +35,9 @@ from broker.shares.state_writer import FIRST_PAUSE_S, PAUSE_S_MAX, StateWriter
 from runtime.background.backoff import Backoff
 from wire.errors import ErrorCode, RefusedError
 from wire.schema import NO_UUID
+
+if TYPE_CHECKING:
+    from broker.replication.fetched import Load
 
 READ_PAUSE_S: Final = 0.2
 """How long a queue gives out no records after a read of its log has failed."""
@@ -87,6 +91,8 @@ class Queue:
         """The requests that wait for records, in the order of their arrival. Each waiter removes itself."""
         self.used_ms = context.node.clock.monotonic_ms()
         self.http_used_ms: float | None = None
+        self.loading: Load | None = None
+        """Set while the queue gives out nothing, because a thread loads its next records from the disk."""
         self.copy_failure: str | None = None
         self.letters = LetterBook(ShareState())
         self.http_workers = HttpWorkers()
@@ -297,7 +303,8 @@ class Queue:
 
     def has_work(self) -> bool:
         """Return whether `acquire` may find records. It is False while the queue can't store its state."""
-        return self.is_open and self._failure is None and not self._is_paused and self._finder.has_work()
+        can_read = not self._is_paused and self.loading is None
+        return self.is_open and self._failure is None and can_read and self._finder.has_work()
 
     def acquire(self, member_id: str | None, lock_ms: int, budget: Budget) -> Acquired | None:
         """Lock the next available records within the budget, or return None if there are none.
@@ -309,11 +316,18 @@ class Queue:
         acquired = self._finder.acquire(member_id, lock_ms, budget, self._clock.wall_ms())
         if acquired is not None:
             self.turn = next(_turns)
-        if self._finder.failure is not None:
+        if self._log.loading is not None:
+            self.loading = self._log.loading
+            self.loading.add_done_callback(self._on_loaded)
+        elif self._finder.failure is not None:
             self._is_paused = True
             self._context.node.loop.call_later(READ_PAUSE_S, self._resume)
         self._store_if_changed()
         return acquired
+
+    def _on_loaded(self, _load: object) -> None:
+        self.loading = None
+        self._on_progress()
 
     def _resume(self) -> None:
         self._is_paused = False
@@ -363,6 +377,10 @@ class Queue:
     def look_ahead(self) -> bool:
         """Extend the census of jobs by one read of the log. Return whether another call would extend it further."""
         return self.is_open and self.leads and self._log.census.look_ahead(self.core.next_offset)
+
+    async def wait_for_census(self, deadline_s: float) -> bool:
+        """Wait for the records that `look_ahead` has missed in the page cache. Return whether any have come in time."""
+        return self.is_open and self.leads and await wait_for_loads([self._log.census.loading], deadline_s=deadline_s)
 
     # ---- waiting
 
@@ -479,6 +497,8 @@ class Queue:
                     self.letters.add(letter.number, offset)
                 self.core.finish_dead_letters(offset, offset + 1)
             self.changed()
+        elif self._log.loading is not None:
+            await wait_for_loads([self._log.loading])
         elif self._finder.failure is not None:
             raise self._finder.failure
 
@@ -489,7 +509,7 @@ class Queue:
     def _read_letters(self, origin: Origin, dying: list[tuple[int, int, int, RecordState]]) -> dict[int, Letter]:
         """Read the first of the `dying` records, as many as fit into one batch, and return their letters by offset."""
         jobs, wall_ms, copies_record = self._finder, self._clock.wall_ms(), self.settings.copies_record
-        jobs.failure, reads_max = None, self._log.read_count + READS_MAX
+        jobs.failure, self._log.loading, reads_max = None, None, self._log.read_count + READS_MAX
         jobs.count_lost(wall_ms)
         letters: dict[int, Letter] = {}
         size_bytes = 0
@@ -518,6 +538,14 @@ class Queue:
         return self.http_workers.holder_text(run.past.last_lock), self._clock.wall_ms() - age_ms
 
     # ---- for operators
+
+    async def loaded_progress(self, deadline_s: float) -> ShareProgress | None:
+        """Return `progress` once the records that it reads are loaded, or at the deadline. None if not open."""
+        while self.is_open:
+            progress = self.progress()
+            if not await wait_for_loads([self._log.loading], deadline_s=deadline_s):
+                return progress
+        return None
 
     def progress(self) -> ShareProgress:
         """Return how far the group is in this partition.

@@ -321,23 +321,29 @@ def _announced_bytes(data: bytes | memoryview) -> int:
     return LENGTH_END + int.from_bytes(data[8:12], "big", signed=True)
 
 
-def find_timestamp(log: LogState, timestamp_ms: int, upper_offset: int) -> TimestampOffset | None:
+def find_timestamp(log: LogState, timestamp_ms: int, upper_offset: int, *, cached_only: bool) -> TimestampOffset | None:
     """Return the first record below `upper_offset` whose timestamp is at least `timestamp_ms`, or None."""
     upper_offset = min(upper_offset, log.log_end_offset)
     for segment in log.segments:
         if segment.next_offset <= log.log_start_offset:
             continue
-        found = _read_around_damage(log, segment, partial(_find_in_segment, log, segment, timestamp_ms))
+        find = partial(_find_in_segment, log, segment, timestamp_ms, cached_only=cached_only)
+        found = _read_around_damage(log, segment, find)
         if found is not None:
             return found if found.offset < upper_offset else None
     return None
 
 
-def _find_in_segment(log: LogState, segment: Segment, timestamp_ms: int) -> TimestampOffset | None:
-    if segment.max_timestamp_ms < timestamp_ms:
+def _find_in_segment(
+    log: LogState, segment: Segment, timestamp_ms: int, *, cached_only: bool
+) -> TimestampOffset | None:
+    if segment.find_max_timestamp_ms(cached_only=cached_only) < timestamp_ms:
         return None
-    for head in segment.heads(*segment.start_for_timestamp(timestamp_ms)):
+    position, offset = segment.start_for_timestamp(timestamp_ms, cached_only=cached_only)
+    for head in segment.heads(position, offset, cached_only=cached_only):
         if head.max_timestamp_ms >= timestamp_ms and head.next_offset > log.log_start_offset:
+            if cached_only:
+                segment.require_cached(head.size_bytes, head.position)
             found = _find_in_batch(segment, head, timestamp_ms, log.log_start_offset)
             if found is not None:
                 return found

@@ -110,7 +110,7 @@ class Segment:
         self._max_timestamp_offset = base_offset
         self._indexed_position = UNKNOWN
         self._fresh_ms = UNKNOWN
-        self._fresh_position = 0
+        self._fresh_position = size_bytes
         """The bytes from this position on were written at or after the disk's uptime `_fresh_ms`."""
 
     # ---- writing
@@ -243,8 +243,12 @@ class Segment:
     @property
     def max_timestamp_ms(self) -> int:
         """The greatest timestamp in the segment, or NO_TIMESTAMP if no batch has a timestamp."""
+        return self.find_max_timestamp_ms(cached_only=False)
+
+    def find_max_timestamp_ms(self, *, cached_only: bool) -> int:
+        """Return `max_timestamp_ms`. With `cached_only`, raise NotCachedError instead of waiting for the disk."""
         if self._max_timestamp_ms == UNKNOWN:
-            self.load_state()
+            self.load_state(cached_only=cached_only)
         return self._max_timestamp_ms
 
     @property
@@ -252,24 +256,25 @@ class Segment:
         status = self.disk.storage.status(self.file.path)
         return status.modified_ms if status else 0
 
-    def load_state(self) -> None:
+    def load_state(self, *, cached_only: bool = False) -> None:
         """Read the greatest timestamp and the last indexed position from the files, as the first use must do.
 
         Rebuild the indexes if they are incomplete or wrong.
         """
         try:
-            is_sound = self._learn_from_indexes()
+            is_sound = self._learn_from_indexes(cached_only=cached_only)
         except (BrokenBatchError, _IndexError):
             is_sound = False
-        except OSError:
+        except (OSError, NotCachedError):
             self._forget_state()
             raise
         if not is_sound:
             self.rebuild_indexes()
 
-    def _learn_from_indexes(self) -> bool:
+    def _learn_from_indexes(self, *, cached_only: bool) -> bool:
         """Load the state from the last index entries and the batches after them. Return False if an index is wrong."""
-        entry, latest = self.offset_index.last() or (0, 0), self.time_index.last()
+        entry = self.offset_index.last(cached_only=cached_only) or (0, 0)
+        latest = self.time_index.last(cached_only=cached_only)
         self._indexed_position = entry[1]
         self._max_timestamp_ms, relative = latest or (NO_TIMESTAMP, 0)
         self._max_timestamp_offset = self.base_offset + relative
@@ -277,10 +282,12 @@ class Segment:
             return False
         if latest is not None:
             offset = self.base_offset + relative
-            head = self._walk_to(offset, self.offset_index.floor(relative))
+            head = self._walk_to(
+                offset, self.offset_index.floor(relative, cached_only=cached_only), cached_only=cached_only
+            )
             if head is None or head.max_timestamp_ms != latest[0]:
                 return False
-        for head in self.heads(entry[1], self._base_offset_at(entry)):
+        for head in self._heads_from(entry, cached_only=cached_only):
             # The time index must cover every batch that the offset index covers.
             if head.position == entry[1] > 0 and head.max_timestamp_ms > self._max_timestamp_ms:
                 return False
@@ -372,12 +379,13 @@ class Segment:
         """Start reading these bytes into the page cache."""
         self.disk.storage.read_ahead(self.disk.open_files.handle(self.file), size_bytes, position)
 
-    def heads(self, position: int, offset: int) -> Iterator[BatchHead]:
+    def heads(self, position: int, offset: int, *, cached_only: bool = False) -> Iterator[BatchHead]:
         """Yield the batch headers from `position` to the end of the segment, and skip the known gaps.
 
         `offset` is the base offset of the batch at `position`. Raise BrokenBatchError at damage that is not in `gaps`.
         """
-        walk = partial(walk_heads, self.read_at, end_offset=self.next_offset, may_have_holes=self.may_have_holes)
+        read_at = self.read_cached if cached_only else self.read_at
+        walk = partial(walk_heads, read_at, end_offset=self.next_offset, may_have_holes=self.may_have_holes)
         for gap in self.gaps:
             if position <= gap.position:
                 yield from walk(position, gap.position, offset)
@@ -385,17 +393,17 @@ class Segment:
                 position, offset = gap.end_position, gap.next_offset
         yield from walk(position, self.size_bytes, offset)
 
-    def start_for_timestamp(self, timestamp_ms: int) -> tuple[int, int]:
+    def start_for_timestamp(self, timestamp_ms: int, *, cached_only: bool = False) -> tuple[int, int]:
         """Return the position and base offset of the batch at which a search for `timestamp_ms` can begin.
 
         All earlier batches have only timestamps below `timestamp_ms`.
         """
         # The second round uses the rebuilt index, if the first round has found a wrong entry.
         for _ in range(2):
-            entry = self.time_index.floor(timestamp_ms)
+            entry = self.time_index.floor(timestamp_ms, cached_only=cached_only)
             if entry is None:
                 break
-            head = self.locate(self.base_offset + entry[1])
+            head = self.locate(self.base_offset + entry[1], cached_only=cached_only)
             if head is not None and head.max_timestamp_ms == entry[0]:
                 return head.position, head.base_offset
             self.rebuild_indexes()
@@ -440,7 +448,7 @@ class Segment:
             if found is not None and self.base_offset <= found.base_offset < found.next_offset <= self.next_offset:
                 return found
         try:
-            for head in self.heads(position, self._base_offset_at(entry) if entry else self.base_offset):
+            for head in self._heads_from(entry or (0, 0), cached_only=cached_only):
                 if head.next_offset > offset:
                     return head
                 if entry and head.position - position > INDEX_SLACK * self.index_interval_bytes:
@@ -450,6 +458,12 @@ class Segment:
                 raise _IndexError from broken  # a power cut may leave half an entry filled up with zeros
             raise
         return None
+
+    def _heads_from(self, entry: tuple[int, int], *, cached_only: bool) -> Iterator[BatchHead]:
+        """Return the batch headers from an entry of the offset index on. Raise _IndexError if the entry is wrong."""
+        if cached_only and any(entry):
+            self.require_cached(HEADER_BYTES, entry[1])
+        return self.heads(entry[1], self._base_offset_at(entry), cached_only=cached_only)
 
     def _base_offset_at(self, entry: tuple[int, int]) -> int:
         """Return the base offset of the batch that an entry of the offset index points to.

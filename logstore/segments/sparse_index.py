@@ -70,11 +70,11 @@ class SparseIndex:
             self._tail = bytearray()
         self._tail += self.ENTRY.pack(key, value)
 
-    def last(self) -> Entry | None:
+    def last(self, *, cached_only: bool = False) -> Entry | None:
         if self._tail:
             return self._unpack(self._tail, len(self._tail) - self.ENTRY.size)
         if self._last_flushed is None and (count := self._flushed_entries()):
-            self._last_flushed = self._entries(count - 1, 1)[0]
+            self._last_flushed = self._entries(count - 1, 1, cached_only=cached_only)[0]
         return self._last_flushed
 
     def entries(self) -> list[Entry]:
@@ -96,8 +96,8 @@ class SparseIndex:
             return None
         handle = self._storage.open_read_only(self.path)
         try:
-            if cached_only and not self._storage.is_cached(handle, high * self.ENTRY.size, 0):
-                raise NotCachedError(self.path, position=0, size_bytes=high * self.ENTRY.size)
+            if cached_only:
+                self._require_cached(handle, high * self.ENTRY.size, 0)
             while high - low > PAGE_ENTRIES:
                 middle = (low + high) // 2
                 entry = self._storage.pread(handle, self.ENTRY.size, middle * self.ENTRY.size)
@@ -109,6 +109,10 @@ class SparseIndex:
             last_key = None if high == self._flushed else self._unpack(page, len(page) - self.ENTRY.size)[0]
             self._keep_page(_Page(page, self._unpack(page, 0)[0] if low else 0, last_key))
         return self._floor_in(page, key)
+
+    def _require_cached(self, handle: int, size_bytes: int, position: int) -> None:
+        if not self._storage.is_cached(handle, size_bytes, position):
+            raise NotCachedError(self.path, position=position, size_bytes=size_bytes)
 
     def _keep_page(self, page: _Page) -> None:
         if self._page is None:
@@ -152,14 +156,17 @@ class SparseIndex:
         self._last_flushed = self.last()
         self._tail = self._page = None
 
-    def _entries(self, first: int, count: int) -> list[Entry]:
+    def _entries(self, first: int, count: int, *, cached_only: bool = False) -> list[Entry]:
         size = self.ENTRY.size
         flushed = self._flushed_entries()
         data = b""
         if first < flushed:
             handle = self._storage.open_read_only(self.path)
             try:
-                data = self._storage.pread(handle, min(count, flushed - first) * size, first * size)
+                size_bytes = min(count, flushed - first) * size
+                if cached_only:
+                    self._require_cached(handle, size_bytes, first * size)
+                data = self._storage.pread(handle, size_bytes, first * size)
             finally:
                 self._storage.close(handle)
         if first + count > flushed and self._tail:

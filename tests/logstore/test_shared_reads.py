@@ -148,6 +148,23 @@ def test_a_read_of_cached_bytes_only_names_what_is_missing_and_never_waits():
     assert [] == storage.waits
 
 
+def test_the_first_search_by_time_after_a_start_never_waits():
+    owner = Owner(storage := ColdStorage()).open()
+    log = owner.log()
+    for number in range(50):
+        append(log, [bytes(1000)], timestamp_ms=1000 + number)
+    commit(owner, log)
+    owner.close()
+    log = Owner(storage).open().log()
+    storage.waits.clear()
+    for _file in range(3):
+        with pytest.raises(NotCachedError) as missing:
+            log.offset_for_timestamp(1025, upper_offset=50, cached_only=True)
+        storage.cached.add(missing.value.path)
+    assert 25 == log.offset_for_timestamp(1025, upper_offset=50, cached_only=True).offset
+    assert [] == storage.waits
+
+
 @pytest.mark.skipif(not hasattr(os, "RWF_NOWAIT"), reason="only Linux can test its page cache")
 @pytest.mark.parametrize(("error", "is_cached"), [(BlockingIOError(), False), (OSError(95, "not supported"), True)])
 def test_a_file_system_that_cannot_test_its_cache_is_read_directly(monkeypatch, error, is_cached):

@@ -10,6 +10,8 @@ the offsets of tiered storage (8, 9 and 11: KIP-405, KIP-1005, KIP-1023). The ti
 """
 
 import asyncio
+from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 from api.kafka.context import Caller
@@ -19,7 +21,7 @@ from broker import steps
 from broker.now_or_later import NowOrLater
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
-from logstore.log_answers import TimestampOffset
+from logstore.log_answers import NotCachedError, TimestampOffset
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 from wire.messages.headers import RequestHeader
@@ -63,7 +65,7 @@ def handle(caller: Caller, header: RequestHeader, request: ListOffsetsRequest) -
     finder = _OffsetFinder(
         caller, header.api_version, request.replica_id, committed_only=request.isolation_level == READ_COMMITTED
     )
-    # This first pass also finds out whether a partition has to wait for an fsync or for the store. If so, its result is
+    # This first pass also finds out whether a partition has to wait for the disk or for the store. If so, its result is
     # dropped, and `_answer_later` answers all partitions again after the wait.
     answer = _answer(finder, request)
     return asyncio.ensure_future(_answer_later(finder, request)) if finder.unsynced or finder.searches else answer
@@ -71,7 +73,7 @@ def handle(caller: Caller, header: RequestHeader, request: ListOffsetsRequest) -
 
 async def _answer_later(finder: "_OffsetFinder", request: ListOffsetsRequest) -> ListOffsetsResponse:
     await wait_for_leader_syncs(finder.unsynced, finder.caller.listener.context.node.purgatory)
-    await steps.gather(finder.search_store(*search) for search in list(finder.searches))
+    await steps.gather(finder.search_slowly(*search) for search in list(finder.searches))
     return _answer(finder, request)
 
 
@@ -110,8 +112,8 @@ def _stored_end(replica: Replica, timestamp: int) -> _FoundOffset:
     return _with_epoch(replica, stored.end_offset)
 
 
-def _newest_ms(replica: Replica) -> int:
-    return max((segment.max_timestamp_ms for segment in replica.log.segments), default=-1)
+def _newest_ms(replica: Replica, *, cached_only: bool) -> int:
+    return max((segment.find_max_timestamp_ms(cached_only=cached_only) for segment in replica.log.segments), default=-1)
 
 
 class _OffsetFinder:
@@ -122,7 +124,7 @@ class _OffsetFinder:
         self.unsynced: list[Replica] = []
         """The replicas whose high watermark will rise once the leader's own fsync has finished."""
         self.searches: dict[tuple[Replica, int], TimestampOffset | RefusedError | None] = {}
-        """The searches that need tiered storage, by replica and timestamp. `search_store` fills in their results."""
+        """The searches that need the disk or the store, by replica and timestamp. `search_slowly` adds the results."""
         self._version = version
         self._is_consumer = replica_id == CONSUMER
         self._committed_only = committed_only and self._is_consumer
@@ -167,28 +169,31 @@ class _OffsetFinder:
     def _search(self, replica: Replica, timestamp: int) -> TimestampOffset | None:
         """Return the offset that a search by timestamp finds, or None if no record fits.
 
-        If the search needs tiered storage, note it in `searches` and raise a retriable RefusedError. When
-        `search_store` has run, the same call returns the result.
+        If the search needs the disk or the store, note it in `searches` and raise a retriable RefusedError. When
+        `search_slowly` has run, the same call returns the result.
         """
         if (replica, timestamp) in self.searches:
             if isinstance(found := self.searches[replica, timestamp], RefusedError):
                 raise found
             return found
-        timestamp_ms = _newest_ms(replica) if timestamp == MAX_TIMESTAMP else timestamp
-        if not replica.may_be_in_store(timestamp_ms):
-            if timestamp_ms < 0:
-                return None
-            return replica.offset_for_timestamp(timestamp_ms, committed_only=self._committed_only)
-        unanswered = RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "the records have just left the disk: try again")
+        with suppress(NotCachedError):
+            timestamp_ms = _newest_ms(replica, cached_only=True) if timestamp == MAX_TIMESTAMP else timestamp
+            if not replica.may_be_in_store(timestamp_ms):
+                if timestamp_ms < 0:
+                    return None
+                return replica.offset_for_timestamp(timestamp_ms, committed_only=self._committed_only, cached_only=True)
+        unanswered = RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "the records must be loaded first: try again")
         self.searches[replica, timestamp] = unanswered
         raise unanswered
 
-    async def search_store(self, replica: Replica, timestamp: int) -> None:
+    async def search_slowly(self, replica: Replica, timestamp: int) -> None:
         found: TimestampOffset | RefusedError | None = None
         try:
             timestamp_ms = timestamp
             if timestamp == MAX_TIMESTAMP:
-                timestamp_ms = max(await replica.store.newest_ms(replica.log), _newest_ms(replica))
+                timestamp_ms = await replica.read_when_cached(partial(_newest_ms, replica))
+                if replica.may_be_in_store(timestamp_ms):
+                    timestamp_ms = max(await replica.store.newest_ms(replica.log), timestamp_ms)
             if timestamp_ms >= 0:
                 found = await replica.find_timestamp(timestamp_ms, committed_only=self._committed_only)
         except RefusedError as refused:

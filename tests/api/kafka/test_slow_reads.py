@@ -16,6 +16,7 @@ from tests.api.kafka.raw_client import RawClient
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 from wire.messages import ApiKey
+from wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 
 
 class SlowDisk:
@@ -96,3 +97,11 @@ async def test_l1_other_reads_wait_for_the_disk_too_but_not_for_ever(cluster, ol
     disk.answers.set()
     assert b"of last week" in bytes((await reading).slice.data)
     assert 0 == disk.loop_reads
+
+
+@pytest.mark.parametrize("timestamp", [0, -3], ids=["a time", "the greatest time"])
+async def test_a_search_by_time_lets_a_thread_wait_for_the_disk(client, disk, timestamp):
+    topics = [ListOffsetsTopic("old", [ListOffsetsPartition(timestamp=timestamp)])]
+    disk.answers.set()
+    answer = await client.ask(ApiKey.LIST_OFFSETS, ListOffsetsRequest(replica_id=-1, topics=topics), 9)
+    assert (0, 0) == (answer.topics[0].partitions[0].offset, disk.loop_reads)

@@ -1,5 +1,6 @@
 """Two logs have the same digest exactly if their readers end up with the same records, however they were compacted."""
 
+import asyncio
 from random import Random
 
 import pytest
@@ -14,12 +15,7 @@ from tests.logstore.transaction_harness import end, read_committed, send
 
 def digest(log: PartitionLog, *, start_offset: int = 0, is_compacted: bool = True) -> Digest:
     offsets = OffsetRange(start_offset, log.log_end_offset if is_compacted else start_offset, log.log_end_offset)
-    steps = digest_of(log, offsets)
-    while True:
-        try:
-            next(steps)
-        except StopIteration as stop:
-            return stop.value
+    return asyncio.run(digest_of(log, offsets, lambda read: asyncio.sleep(0, read())))
 
 
 def log_with(*batches) -> PartitionLog:

@@ -14,6 +14,7 @@ from broker.replication import replica, unserved_clients
 from tests.api.kafka.messages import fetch
 from tests.broker.remote.sites import TIERED, stored_site
 from tests.cli.copying.sites import records
+from tests.logstore.cold_files import ColdFiles
 from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
@@ -245,3 +246,13 @@ async def test_r5_a_backup_has_the_records_that_are_only_in_the_store(site, kraf
     assert 2 * facts["new_bytes"] == facts["size_bytes"], "the second backup has continued the first"
     await kraft(site, "restore", tmp_path / "backup", "--prefix", "x")
     assert await site.read() == await site.read("xt")
+
+
+async def test_an_upload_lets_a_thread_wait_for_the_disk(tmp_path, monkeypatch):
+    async with stored_site(tmp_path / "site", (tmp_path / "store").as_uri()) as site:
+        await site.create()
+        files = ColdFiles(monkeypatch, "t")
+        await site.fill(5)
+        await site.checkpoint()
+        assert site.stored().has_records
+        files.check_and_drop()
