@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
 SENDING_TURNS: Final = 3
 """How many turns of the event loop aiohttp needs to write a request with a body to an open connection."""
+SPARE_TASKS: Final = 64
+"""How many tasks `spawn` starts at least, before it looks for those that have ended."""
 
 
 class _Signal:
@@ -40,7 +42,7 @@ class _Signal:
     def set(self) -> None:
         self._is_set = True
         for waiter in self._waiters:
-            if not waiter.done():  # else its task was cancelled
+            if not waiter.done():  # else its time is over, or its task was cancelled
                 waiter.set_result(None)
         self._waiters.clear()
 
@@ -59,11 +61,19 @@ class _Signal:
         return waiter if timeout_s is None else self._wait_at_most(waiter, timeout_s)
 
     async def _wait_at_most(self, waiter: asyncio.Future[None], timeout_s: float) -> None:
+        # `asyncio.wait` would need a second future, and one more turn of the loop.
+        timer = self._loop.call_later(timeout_s, _wake, waiter)
         try:
-            await asyncio.wait([waiter], timeout=timeout_s)
+            await waiter
         finally:
-            with contextlib.suppress(ValueError):
+            timer.cancel()
+            if waiter in self._waiters:
                 self._waiters.remove(waiter)
+
+
+def _wake(waiter: asyncio.Future[None]) -> None:
+    if not waiter.done():
+        waiter.set_result(None)
 
 
 class _BrokenConnectionError(Exception):
@@ -131,6 +141,7 @@ class AsyncRuntime:
         self._requests_counts: Counter[aiohttp.ClientSession] = Counter()
         """The running requests of `_session`, and of each earlier session until it is closed."""
         self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks_max = SPARE_TASKS
 
     async def exchange(self, attempt: Attempt) -> Answer:
         """Send one request and return its answer. Redirects are not followed, so the login goes to no other server."""
@@ -213,9 +224,17 @@ class AsyncRuntime:
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
         """Run the coroutine as a background task, and return a function that cancels the task."""
-        task = self.start_task(work)
+        # A callback at the end of each task would cost as much as a short job, so ended tasks are dropped in bulk.
+        if len(self._tasks) >= self._tasks_max:
+            self._drop_ended_tasks()
+        task = asyncio.Task(work, loop=self._loop)  # not `create_task`, as in `start_task`
+        self._tasks.add(task)
         # The cancellation is deferred, because a task that is cancelled before its first step runs no `finally`.
         return lambda: task.get_loop().call_soon(task.cancel)
+
+    def _drop_ended_tasks(self) -> None:
+        self._tasks -= {task for task in self._tasks if task.done()}
+        self._tasks_max = 2 * len(self._tasks) + SPARE_TASKS
 
     def start_task(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run the coroutine as a task that `close` cancels."""
@@ -233,6 +252,7 @@ class AsyncRuntime:
         """Cancel the background tasks and close the connections."""
         # Let new tasks take their first step, so that their `finally` runs when they are cancelled.
         await asyncio.sleep(0)
+        self._drop_ended_tasks()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -151,7 +151,8 @@ class JobLocks:
             is_closed, jobs, now_s = self._is_closed, self.held_jobs(), time.monotonic()
             if is_closed and not jobs:
                 break
-            self._start_jobs([held for held in jobs if held.started_s is None and held.verdict is None])
+            waiting = [held for held in jobs if held.started_s is None and held.verdict is None]
+            self._start_jobs(waiting)
             if is_closed and not any(held.is_running for held in jobs):
                 give_up_s = min(give_up_s, now_s + min(LAST_VERDICTS_S, self._session.timeout_s))
             else:
@@ -160,26 +161,29 @@ class JobLocks:
                 if now_s > give_up_s:
                     self._lose(held, "the cluster has not confirmed its verdict")
                 if not held.job.has_lock and not held.is_running:
-                    self._forget(held)
+                    self._forget([held])
                     self.wake()
                 elif held.is_troubled and held.job.has_lock:
                     self._retry_apart(held.job.topic, held.job.partition)
             usual = [held for held in jobs if held.job.has_lock and not held.is_troubled]
-            due_s = min(map(self._due_s, usual), default=math.inf)
+            due_s = self._due_s(usual)
             if due_s <= time.monotonic():
                 await self._acknowledge(usual)
             else:
-                has_troubles = any(held.is_troubled for held in jobs)
+                # After a start the sleep is short, so that the end of a short job need not wake this loop.
+                due_s = min(due_s, now_s + ACCEPT_WAIT_S) if waiting and self.expects_jobs else due_s
+                has_troubles = len(usual) < len(jobs) and any(held.is_troubled for held in jobs)
                 self._asleep_until_s = min(due_s, give_up_s, now_s + (PAUSE_S if has_troubles else SLOW_ANSWER_S))
                 await self._has_news.wait(self._asleep_until_s - time.monotonic())
         for retries in self._retries.values():
             await retries.result()
 
-    def _due_s(self, held: HeldJob) -> float:
-        """Return the time at which the next request for this job is due."""
-        if held.verdict is None:
-            return held.renewal_due_s
-        return min(held.renewal_due_s, held.verdict_due_s) if self.expects_jobs else 0.0
+    def _due_s(self, jobs: list[HeldJob]) -> float:
+        """Return the time at which the next request for any of these jobs is due."""
+        verdicts_s = [held.verdict_due_s for held in jobs if held.verdict is not None]
+        if verdicts_s and not self.expects_jobs:
+            return 0.0
+        return min([held.renewal_due_s for held in jobs] + verdicts_s, default=math.inf)
 
     def _retry_apart(self, topic: str, partition: int) -> None:
         """Begin a loop that sends the requests for a partition's troubled jobs, unless that loop is running.
@@ -220,17 +224,18 @@ class JobLocks:
         except Exception as error:  # noqa: BLE001 - the worker raises it, unless it may pass
             self._on_failed_request(error, request, named)
             return
-        self.answered_s, renewed = time.monotonic(), set(request["renew"])
+        self.answered_s, renewed, settled = time.monotonic(), set(request["renew"]), []
         for held in named:
             failure = failures.get(held.receipt)
             if failure is None and held.receipt in renewed:
                 held.renewal_due_s, held.is_troubled = began_s + held.lock_s / 3, False
             elif failure is None:
-                self._forget(held)
+                settled.append(held)
             elif failure.error_code == RETRIABLE:
                 held.is_troubled = True
             else:
                 self._lose(held, failure.message)
+        self._forget(settled)
         if any(failure.error_code == RETRIABLE for failure in failures.values()):
             self._session.change_node()  # this node may be cut off from the others
 
@@ -276,10 +281,12 @@ class JobLocks:
             if held.is_running and held.interrupt is not None:
                 held.interrupt()
 
-    def _forget(self, held: HeldJob) -> None:
+    def _forget(self, jobs: list[HeldJob]) -> None:
         with self._mutex:
-            self._jobs.pop(held.receipt, None)
-        self.slot_freed.set()
+            for held in jobs:
+                self._jobs.pop(held.receipt, None)
+        if jobs:
+            self.slot_freed.set()
 
 
 def _next_request(
