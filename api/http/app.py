@@ -14,7 +14,7 @@ import re
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from aiohttp import web
+from aiohttp import hdrs, web
 
 from api.http.access.cross_origin import allow_origins
 from api.http.access.login import quiet_challenge
@@ -132,8 +132,8 @@ async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
         if not response.prepared:
             if context.is_draining:
                 response.force_close()
-            if request.method in READING_METHODS and "Cache-Control" not in response.headers:
-                response.headers.update(NO_STORE)
+            if request.method in READING_METHODS:
+                response.headers.setdefault(hdrs.CACHE_CONTROL, NO_STORE["Cache-Control"])
             label_v2(request, response)
             if CLUSTER_HEADER in request.headers:
                 name_cluster(request, response, context.node.image)

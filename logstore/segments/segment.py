@@ -69,6 +69,7 @@ class Segment:
         "_indexed_position",
         "_max_timestamp_ms",
         "_max_timestamp_offset",
+        "_tested",
         "aborts",
         "base_offset",
         "disk",
@@ -112,6 +113,8 @@ class Segment:
         self._fresh_ms = UNKNOWN
         self._fresh_position = size_bytes
         """The bytes from this position on were written at or after the disk's uptime `_fresh_ms`."""
+        self._tested = (0, 0, 0)
+        """The start and the end of the bytes that were last found in the page cache, and the disk's uptime then."""
 
     # ---- writing
 
@@ -366,9 +369,15 @@ class Segment:
     def require_cached(self, size_bytes: int, position: int) -> None:
         """Raise NotCachedError if a read of these bytes would wait for the disk."""
         disk = self.disk
-        is_fresh = position >= self._fresh_position and disk.uptime_ms - self._fresh_ms <= FRESH_MS
-        if not (is_fresh or disk.storage.is_cached(disk.open_files.handle(self.file), size_bytes, position)):
+        if position >= self._fresh_position and disk.uptime_ms - self._fresh_ms <= FRESH_MS:
+            return
+        # A small batch lies within the bytes that the search for it has just tested.
+        start, end, tested_ms = self._tested
+        if start <= position and position + size_bytes <= end and disk.uptime_ms - tested_ms <= FRESH_MS:
+            return
+        if not disk.storage.is_cached(disk.open_files.handle(self.file), size_bytes, position):
             raise NotCachedError(self.file.path, position=position, size_bytes=size_bytes)
+        self._tested = position, position + size_bytes, disk.uptime_ms
 
     def read_cached(self, size_bytes: int, position: int) -> bytes:
         """Read as `read_at` does, but raise NotCachedError instead of waiting for the disk."""

@@ -12,6 +12,7 @@ from aiohttp.http import SERVER_SOFTWARE, HttpVersion11, RawRequestMessage
 from aiohttp.http_writer import _serialize_headers
 
 AT_ONCE_BYTES_MAX: Final = 64 * 1024
+_STATUS_LINES: Final = {200: "HTTP/1.1 200 OK", 207: "HTTP/1.1 207 Multi-Status"}
 
 AnyRequest = TypeVar("AnyRequest", bound=web.Request)
 
@@ -42,12 +43,12 @@ class PinnedConnection(web.RequestHandler):
     def send_at_once(self, request: web.BaseRequest, response: web.Response) -> bool:
         """Send an ordinary answer with a single write and return True. For any other answer, only return False.
 
-        aiohttp would need a dozen coroutines for the same work. An ordinary answer has the status 200 and a small body,
+        aiohttp would need a dozen coroutines for the same work. An ordinary answer is a success with a small body,
         and keeps its HTTP/1.1 connection open. aiohttp's signals, such as `on_response_prepare`, are not sent for it.
         """
         body, headers, transport = response._body, response._headers, self.transport
         is_usual = (
-            response._status == 200
+            response._status in _STATUS_LINES
             and type(body) is bytes
             and len(body) <= AT_ONCE_BYTES_MAX
             and response._keep_alive is None  # neither closed by force, nor sent already
@@ -63,7 +64,7 @@ class PinnedConnection(web.RequestHandler):
         headers[hdrs.CONTENT_LENGTH] = str(len(body))
         headers[hdrs.DATE] = rfc822_formatted_time()
         headers[hdrs.SERVER] = SERVER_SOFTWARE
-        transport.write(_serialize_headers("HTTP/1.1 200 OK", headers) + body)
+        transport.write(_serialize_headers(_STATUS_LINES[response._status], headers) + body)
         response._keep_alive = True
         return True
 

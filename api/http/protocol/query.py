@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 INTEGER_DIGITS_MAX: Final = 20
 SHOWN_MAX: Final = 64
 _IS_PLAIN: Final = re.compile(r"[\w=&,.-]*", re.ASCII).fullmatch
-_PAIRS: Final = re.compile(r"(?=[^&])([^&=]*)=?([^&]*)").findall
 
 
 class Query(Struct, kw_only=True):
@@ -52,7 +51,11 @@ def parse_query(kind: type[Q], request: web.Request) -> Q:
     if raw:  # most requests have no query, and parsing one costs microseconds
         readers = _readers(kind)
         # A query without escapes is split here, which takes a third of the time of aiohttp's `request.query`.
-        for name, text in _PAIRS(raw) if _IS_PLAIN(raw) else request.query.items():
+        if _IS_PLAIN(raw):
+            pairs = [pair.partition("=") for pair in raw.split("&") if pair]
+        else:
+            pairs = [(name, "=", text) for name, text in request.query.items()]
+        for name, _, text in pairs:
             if name in values:
                 raise bad_request(f"the query parameter {name[:SHOWN_MAX]!r} is given twice: give it once")
             if name not in readers:

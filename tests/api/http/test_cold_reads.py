@@ -37,7 +37,8 @@ async def test_a_worker_that_does_not_wait_gets_a_cold_job_and_can_reject_it(api
     await queue.acquire()
     await queue.produce("old")
     files = ColdFiles(monkeypatch, queue.name)
-    assert [("old", 1)] == deliveries(jobs := await queue.acquire())
+    jobs = await queue.acquire()
+    assert [("old", 1)] == deliveries(jobs)
     files.check_and_drop()
     await queue.acknowledge("reject", jobs)
     await queue.described(lag=0, dead_count=1)
@@ -50,7 +51,7 @@ async def test_q2_cold_jobs_are_counted_before_a_trim(api, monkeypatch):
     files, replica = ColdFiles(monkeypatch, queue.name), api.cluster.nodes[0].node.replica(queue.topic.topic_id, 0)
     stamp = {"producer_id": 7, "producer_epoch": 0, "base_sequence": 0, "is_transactional": True}
     replica.append_now(build_batch([(None, b"job", (), 1)] * 2, **stamp), acks=ACKS_ALL, in_transaction=True)
-    replica.append_marker(Marker(7, 0, True, 0))
+    replica.append_marker(Marker(7, 0, commits=True, coordinator_epoch=0))
     await until(lambda: replica.log.last_stable_offset == 3)
     await api("POST", f"{C}/topics/{queue.name}/partitions/0/records:trim", json={"before_offset": 3})
     await queue.described(lag=0, expired_count=2, expired_count_min=2)
