@@ -51,7 +51,7 @@ class Row(NamedTuple):
     ratio_max: float | None = None
     """To the bare handler."""
     release_ratio_max: float | None = None
-    """To the other checkout, if that is release 0.3.0 and both are compiled."""
+    """To the other checkout, if that is release 0.4.0 and both are compiled."""
 
 
 ROWS: Final = {
@@ -59,9 +59,9 @@ ROWS: Final = {
     "write-any": Row("write 1 record through any of three nodes", nodes=3, at_leader=False, ratio_max=4),
     "write-spread": Row("the same, each for another of 6 partitions", nodes=3, at_leader=False, names_partition=True),
     "write-leader": Row("write 1 record at its leader, three nodes", nodes=3, names_partition=True),
-    "read-1": Row("read 1 record of single writes", records=1, ratio_max=1.5),
+    "read-1": Row("read 1 record of single writes", records=1, ratio_max=1.5, release_ratio_max=0.85),
     "read-100": Row("read 100 records of single writes", records=100, ratio_max=4),
-    "read-1000": Row("read 1,000 records of single writes", records=1000, ratio_max=18, release_ratio_max=0.7),
+    "read-1000": Row("read 1,000 records of single writes", records=1000, ratio_max=18),
     "read-1000-of-1000": Row("read 1,000 records of batches of 1,000", records=1000, batch_records=1000),
     "read-1-of-50": Row("read 1 record of batches of 50", records=1, batch_records=50),
     "read-1-of-1000": Row("read 1 record of batches of 1,000", records=1, batch_records=1000),
@@ -186,7 +186,7 @@ def _line(row: Row, rounds: int, bare: Costs, ours: Costs, *others: Costs) -> di
             "their_cpu_us": cpu_us(theirs),
             "their_to_bare": _ratio(theirs, bare),
             "to_theirs": to_theirs,
-            "bound_to_0.3.0": None if to_theirs is None or limit is None else bound(to_theirs, at_most=limit),
+            "bound_to_0.4.0": None if to_theirs is None or limit is None else bound(to_theirs, at_most=limit),
         }
     if len(ours) < rounds:
         return line | {"bound": f"ERRORS in {rounds - len(ours)} of {rounds} rounds"}

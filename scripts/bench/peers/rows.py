@@ -295,7 +295,9 @@ def _beside_reader(backlog: reader_loads.Backlog, fetch_mib: int, *, shown_as: S
 
 def backlog_writer(servers: Servers) -> Row:
     sides = [_beside_reader(backlog, 50) for backlog in servers.backlogs]
-    return Row(title="median write beside a reader of a backlog", unit="ms", sides=sides, lower_is_better=True)
+    judge = None if servers.against is None else partial(bound, at_most=0.8)
+    title = "median write beside a reader of a backlog"
+    return Row(title=title, unit="ms", sides=sides, lower_is_better=True, judge=judge)
 
 
 def backlog_delay(servers: Servers) -> Row:
@@ -313,7 +315,7 @@ def backlog_reader(servers: Servers) -> Row:
         return Measured(read.amount / read.seconds / 1e6, read.amount)
 
     sides = [Side(server=backlog.server, run=partial(run, backlog)) for backlog in servers.backlogs]
-    judge = None if servers.against is None else partial(bound, at_least=0.8)
+    judge = None if servers.against is None else partial(bound, at_least=1.6)
     return Row(title="read a backlog beside a writer", unit="MB/s", sides=sides, is_write=False, judge=judge)
 
 
