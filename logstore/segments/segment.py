@@ -281,7 +281,7 @@ class Segment:
         self._indexed_position = entry[1]
         self._max_timestamp_ms, relative = latest or (NO_TIMESTAMP, 0)
         self._max_timestamp_offset = self.base_offset + relative
-        if entry[1] >= self.size_bytes > 0 or entry[1] > self.size_bytes:
+        if entry[1] >= self.size_bytes > 0 or not 0 <= entry[1] <= self.size_bytes:
             return False
         if latest is not None:
             offset = self.base_offset + relative
@@ -443,7 +443,7 @@ class Segment:
     def _walk_to(self, offset: int, entry: tuple[int, int] | None, *, cached_only: bool = False) -> BatchHead | None:
         """Find the batch for `locate`, walking from an index entry. Raise _IndexError if the index is wrong."""
         position = entry[1] if entry else 0
-        if position >= self.size_bytes > 0:
+        if position < 0 or position >= self.size_bytes > 0:
             raise _IndexError
         if entry and not self.gaps:
             found = find_head(
