@@ -493,8 +493,6 @@ class Node:
             unfit=self._unfit,
             refusal=self._refusal_of_registration,
         )
-        reporter.add_source(lambda: flap_reasons(self._rejoin_waits.waiting_ids()))
-        return reporter
         reporter.add_source(self.coordinators.overtaken_groups.findings)
         reporter.add_source(lambda: flap_reasons(self._rejoin_waits.waiting_ids()))
         return reporter
