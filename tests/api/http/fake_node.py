@@ -112,6 +112,7 @@ class FakeReplica:
         self.topic, self.partition = "t", 0
         self.log.config = config
         self.counts = TopicCounts()
+        self.bytes_in = self.bytes_out = 0
         self._failures = failures
 
     def follower_states(self):
