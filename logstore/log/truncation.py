@@ -94,7 +94,7 @@ def truncate_fully_and_start_at(log: LogState, offset: int, place: str | None) -
     log.disk.attempt(lambda: forget_basis(log))
     log.producers.restart_at(offset)
     if offset < log.log_start_offset:
-        log.disk.owe_checkpoint()
+        log.disk.owe_checkpoint()  # the checkpoint below may be refused (S28)
     log.restart_at(offset)
     log.recovery_point = RecoveryPoint(offset, offset, 0)
     log.leader_epochs.truncate_from_end(0)

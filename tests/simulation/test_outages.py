@@ -9,9 +9,9 @@ import pytest
 from broker.replication.replica import ACKS_LEADER
 from metadata.requests import ElectLeadersRequest
 from tests.simulation.kinds import OUTAGES
+from tests.simulation.one_partition import Partition, scenario
 from tests.simulation.outages import cut_power_and_damage, fail_all_disks, has_no_complete_replica, uses_redo_logs
-from tests.simulation.test_full_disks import Partition, scenario
-from tests.simulation.test_simulation import checked
+from tests.simulation.run import run
 
 WRITTEN = 33
 
@@ -128,4 +128,4 @@ async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_cut(par
 @pytest.mark.parametrize("seeds", [pytest.param(range(1), marks=pytest.mark.ci), range(1, 40)])
 def test_no_record_is_lost_when_all_nodes_fail_at_once(seeds):
     for seed in seeds:
-        checked(seed, OUTAGES)
+        assert (seed, None) == (seed, run(seed, kind=OUTAGES).found)

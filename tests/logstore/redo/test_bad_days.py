@@ -14,8 +14,7 @@ from logstore.redone_storage import RedoneStorage
 from logstore.storage import PosixStorage
 from tests.logstore.fragile_storage import FragileStorage, PowerCutError
 from tests.logstore.owner import append
-from tests.logstore.redo.rings import RING, flip_bit, needed_frames, owner_with_ring, tick
-from tests.logstore.redo.test_redo_log import (
+from tests.logstore.redo.power_cuts import (
     HARMS,
     after_a_power_cut,
     damaged,
@@ -24,6 +23,7 @@ from tests.logstore.redo.test_redo_log import (
     values,
     write_round,
 )
+from tests.logstore.redo.rings import RING, flip_bit, needed_frames, owner_with_ring, tick
 
 ALL = [b"first", b"second", b"third"]
 

@@ -1,4 +1,7 @@
-"""Whenever the power fails, the redo log loses no acknowledged record and brings no removed record back (S26, S27)."""
+"""Whenever the power fails, the redo log loses no acknowledged record and brings no removed record back (S26, S27).
+
+No deletion is undone either (S28).
+"""
 
 from collections import Counter
 
@@ -8,7 +11,13 @@ from tests.logstore.redo.histories import History
 from tests.logstore.redo.planted_bugs import BUGS
 from tests.logstore.redo.rough_histories import RoughHistory
 
-FIRST_SEEDS = {}
+FIRST_SEEDS = {
+    "a_start_beyond_the_end_is_ignored": 56,
+    "entries_that_may_be_void_are_dropped": 133,
+    "entries_without_a_place_are_dropped": 18,
+    "the_ring_is_emptied_before_the_verdict_is_stored": 70,
+    "a_damaged_frame_passes_for_a_torn_one": 34,
+}
 """Where the search begins for the bugs that only few histories show."""
 
 
