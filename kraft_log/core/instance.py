@@ -263,7 +263,8 @@ class Instance:
         """Send a call to the instance with the next number, and follow the instance to a new coordinator."""
         if not self.is_numbered:
             return await self._deliver(call, timeout_s, retry=retry)
-        deadline_s = time.monotonic() + (self._cluster.timeout_s if timeout_s is None else timeout_s)
+        # The wait that a poll asks for does not count against its timeout.
+        deadline_s = time.monotonic() + call.wait_s + (self._cluster.timeout_s if timeout_s is None else timeout_s)
         target, is_in_doubt = call.target + ("&" if "?" in call.target else "?"), False
         try:
             while True:
@@ -278,7 +279,7 @@ class Instance:
                     is_in_doubt |= is_lost or isinstance(error, OutcomeUnknown)
                     if not is_lost and not (may_resume and await self.resume(error, left_s)):
                         raise
-                    if left_s + call.wait_s <= 0:
+                    if left_s <= 0:
                         raise Unavailable(f"no answer from the coordinator of group {self._group} in time") from None
                 else:
                     self._received = self._sequence
