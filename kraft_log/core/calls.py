@@ -47,6 +47,8 @@ class Call(NamedTuple, Generic[T_co]):
     """Whether the request may be sent again after a lost answer, because sending it twice does no harm."""
     wait_s: float = 0.0
     """How long the request asks the node to wait, as a long poll does. The client waits this much longer."""
+    number: Callable[[str], str] | None = None
+    """If each attempt needs a number of its own: a function that takes `target`, and adds the next number to it."""
 
     def __repr__(self) -> str:
         return f"<Call {self.method} {self.target}>"  # the body may have a password

@@ -265,12 +265,9 @@ class Instance:
             return await self._deliver(call, timeout_s, retry=retry)
         # The wait that a poll asks for does not count against its timeout.
         deadline_s = time.monotonic() + call.wait_s + (self._cluster.timeout_s if timeout_s is None else timeout_s)
-        target, is_in_doubt = call.target + ("&" if "?" in call.target else "?"), False
+        numbered, is_in_doubt = call._replace(number=self._number, is_repeatable=True), False
         try:
             while True:
-                self._sequence += 1
-                numbers = f"incarnation={self._incarnation}&sequence={self._sequence}&received={self._received}"
-                numbered = call._replace(target=target + numbers, is_repeatable=True)
                 try:
                     answer = await self._deliver(numbered, deadline_s - time.monotonic(), retry=retry)
                 except KraftError as error:
@@ -288,6 +285,12 @@ class Instance:
             if is_in_doubt and call.is_write:  # the last error speaks only for the last copy (S15)
                 raise OutcomeUnknown(str(error), error.status, error.details) from error
             raise
+
+    def _number(self, target: str) -> str:
+        """Add the next number to a request's target. A retry needs its own, because a number succeeds only once."""
+        self._sequence += 1
+        numbers = f"incarnation={self._incarnation}&sequence={self._sequence}&received={self._received}"
+        return target + ("&" if "?" in target else "?") + numbers
 
     async def _deliver(self, call: Call[Any], timeout_s: float | None = None, *, retry: bool = True) -> Answer:
         """Send a call, and try again while no node is reachable.

@@ -102,7 +102,8 @@ class Requester(Generic[S]):
                 if early is not None and early.call == call:
                     server, first, early = early.server, early, None
                     answer = await self._receive_early(first, attempts)
-                answer = answer or await self._exchange(server, call, options, attempts)
+                numbered = call if call.number is None else call._replace(target=call.number(call.target))
+                answer = answer or await self._exchange(server, numbered, options, attempts)
             except NoAnswerError as silence:
                 following = self._on_silence(server, silence, attempts)
             else:

@@ -76,6 +76,8 @@ def test_lost_answers_cost_neither_the_membership_nor_uncommitted_records(connec
         assert "b" == records.poll(30).text
         assert records.commit()
     assert ([], [2], []) == (proxy.losses, committed(kraft, topic), caplog.messages)
+    numbered = [request for request in proxy.requests if "&received=" in request]
+    assert len(numbered) == len(set(numbered)), "a retry with a used number would only be refused"
 
 
 @pytest.mark.parametrize(("start", "last_skipped"), [("earliest", 2), ("latest", 3)])
