@@ -161,6 +161,16 @@ def health_of(
     )
 
 
+def _move_selection(partitions: Iterable[NamedPartition]) -> str:
+    """Name the partitions as narrowly as a short command can, because a move rearranges all that it is given."""
+    by_topic: defaultdict[str, list[str]] = defaultdict(list)
+    for topic, index in partitions:
+        by_topic[topic].append(str(index))
+    if len(by_topic) > NAMED_MAX:
+        return "--all"
+    return " ".join(topic if len(some) > NAMED_MAX else f"{topic}:{','.join(some)}" for topic, some in by_topic.items())
+
+
 def _can_take_over(image: Image, unwritable: Iterable[NamedPartition]) -> bool:
     """Whether a take-over could work now. It needs writable logs for offsets, schemas and schedules."""
     topics = (image.topics[image.topic_ids[name]] for name in {name for name, _ in unwritable})
@@ -214,15 +224,20 @@ class PartitionSurvey:
         self.steps = self._walk()
 
     def rack_notices(self) -> Iterator[Finding]:
-        if narrow := self.on_few_racks:
-            (topic, index), to = narrow[0], ",".join(map(str, self.receivers))
-            which = f"{len(narrow):,} partitions, such as {topic}-{index}, are" if narrow[1:] else f"{topic}-{index} is"
-            names = topic if narrow[-1][0] == topic else "--all"
-            yield Finding(
-                Condition.FEW_RACKS,
-                f"{which} in fewer racks than possible, so the loss of one rack can stop writes; to spread the "
-                f"replicas: `kraft partition move {names} --to {to}`",
-            )
+        if not (narrow := self.on_few_racks):
+            return
+        topic, index = narrow[0]
+        which = f"{len(narrow):,} partitions, such as {topic}-{index}, are" if narrow[1:] else f"{topic}-{index} is"
+        # A move takes the replicas off each broker that `--to` leaves out, even if that broker is only restarting.
+        staying = {b.broker_id for b in self.image.brokers.values() if b.mark != "drained"}
+        away = (self.holding & staying).difference(self.receivers)
+        when = " once all brokers are in service" if away else ""
+        to = ",".join(map(str, sorted(away.union(self.receivers))))
+        yield Finding(
+            Condition.FEW_RACKS,
+            f"{which} in fewer racks than possible, so the loss of one rack can stop writes; to spread the "
+            f"replicas{when}: `kraft partition move {_move_selection(narrow)} --to {to}`",
+        )
 
     def finish(self) -> None:
         for _ in self.steps:

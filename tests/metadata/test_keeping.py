@@ -428,7 +428,10 @@ def test_v13_a_zone_that_returns_gets_its_replicas_back_but_an_operators_placeme
     assert leader == world.partition("led").replicas[0]
     (notice,) = rack_notices(world)
     assert notice.startswith("3 partitions, such as chosen-0, are in fewer racks")
-    assert notice.endswith("`kraft partition move --all --to 1,2,3,4,5,6`")
+    command = "`kraft partition move chosen:0 moved:0 narrow:0 --to 1,2,3,4,5,6`"
+    assert notice.endswith(f"to spread the replicas: {command}")
+    world.die(5)
+    assert rack_notices(world)[0].endswith(f"once all brokers are in service: {command}")
 
 
 def test_the_spread_waits_for_space_and_begins_again_after_the_zone_is_lost_during_it():
