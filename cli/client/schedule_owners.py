@@ -50,10 +50,15 @@ def _warn(
 ) -> bool:
     """Print the warning. A failed request only gets a line too, because the command's own work has succeeded."""
     found: defaultdict[tuple[str, str], list[OwnedSchedules]] = defaultdict(list)
+    unconcerned_owners: set[str] = set()
     try:
         if even_if_open or client.api.get_access_control()["control"] != "off":
-            for row in filter(is_concerned, client.api.list_schedule_owners()["data"]):
-                found[row["owner"].removeprefix("User:"), row["topic_name"]].append(row)
+            for row in client.api.list_schedule_owners()["data"]:
+                owner = row["owner"].removeprefix("User:")
+                if is_concerned(row):
+                    found[owner, row["topic_name"]].append(row)
+                else:
+                    unconcerned_owners.add(owner)
     except Failure as failure:
         # A user may not be allowed to look, or may just have deleted itself. Nodes of release 0.4.0 lack the route.
         expected = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
@@ -69,6 +74,9 @@ def _warn(
         )
     if len(found) > LINES_MAX:
         lines.append(f"  and those of {len(found) - LINES_MAX:,} more owners or topics")
-    lines.append(f"{advice}: kraft schedule transfer {quote(min(found)[0])} --to USER")
+    # The owner's working schedules must stay with it, because the new owner may lack the right to their topics.
+    owner, topic = min(found)
+    only = f" --topic {topic}" if owner in unconcerned_owners else ""
+    lines.append(f"{advice}: kraft schedule transfer {quote(owner)}{only} --to USER")
     click.echo("\n".join(map(printable, lines)), err=True)
     return True

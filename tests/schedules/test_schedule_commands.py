@@ -82,6 +82,10 @@ async def test_schedules_that_lose_their_right_are_named_and_get_a_new_owner(sit
     for mode in ("report", "on"):
         assert "5 schedules of ANONYMOUS in t" in (await kraft(site, "acl", "enforce", mode)).err
 
+    await kraft(site, "acl", "grant", "ANONYMOUS", "write", "u")
+    assert "transfer ANONYMOUS --topic t --to USER" in (await kraft(site, "acl", "enforce")).err
+    assert "transfer ANONYMOUS --to USER" in (await kraft(site, "acl", "revoke", "ANONYMOUS", "write", "u")).err
+
     await kraft(site, "user", "create", "shop", "--random")
     await kraft(site, "acl", "grant", "shop", "write", "t")
     times = {row["id"]: row["due"] for row in await site.pending()}
