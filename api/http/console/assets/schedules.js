@@ -123,9 +123,10 @@ async function openSchedule(topic, row, onChange) {
   const name = { topic, schedule_id: row.id };
   const record = element("div", { class: "pane" });
   call("getKraftSchedule", name).then(
-    ({ key, value, next_times }) => show(
+    // During an upgrade, a node of release 0.4.0 may answer, which names no next times.
+    ({ key, value, next_times = [row.due] }) => show(
       record,
-      field(next_times.length > 1 ? "Next times" : "Time", element("pre", {}, next_times.map((due) => zonedTime(Date.parse(due))).join("\n"))),
+      field(next_times.length > 1 ? "Next times" : "Time", element("pre", { class: "wrapped" }, next_times.map((due) => zonedTime(Date.parse(due))).join("\n"))),
       key && field("Key", element("pre", { class: "wrapped" }, contentOf(key))),
       field("Value", element("pre", { class: "wrapped" }, contentOf(value))),
     ),

@@ -5,7 +5,7 @@
 
 import { pageAddress, topicAddress } from "./addresses.js";
 import { element, pageHead, show, tabs, trail } from "./elements.js";
-import { copyBadge, keepLoaded, mirroredCluster, tiles } from "./figures.js";
+import { copyBadge, keepLoaded, keepLoadedIfAllowed, mirroredCluster, tiles } from "./figures.js";
 import { bytes, count, counted, rate } from "./format.js";
 import { announce, notice } from "./notices.js";
 import { call } from "./request.js";
@@ -51,15 +51,14 @@ export function openTopic(root, route, topic) {
     shownSource = about.mirror_source;
     showFigures(data, isKnown ? now.written - sum("log_start_offset") : null, isKnown ? sum("size_bytes") : null, perSecond);
     partitions.set(data);
-    showSchedules(signal);
   }
 
-  /** The page does not wait for this, because it must also work while a coordinator of schedules is missing. */
+  /** This is loaded by itself, because the page must also work while a coordinator of schedules is missing. */
   async function showSchedules(signal) {
-    const answer = await call("countKraftSchedules", {}, { signal }).catch(() => null);
-    const own = answer?.data.find((row) => row.topic_name === topic);
+    const { data } = await call("countKraftSchedules", {}, { signal });
+    const own = data.find((row) => row.topic_name === topic);
     const text = own && `${counted(own.pending_count, "pending schedule")}${own.overdue_count ? `, ${count(own.overdue_count)} overdue` : ""}`;
-    if (answer && (text ?? "") !== scheduled.textContent) show(scheduled, own && element("a", { href: pageAddress("schedules", { topic }) }, text));
+    if ((text ?? "") !== scheduled.textContent) show(scheduled, own && element("a", { href: pageAddress("schedules", { topic }) }, text));
   }
 
   function showFigures(data, offsets, size, perSecond) {
@@ -93,9 +92,11 @@ export function openTopic(root, route, topic) {
   showFigures();
   show(root, head, problem, readOnly, element("div", { class: "tab-bar" }, tabs("Topic", links, chosen, showTab), figures), place);
   const loading = keepLoaded(problem, load, PARTITIONS_MS);
+  const schedulesLoading = keepLoadedIfAllowed(scheduled, showSchedules, PARTITIONS_MS);
   showTab(chosen);
   return () => {
     loading.end();
+    schedulesLoading.end();
     tab.end();
   };
 }
