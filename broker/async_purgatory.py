@@ -12,10 +12,10 @@ class AsyncPurgatory:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._purgatory = Purgatory()
-        self.advance = self._purgatory.advance
-        """`Purgatory.advance`, bound here once because every append calls it three times."""
         self.count = self._purgatory.count
         self._timer: asyncio.TimerHandle | None = None
+        self._timer_ms = 0.0
+        """The deadline for which `_timer` is set."""
 
     async def wait_for(self, key: Hashable, threshold: int, *, timeout_ms: float) -> bool:
         """Wait until `key` reaches `threshold` and return True, or return False at the timeout.
@@ -46,9 +46,12 @@ class AsyncPurgatory:
         """Call `complete` once, as `Purgatory.wait` does, and never before this method returns."""
         deadline_ms = self._loop.time() * 1000 + timeout_ms
         waiter = self._purgatory.wait(key, threshold, deadline_ms=deadline_ms, complete=complete)
-        if self._timer is None or self._timer.when() * 1000 > deadline_ms:
+        if self._timer is None or self._timer_ms > deadline_ms:
             self._arm()
         return waiter
+
+    def advance(self, key: Hashable, value: int) -> None:
+        self._purgatory.advance(key, value)
 
     def cancel(self, waiter: Waiter) -> None:
         self._purgatory.cancel(waiter)
@@ -78,7 +81,7 @@ class AsyncPurgatory:
             if self._timer.when() <= when:
                 return
             self._timer.cancel()
-        self._timer = self._loop.call_at(when, self._expire)
+        self._timer, self._timer_ms = self._loop.call_at(when, self._expire), deadline_ms
 
     def _expire(self) -> None:
         self._timer = None

@@ -55,11 +55,10 @@ class TopicCounts:
 
     def on_append(self, appended: AppendResult) -> None:
         """Count an append; a repeated batch adds no records."""
-        base_offset, last_offset, size_bytes, _, _ = appended
         self.produces += 1
-        if size_bytes:
-            self.messages_in += last_offset - base_offset + 1
-            self.bytes_in += size_bytes
+        if appended.size_bytes:
+            self.messages_in += appended.last_offset - appended.base_offset + 1
+            self.bytes_in += appended.size_bytes
 
     def add(self, other: "TopicCounts") -> None:
         self.bytes_in += other.bytes_in

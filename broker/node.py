@@ -69,6 +69,7 @@ from broker.replication.fetchers import Fetchers
 from broker.replication.rejoin_waits import RejoinWaits
 from broker.replication.replica import Replica
 from broker.replication.replica_context import ReplicaContext
+from broker.replication.serving_epochs import ServingEpochs
 from broker.replication.throttle import ReplicationThrottle
 from broker.replication.unserved_clients import UnservedClients
 from broker.reporter import Reporter
@@ -467,10 +468,6 @@ class Node:
         mine = self.image.brokers.get(self.broker_id)
         return self.image.cluster_metadata_version if mine is not None and mine.epoch == self.broker_epoch else None
 
-    def _epoch_in_service(self, broker_id: int) -> int | None:
-        broker = self.image.brokers.get(broker_id)
-        return broker.epoch if broker is not None and broker.in_service else None
-
     # ---- building the parts
 
     def _new_authorizer(self) -> Authorizer:
@@ -530,7 +527,7 @@ class Node:
             clock=self.clock,
             purgatory=self.purgatory,
             lag_time_max_ms=self.config.replica_lag_time_max_ms,
-            epoch_in_service=self._epoch_in_service,
+            epoch_in_service=ServingEpochs(self._cluster_image).epoch_of,
             on_in_sync_change_wanted=self._in_sync_changes.consider,
             on_follower_disconnected=self._in_sync_changes.consider_later,
             on_damage=self._damage_reports.report,

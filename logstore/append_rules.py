@@ -10,7 +10,8 @@ log, so another thread can check a large buffer.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
 
 from logstore.log_config import FOREVER_MS, TimestampType
 from logstore.segments.segment import NO_TIMESTAMP
@@ -35,7 +36,8 @@ This is librdkafka's default limit for the records of one batch. A batch may hav
 _WITHOUT_KEY: Final = "the record has no key, and the topic is compacted: give it a key"
 
 
-class CheckedBatches(NamedTuple):
+@dataclass(slots=True)
+class CheckedBatches:
     """The result of `check_append`: all batches of a buffer in order, and any reason to refuse their records."""
 
     batches: list[RecordBatch]

@@ -1,11 +1,16 @@
-"""The results and errors of a partition log's appends and reads."""
+"""The results and errors of a partition log's appends and reads.
+
+The results of every append and read are a `Struct`, which compiled code creates without calling the interpreter.
+"""
 
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from wire.errors import ErrorCode, RefusedError
 
 
-class AppendResult(NamedTuple):
+class AppendResult(Struct, frozen=True, gc=False):
     """The offsets that an append has assigned.
 
     `timestamp_ms` is the time of the append if the topic uses LogAppendTime, and otherwise -1, as in Kafka.
@@ -25,7 +30,7 @@ ALL_OFFSETS: Final = 1 << 61
 """The value of a read's `max_offsets` that means no limit on the number of offsets."""
 
 
-class LogSlice(NamedTuple):
+class LogSlice(Struct, frozen=True, gc=False):
     """The result of a read: whole batches, as they are stored.
 
     `data` is empty if there is no record between the requested offset and the read's upper bound. The first batch may

@@ -25,6 +25,7 @@ PROJECT: Final = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(PROJECT))
 
 from kraft_bundle.compiled_modules import FOLDER, LIST_FILE, VARIABLE, digest, python_version  # noqa: E402 - see above
+from scripts.constructors import with_constructors  # noqa: E402 - as above
 
 LIBRARY: Final = "kraft_compiled"
 ENTRIES: Final = "entries_of_{package}"
@@ -51,15 +52,18 @@ MODULES: Final = (
     "api.kafka.records.repeated_produce",
     "broker.async_purgatory",
     "broker.batch_checks",
+    "broker.clock",
     "broker.disks.kernel_syncs",
     "broker.fetches.fetch_sessions",
     "broker.fetches.fetch_set",
+    "broker.fetches.fetch_values",
     "broker.job_threads",
     "broker.fetches.partition_fetches",
     "broker.fetches.refills",
     "broker.purgatory",
     "broker.replication.divergence",
     "broker.replication.fetch_session",
+    "broker.replication.fetched",
     "broker.replication.fetcher",
     "broker.replication.follower",
     "broker.replication.follower_progress",
@@ -67,11 +71,16 @@ MODULES: Final = (
     "broker.replication.leader_connection",
     "broker.replication.replica",
     "broker.replication.replica_role",
+    "broker.replication.serving_epochs",
+    "broker.replication.throttle",
     "broker.replication.write_admission",
     "logstore.append_rules",
     "logstore.files.checked_slices",
+    "logstore.files.disk",
     "logstore.files.open_files",
     "logstore.flusher",
+    "logstore.log.damage",
+    "logstore.log.epoch_repair",
     "logstore.log.leader_epochs",
     "logstore.log.log_reader",
     "logstore.log.log_state",
@@ -86,6 +95,7 @@ MODULES: Final = (
     "logstore.redo.coverage",
     "logstore.redo.deferred_syncs",
     "logstore.redo.frame_write",
+    "logstore.redo.frames",
     "logstore.redo.redo_log",
     "logstore.redo.ring_space",
     "logstore.segments.batch_walk",
@@ -97,6 +107,7 @@ MODULES: Final = (
     "wire.answer_errors",
     "wire.codec",
     "wire.connection",
+    "wire.entry_counts",
     "wire.frames",
     "wire.record_batch",
     "wire.record_check",
@@ -177,7 +188,14 @@ def translate_here() -> list[Any]:
     # With the types of macOS, mypy would refuse the calls that only Linux has, although they run only there.
     options += ["--platform", "linux"]
     files = [f"{module.replace('.', '/')}.py" for module in MODULES]
-    return mypycify([*options, *files], opt_level="1", debug_level="0", multi_file=True, group_name=LIBRARY)
+    sources = {Path(file): Path(file).read_bytes() for file in files}
+    try:
+        for file, source in sources.items():
+            file.write_bytes(with_constructors(source.decode()).encode())
+        return mypycify([*options, *files], opt_level="1", debug_level="0", multi_file=True, group_name=LIBRARY)
+    finally:
+        for file, source in sources.items():
+            file.write_bytes(source)  # the digest must be that of the real sources
 
 
 def compile_here(folder: Path) -> None:

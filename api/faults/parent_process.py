@@ -28,7 +28,7 @@ DELIVERY_S: Final = 8.0
 _log: Final = logger()
 
 
-class MovedClock(SystemClock):
+class MovedClock:
     """This machine's clocks, with a wall clock that a test can move instead of waiting for retention.
 
     The monotonic clock is not moved, so deadlines keep the real time.
@@ -36,9 +36,13 @@ class MovedClock(SystemClock):
 
     def __init__(self) -> None:
         self.ahead_ms = 0
+        self._real = SystemClock()  # it is compiled, and so can't be a base class here
 
     def wall_ms(self) -> int:
-        return super().wall_ms() + self.ahead_ms
+        return self._real.wall_ms() + self.ahead_ms
+
+    def monotonic_ms(self) -> float:
+        return self._real.monotonic_ms()
 
 
 class ParentProcess:

@@ -106,7 +106,7 @@ async def _read(
     size_bytes, leader_epoch = 0, replica.leader_epoch
     while offset < end_offset and size_bytes < max_bytes and replica.leader_epoch == leader_epoch:
         fetched = await replica.fetch(offset, max_bytes=min(STEP_BYTES, max_bytes - size_bytes), committed_only=True)
-        data, _, next_offset = fetched.slice
+        data, next_offset = fetched.slice.data, fetched.slice.next_offset
         if next_offset == offset or (size_bytes and size_bytes + len(data) > max_bytes):
             break
         parts.append(data)

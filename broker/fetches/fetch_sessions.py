@@ -11,7 +11,8 @@ then starts again with a full fetch. Invariants:
 """
 
 from collections.abc import Callable, Iterable
-from typing import Final, NamedTuple
+from dataclasses import dataclass
+from typing import Final
 
 from broker.access.identity import Identity
 from broker.fetches.fetch_set import FetchedPartition, FetchSet
@@ -59,7 +60,8 @@ class FetchSession:
         return len(self.fetched)
 
 
-class FetchMetadata(NamedTuple):
+@dataclass(slots=True)
+class FetchMetadata:
     """The session id and epoch of a request."""
 
     session_id: int

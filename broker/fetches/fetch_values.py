@@ -1,12 +1,14 @@
 """What a fetch asks for, and what it gets of a partition."""
 
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from broker.replication.replica import Fetched
 from wire.errors import RefusedError
 
 
-class ReadPosition(NamedTuple):
+@dataclass(slots=True)
+class ReadPosition:
     """Where one partition is read from; an epoch of -1 is not checked."""
 
     fetch_offset: int
@@ -24,7 +26,8 @@ class Follower(NamedTuple):
     broker_epoch: int
 
 
-class FetchBounds(NamedTuple):
+@dataclass(slots=True)
+class FetchBounds:
     max_bytes: int
     min_bytes: int
     max_wait_ms: int
@@ -50,7 +53,8 @@ class AnswerMemory:
         return False
 
 
-class FetchResult(NamedTuple):
+@dataclass(slots=True)
+class FetchResult:
     """The records of one partition, or the reason why there are none."""
 
     fetched: Fetched | None

@@ -30,6 +30,7 @@ wait can outlive the ACLs that allowed it. Invariants:
 
 import asyncio
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
@@ -149,7 +150,9 @@ class PartitionFetches:
         `is_read_again` says that the same request has read before and has been waiting since.
         """
         follower = fetched.follower
-        offset, partition_max_bytes, current_leader_epoch, last_fetched_epoch, log_start_offset = partition.position
+        position = partition.position
+        offset, partition_max_bytes = position.fetch_offset, position.max_bytes
+        current_leader_epoch, last_fetched_epoch = position.current_leader_epoch, position.last_fetched_epoch
         allowed_bytes = min(partition_max_bytes, max_bytes)
         read_bytes = min(allowed_bytes, PARTITION_BYTES_MAX)
         # `PARTITION_BYTES_MAX` must not keep a larger batch from a client whose own limits allow that batch.
@@ -179,7 +182,7 @@ class PartitionFetches:
                     fetch_offset=offset,
                     last_fetched_epoch=last_fetched_epoch,
                     max_bytes=read_bytes,
-                    log_start_offset=log_start_offset,
+                    log_start_offset=position.log_start_offset,
                     at_least_one=takes_first,
                     takes_records=partition_max_bytes > 0,
                     is_read_again=is_read_again,
@@ -187,7 +190,7 @@ class PartitionFetches:
         except RefusedError as refused:
             return FetchResult(None, refused.with_traceback(None))  # its frames take ten times the memory
         if not at_least_one and len(found.slice.data) > allowed_bytes:
-            found = found._replace(slice=LogSlice(b"", offset, offset), aborted=())
+            found = replace(found, slice=LogSlice(b"", offset, offset), aborted=())
         return FetchResult(found, None)
 
     def _find(self, partition: FetchedPartition, fetched: FetchSet) -> Replica:

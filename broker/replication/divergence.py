@@ -8,12 +8,14 @@ is pure. Invariants:
 - Each truncation makes the follower's log shorter, so the exchange between follower and leader comes to an end.
 """
 
-from typing import NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import Protocol
 
 from wire.identifiers import NO_EPOCH, NO_OFFSET
 
 
-class EpochEnd(NamedTuple):
+@dataclass(slots=True)
+class EpochEnd:
     """A leader epoch and the offset after its last record."""
 
     epoch: int

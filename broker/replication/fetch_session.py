@@ -7,7 +7,8 @@ Invariants: `changed` and `forgotten` of an incremental request bring the leader
 request names the previous session, so that the leader closes that session.
 """
 
-from typing import Final, NamedTuple
+from dataclasses import dataclass
+from typing import Final
 
 from broker.replication.follower import FetchPosition
 
@@ -22,7 +23,8 @@ FULL_FETCH_EPOCH: Final = 0
 SESSION_EPOCH_MAX: Final = 2**31 - 1
 
 
-class SessionRequest(NamedTuple):
+@dataclass(slots=True)
+class SessionRequest:
     """The part of a Fetch request that concerns the session. If `session_epoch` is 0, `changed` has all partitions."""
 
     session_id: int

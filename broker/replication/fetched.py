@@ -1,7 +1,8 @@
 """The result of a fetch from one replica, and which of its batches a reader may see."""
 
 from collections.abc import Callable, Iterator
-from typing import NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import Protocol
 
 from broker.replication.divergence import EpochEnd
 from logstore.log_answers import LogSlice
@@ -14,7 +15,8 @@ class Load(Protocol):
     def add_done_callback(self, callback: Callable[[object], object], /) -> None: ...
 
 
-class Fetched(NamedTuple):
+@dataclass(slots=True)
+class Fetched:
     """The result of a fetch from one replica: whole record batches, and the current offsets of the log."""
 
     slice: LogSlice

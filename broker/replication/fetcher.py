@@ -375,10 +375,11 @@ class LeaderFetcher:
         return self._carry_out(followed, followed.core.on_failure(asked))
 
     def _carry_out(self, followed: FollowedPartition, step: Step) -> Step:
+        if isinstance(step, Append):  # the usual step, for which compiled code would be slow to match a pattern
+            self._append(followed, step.records)
+            return step
         log, key = followed.replica.log, followed.key
         match step:
-            case Append(records):
-                self._append(followed, records)
             case TruncateTo(offset, committed_lost, leader_start_offset):
                 level = self._log.error if committed_lost else self._log.info
                 level(

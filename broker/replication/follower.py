@@ -148,12 +148,12 @@ class PartitionFollower:
             return Stale()
         self._in_flight = None
         assert asked.fetch_offset == log.log_end_offset, (asked, log.log_end_offset)
-        if answer.error_code == ErrorCode.FENCED_LEADER_EPOCH:
-            self.is_fenced = True
-            return Fenced()
-        if answer.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-            return self._restart_or_back_off(answer, log)
-        if answer.error_code != ErrorCode.NONE:
+        if answer.error_code:
+            if answer.error_code == ErrorCode.FENCED_LEADER_EPOCH:
+                self.is_fenced = True
+                return Fenced()
+            if answer.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+                return self._restart_or_back_off(answer, log)
             return self._back_off(answer.error_code)
         if answer.diverging is not None:
             return self._truncate(answer.diverging, answer.log_start_offset, log)

@@ -18,8 +18,11 @@ synced, and is answered when the high watermark passes it. Invariants:
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
+
+from msgspec import structs
 
 from broker.errors import (
     CutOffError,
@@ -132,7 +135,8 @@ class Replica(ReplicaRole):
             self._note_refused(buffer, refused)
             raise
         now_ms = self._context.clock.wall_ms()
-        batches, fault = checked or check_append(buffer, log.config, now_ms=now_ms)
+        checked = checked or check_append(buffer, log.config, now_ms=now_ms)
+        batches, fault = checked.batches, checked.fault
         if batches[0].attributes & TRANSACTIONAL_BIT and not in_transaction:
             raise RefusedError(
                 ErrorCode.INVALID_RECORD,
@@ -218,7 +222,7 @@ class Replica(ReplicaRole):
         end_offset = log.log_end_offset
         if appended is not None:
             records_count = sum(batch.record_count for batch in batches)  # metrics must not count holes
-            self._announce(appended._replace(base_offset=end_offset - records_count))
+            self._announce(structs.replace(appended, base_offset=end_offset - records_count))
         if log.high_watermark < end_offset:
             awaited = appended or AppendResult(log.high_watermark, end_offset - 1, 0, -1)
             await self._wait_until_committed(awaited, timeout_ms)
@@ -447,7 +451,8 @@ class Replica(ReplicaRole):
             max_offsets=max_offsets,
             cached_only=cached_only,
         )
-        return fetched if earliest == log.log_start_offset else fetched._replace(log_start_offset=earliest)
+        fetched.log_start_offset = earliest
+        return fetched
 
     def fetch_as_follower(
         self,
@@ -488,16 +493,14 @@ class Replica(ReplicaRole):
         verdict = leader.on_fetch(fetch, log, now_ms=self._now_ms())
         if not takes_records and not isinstance(verdict, Acknowledged) and broker_id in leader.in_sync_replicas:
             self._context.on_in_sync_change_wanted(self)  # its full disk keeps it from truncating (S19)
-        match verdict:
-            case Diverging(end):
-                return self.offsets_only(fetch_offset, end)
-            case OutOfRange(log_start_offset, log_end_offset):
-                raise OffsetOutOfRangeError(fetch_offset, earliest=log_start_offset, latest=log_end_offset)
-            case Acknowledged(high_watermark_moved, wants_change):
-                if high_watermark_moved:
-                    self._show_high_watermark(leader)
-                if wants_change:
-                    self._context.on_in_sync_change_wanted(self)
+        if isinstance(verdict, Diverging):
+            return self.offsets_only(fetch_offset, verdict.end)
+        if isinstance(verdict, OutOfRange):
+            raise OffsetOutOfRangeError(fetch_offset, earliest=verdict.log_start_offset, latest=verdict.log_end_offset)
+        if verdict.high_watermark_moved:
+            self._show_high_watermark(leader)
+        if verdict.wants_change:
+            self._context.on_in_sync_change_wanted(self)
         if not takes_records:
             return self.offsets_only(fetch_offset)
         return self._read(
@@ -605,7 +608,7 @@ class Replica(ReplicaRole):
                     break
                 except NotCachedError as missing:
                     if (loading := self.load_pages(missing)) is not None:
-                        return self.offsets_only(offset)._replace(loading=loading)
+                        return replace(self.offsets_only(offset), loading=loading)
                     cached_only = False
             aborted = log.aborted_transactions(offset, found.next_offset) if lists_aborted else ()
         except RefusedError as refused:

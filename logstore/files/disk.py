@@ -206,7 +206,7 @@ class Disk:
             f"log directory {self.path} is offline after a disk error ({self.failure}): replace the disk and restart"
         )
 
-    def attempt(self, action: Callable[[], None]) -> None:
+    def attempt(self, action: Callable[[], object]) -> None:
         """Run `action`. If it raises an OSError, take the directory offline and raise the error again."""
         try:
             action()

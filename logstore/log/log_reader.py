@@ -19,8 +19,9 @@ from __future__ import annotations
 
 import errno
 import struct
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from crc32c import crc32c
 
@@ -65,7 +66,8 @@ GROWTH: Final = 4
 """The factor by which a read grows when its estimate of the bytes was too small."""
 
 
-class ReadRequest(NamedTuple):
+@dataclass(slots=True)
+class ReadRequest:
     """The arguments of `PartitionLog.read`."""
 
     offset: int
@@ -89,9 +91,9 @@ def read_slice(log: LogState, request: ReadRequest) -> LogSlice:
     offset = request.offset
     while not found.data and offset < found.next_offset:
         offset = found.next_offset
-        step = request._replace(offset=offset, max_bytes=SKIP_BYTES, at_least_one=True, max_offsets=ALL_OFFSETS)
+        step = replace(request, offset=offset, max_bytes=SKIP_BYTES, at_least_one=True, max_offsets=ALL_OFFSETS)
         found = _read_once(log, step)
-    return _read_once(log, request._replace(offset=found.base_offset)) if found.data else found
+    return _read_once(log, replace(request, offset=found.base_offset)) if found.data else found
 
 
 def _read_once(log: LogState, request: ReadRequest) -> LogSlice:

@@ -14,7 +14,8 @@ logs truncates too much rather than too little.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from logstore.segments.segment import PlacedBatch
 from wire.errors import ErrorCode, RefusedError
@@ -26,7 +27,8 @@ if TYPE_CHECKING:
     from wire.record_batch import RecordBatch
 
 
-class ReplicatedBatches(NamedTuple):
+@dataclass(slots=True)
+class ReplicatedBatches:
     """The checked batches of a fetch answer, which are the first `size_bytes` of its buffer.
 
     `placed` is empty if the buffer has no whole batch. `is_after_hole` says whether any of the batches follows a hole.

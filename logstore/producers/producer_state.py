@@ -31,6 +31,7 @@ have no sequences either.
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from crc32c import crc32c
@@ -78,7 +79,8 @@ class SnapshotError(ValueError):
     """The bytes are not an intact snapshot of a producer state."""
 
 
-class ProducedBatch(NamedTuple):
+@dataclass(slots=True)
+class ProducedBatch:
     """A batch of an idempotent producer in the log; `timestamp_ms` is its greatest timestamp."""
 
     base_sequence: int
@@ -86,6 +88,10 @@ class ProducedBatch(NamedTuple):
     base_offset: int
     last_offset: int
     timestamp_ms: int
+
+    def encode(self) -> bytes:
+        sequences = self.base_sequence, self.last_sequence
+        return _BATCH.pack(*sequences, self.base_offset, self.last_offset, self.timestamp_ms)
 
 
 class CoordinatorWrites(NamedTuple):
@@ -104,7 +110,8 @@ class CoordinatorWrites(NamedTuple):
 NO_WRITES: Final = CoordinatorWrites(NO_COORDINATOR_EPOCH, UNPLACED, UNPLACED, -1)
 
 
-class ProducerEntry(NamedTuple):
+@dataclass(slots=True)
+class ProducerEntry:
     """What the log remembers of one producer: its newest epoch, and its last batches in that epoch, oldest first.
 
     `batches` is empty if only coordinators have written in that epoch. `last_append_ms` is the time of the last append,
@@ -134,7 +141,7 @@ class ProducerEntry(NamedTuple):
     def duplicate_of(self, batch: RecordBatch) -> ProducedBatch | None:
         """Return the remembered batch that has the same first and last sequence as `batch`, or None."""
         sequences = batch.base_sequence, batch.last_sequence
-        return next((known for known in self.batches if known[:2] == sequences), None)
+        return next((known for known in self.batches if (known.base_sequence, known.last_sequence) == sequences), None)
 
     def has_written(self, batch: RecordBatch) -> bool:
         """Return whether `batch` was certainly written, but before the batches that are still remembered.
@@ -183,7 +190,7 @@ class ProducerState:
         """
 
     def copy(self) -> ProducerState:
-        """Return an independent copy of the state. The copy shares the entries, which are immutable."""
+        """Return an independent copy of the state. The copy shares the entries, which are never changed."""
         other = ProducerState(dict(self.entries), forgotten_up_to=self.forgotten_up_to)
         other.transactions = None if self.transactions is None else self.transactions.copy()
         return other
@@ -493,7 +500,7 @@ class ProducerState:
         parts = [b""]
         for producer_id, entry in sorted(self.entries.items()):
             parts.append(_PRODUCER.pack(producer_id, entry.epoch, entry.run, len(entry.batches)))
-            parts += [_BATCH.pack(*batch) for batch in entry.batches]
+            parts += [batch.encode() for batch in entry.batches]
             if self.transactions is not None:
                 parts.append(_COORDINATOR_WRITES.pack(*entry.coordinated))
         version = SNAPSHOT_VERSION

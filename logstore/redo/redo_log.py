@@ -191,7 +191,8 @@ class RedoLog:
                 if not log.is_safe:
                     others.append(coverage)
                 continue
-            is_new = self._replayed.get(log.key) is not coverage
+            # A log with an entry in the ring is known without the look-up, in which a topic id is slow to hash.
+            is_new = coverage.last_sequence < self.space.tail and self._replayed.get(log.key) is not coverage
             left_bytes = free_bytes - BLOCK_BYTES if is_new else free_bytes
             if size_bytes + entry_bytes > left_bytes or FRAME_HEAD_BYTES + entry_bytes > self._frame_bytes_max:
                 others.append(coverage)

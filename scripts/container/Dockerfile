@@ -13,7 +13,7 @@ RUN pip install --no-cache-dir --require-hashes -r requirements.txt -r build-req
     && python -m venv --without-pip /opt/kraft \
     && pip --python /opt/kraft/bin/python install --no-cache-dir --require-hashes -r requirements.txt
 COPY pyproject.toml README.md LICENSE ./
-COPY scripts/hatch_build.py scripts/compilation.py scripts/
+COPY scripts/hatch_build.py scripts/compilation.py scripts/constructors.py scripts/
 COPY api api
 COPY archive archive
 COPY broker broker

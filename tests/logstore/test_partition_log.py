@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from msgspec.structs import astuple
 
 from logstore.log_answers import OffsetOutOfRangeError
 from logstore.log_config import LogConfig, TimestampType
@@ -33,7 +34,7 @@ def test_all_batches_of_a_buffer_get_offsets_and_epoch_with_one_write(owner):
     storage = owner.directory.storage
     storage.calls.clear()
     appended = log.append(buffer, check_batches(buffer, max_batch_bytes=1000), leader_epoch=7, now_ms=0)
-    assert (1, 3, len(buffer), -1, False) == appended
+    assert (1, 3, len(buffer), -1, False) == astuple(appended)
     assert 1 == len([call for call in storage.calls if call[0] == "pwrite"])
     found = list(iterate_batches(log.read(1, max_bytes=1 << 20, upper_offset=4).data))
     assert [(1, 7), (3, 7)] == [(one.base_offset, one.partition_leader_epoch) for one in found]
@@ -64,7 +65,7 @@ def test_a_follower_keeps_the_leaders_offsets_and_epochs(owner):
     second = len(batch([b"a", b"b"]))
     stamp(fetched, 0, base_offset=0, leader_epoch=3)
     stamp(fetched, second, base_offset=2, leader_epoch=4)
-    assert (0, 2) == log.append_replicated(fetched + b"cut short", now_ms=0)[:2]
+    assert (0, 2) == astuple(log.append_replicated(fetched + b"cut short", now_ms=0))[:2]
     assert [(3, 0), (4, 2)] == list(log.leader_epochs.entries)
     assert [(0, b"a"), (1, b"b"), (2, b"c")] == read_all(log)
     assert log.append_replicated(b"cut short", now_ms=0) is None
@@ -136,10 +137,10 @@ def test_a_read_gives_whole_batches_and_at_least_one(owner):
     append(log, [bytes(500)])
     append(log, [b"a", b"b", b"c"])
     append(log, [b"d"])
-    assert (0, 1) == log.read(0, max_bytes=1, upper_offset=5)[1:]
-    assert (0, 0) == log.read(0, max_bytes=1, upper_offset=5, at_least_one=False)[1:]
-    assert (1, 4) == log.read(2, max_bytes=1, upper_offset=5)[1:], "the batch that holds offset 2 begins at 1"
-    assert (0, 5) == log.read(0, max_bytes=1 << 20, upper_offset=5)[1:]
+    assert (0, 1) == astuple(log.read(0, max_bytes=1, upper_offset=5))[1:]
+    assert (0, 0) == astuple(log.read(0, max_bytes=1, upper_offset=5, at_least_one=False))[1:]
+    assert (1, 4) == astuple(log.read(2, max_bytes=1, upper_offset=5))[1:], "the batch that holds offset 2 begins at 1"
+    assert (0, 5) == astuple(log.read(0, max_bytes=1 << 20, upper_offset=5))[1:]
 
 
 def test_nothing_at_or_above_the_upper_offset_is_shown(owner):
@@ -147,9 +148,9 @@ def test_nothing_at_or_above_the_upper_offset_is_shown(owner):
     log = owner.log()
     append(log, [b"a", b"b"])
     append(log, [b"c"])
-    assert (0, 2) == log.read(0, max_bytes=1000, upper_offset=2)[1:]
-    assert (b"", 0, 0) == log.read(0, max_bytes=1000, upper_offset=1), "a batch across the bound is not cut"
-    assert (b"", 2, 2) == log.read(2, max_bytes=1000, upper_offset=2)
+    assert (0, 2) == astuple(log.read(0, max_bytes=1000, upper_offset=2))[1:]
+    assert (b"", 0, 0) == astuple(log.read(0, max_bytes=1000, upper_offset=1)), "a batch across the bound is not cut"
+    assert (b"", 2, 2) == astuple(log.read(2, max_bytes=1000, upper_offset=2))
 
 
 @pytest.mark.parametrize("offset", [-1, 1, 4, 10])

@@ -6,6 +6,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from msgspec.structs import astuple
 
 from logstore.log_config import LogConfig, TimestampType
 from logstore.producers.log_producers import SNAPSHOT_BATCHES, SNAPSHOT_BATCHES_AT_CLOSE
@@ -81,7 +82,7 @@ def test_a_retry_is_answered_with_the_first_offsets_and_writes_nothing(log, stor
     storage.calls.clear()
     again = send(log, idempotent(0, 3))
     assert (1, 3, False) == (first.base_offset, first.last_offset, first.is_duplicate)
-    assert (1, 3, 0, -1, True) == again
+    assert (1, 3, 0, -1, True) == astuple(again)
     assert ([], size_bytes) == (storage.calls, log.size_bytes)
 
 
@@ -114,9 +115,9 @@ def test_a_retry_under_log_append_time_gets_the_first_time(storage):
     config = LogConfig(message_timestamp_type=TimestampType.LOG_APPEND_TIME)
     log = Owner(storage).open(config).log(config=config)
     assert 5000 == send(log, idempotent(0), now_ms=5000).timestamp_ms
-    assert (5000, True) == send(log, idempotent(0), now_ms=9000)[3:]
+    assert (5000, True) == astuple(send(log, idempotent(0), now_ms=9000))[3:]
     _, log = reopened(storage, config)
-    assert (5000, True) == send(log, idempotent(0), now_ms=9000)[3:]
+    assert (5000, True) == astuple(send(log, idempotent(0), now_ms=9000))[3:]
 
 
 def test_an_old_leader_gets_no_answer_to_a_retry(log):

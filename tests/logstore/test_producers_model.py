@@ -108,7 +108,11 @@ class ProducersAgainstModel(RuleBasedStateMachine):
             count = batch.last_sequence - batch.base_sequence + 1
             end = self.log.log_end_offset
             appended = send(self.log, idempotent(producer_id, epoch, batch.base_sequence, count))
-            assert (batch.base_offset, batch.last_offset, True) == (*appended[:2], appended.is_duplicate)
+            assert (batch.base_offset, batch.last_offset, True) == (
+                appended.base_offset,
+                appended.last_offset,
+                appended.is_duplicate,
+            )
             assert end == self.log.log_end_offset
 
     @rule(producer_id=st.integers(0, 3), sequence=st.integers(0, 30), older=st.integers(0, 1))

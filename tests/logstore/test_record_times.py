@@ -33,7 +33,8 @@ def owner(storage):
 def send(log, timestamps, *, now_ms=NOW_MS, **options):
     buffer = build_batch([(b"k", b"v" * 100, (), time) for time in timestamps], **options)
     log.disk.storage.now_ms = now_ms
-    batches, fault = check_append(buffer, log.config, now_ms=now_ms)
+    checked = check_append(buffer, log.config, now_ms=now_ms)
+    batches, fault = checked.batches, checked.fault
     if fault is not None:
         raise fault
     return log.append(buffer, batches, leader_epoch=1, now_ms=now_ms)

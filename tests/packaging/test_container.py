@@ -108,6 +108,7 @@ def test_the_image_gets_all_files_that_the_wheel_is_made_of():
         "kraft_bundle",
         "kraft_log",
         "scripts/compilation.py",
+        "scripts/constructors.py",
         "scripts/hatch_build.py",
         "scripts/container/requirements.txt",
         "scripts/container/build-requirements.txt",

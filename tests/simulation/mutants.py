@@ -6,6 +6,7 @@ A mutant breaks one rule while its context is active. Those of the cores are sha
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
@@ -260,7 +261,7 @@ def recovery_calls_torn_tails_damage() -> Iterator[None]:
 @mutant("reads check no CRC", "S18")
 def rotten_bytes_are_served_and_copied() -> Iterator[None]:
     def unchecked(*of: Any) -> ReadRequest:
-        return ReadRequest(*of)._replace(check_crc=False)
+        return replace(ReadRequest(*of), check_crc=False)
 
     with patch("logstore.partition_log.ReadRequest", unchecked):
         yield

@@ -140,7 +140,7 @@ async def _build(context: Context, topic: Topic, records: list[RecordFields], bo
         checked = await check_at_leader(
             context.node.schemas, topic, batches, config, now_ms=context.node.clock.wall_ms()
         )
-        _, fault = checked or check_append(batches, config, now_ms=context.node.clock.wall_ms())
+        fault = (checked or check_append(batches, config, now_ms=context.node.clock.wall_ms())).fault
     except RefusedError as refused:
         raise from_refusal(refused) from None
     if fault is not None:

@@ -14,6 +14,7 @@ reads more and more until it has seen the visible record after its last record, 
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
@@ -360,7 +361,7 @@ async def _read_visible(context: Context, replica: Replica, offset: int, wanted:
             if not visible.data:
                 # Skipping aborted records can take many reads, so other requests get a turn between them.
                 await asyncio.sleep(0)
-            skipped = fetched._replace(slice=visible)
+            skipped = replace(fetched, slice=visible)
             if visible.data or context.is_draining or now_s() > deadline_s + SKIP_S_MAX:
                 return skipped
             offset, max_bytes = visible.next_offset, max(wanted.max_bytes, SKIP_BYTES)

@@ -270,13 +270,14 @@ class _Fetch:
         return [AbortedTransaction(producer_id, first_offset) for producer_id, first_offset in aborted]
 
     def _partition(self, index: int, fetched: Fetched) -> PartitionData:
+        diverging = fetched.diverging
         return PartitionData(
             index,
             0,
             fetched.high_watermark,
             fetched.last_stable_offset,
             fetched.log_start_offset,
-            NO_DIVERGENCE if fetched.diverging is None else EpochEndOffset(*fetched.diverging),
+            NO_DIVERGENCE if diverging is None else EpochEndOffset(diverging.epoch, diverging.end_offset),
             aborted_transactions=self._aborted_transactions(fetched.aborted),
             records=fetched.slice.data,
         )

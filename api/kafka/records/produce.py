@@ -11,8 +11,9 @@ From version 12 on, a request adds its partitions to its transaction by itself (
 """
 
 import asyncio
+from dataclasses import dataclass
 from functools import partial
-from typing import Final, NamedTuple, NoReturn
+from typing import Final, NoReturn
 
 from msgspec.structs import force_setattr
 
@@ -300,6 +301,7 @@ class _Produce:
     def _end_wait(self) -> None:
         self._left -= 1
         if not self._left and self._later is not None and not self._later.done():
+            self._later.remove_done_callback(self._cancel_waits)  # no wait is left, so the loop need not call it
             self._later.set_result(self._answer())
 
     def _confirm_refusal(
@@ -334,14 +336,13 @@ class _Produce:
             for data in topic.partition_data:
                 force_setattr(data, "records", None)  # all records are in the log, so the request's memory can be freed
         self._later = asyncio.get_running_loop().create_future()
-
-        def on_answer(_: asyncio.Future[ProduceResponse]) -> None:
-            for waiter in self._waiters:
-                self._purgatory.cancel(waiter)
-            self._waiters.clear()
-
-        self._later.add_done_callback(on_answer)
+        self._later.add_done_callback(self._cancel_waits)
         return self._later
+
+    def _cancel_waits(self, _: asyncio.Future[ProduceResponse]) -> None:
+        for waiter in self._waiters:
+            self._purgatory.cancel(waiter)
+        self._waiters.clear()
 
     def _set_unknown(self, wait: "_Wait", completion: Completion) -> None:
         if completion is WaitEnd.EXPIRED:
@@ -367,7 +368,8 @@ def _record_errors(
     return errors
 
 
-class _Wait(NamedTuple):
+@dataclass(slots=True)
+class _Wait:
     """An append that is not committed yet. Its result is `answers[position]`, which is replaced if the wait fails."""
 
     topic: Topic

@@ -146,7 +146,8 @@ class FakeReplica:
     ) -> AppendResult:
         assert acks in (-1, 0, 1)
         assert timeout_ms > 0
-        batches, fault = checked or check_append(buffer, self.log.config, now_ms=time.time_ns() // 1_000_000)
+        checked = checked or check_append(buffer, self.log.config, now_ms=time.time_ns() // 1_000_000)
+        batches, fault = checked.batches, checked.fault
         if duplicates := self.log.producers.check(batches):
             return AppendResult(duplicates[0].base_offset, duplicates[-1].last_offset, 0, -1, is_duplicate=True)
         if expected_offset is not None and expected_offset != self.log.log_end_offset:

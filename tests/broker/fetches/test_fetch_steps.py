@@ -1,6 +1,7 @@
 """A large fetch is read in short steps, counts its bytes meanwhile, and copes with what changes between the steps."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -46,7 +47,7 @@ async def test_one_partition_gives_a_bounded_part_but_a_larger_batch_whole():
     world = World(2)
     world.replicas[0].append(20 * BATCHES)
     large = Fetched(LogSlice(bytes(3 * MIB), 0, 1), 1, 0, 1)
-    world.replicas[1]._read = lambda *limits: large if limits[-1] else large._replace(slice=LogSlice(b"", 0, 0))
+    world.replicas[1]._read = lambda *limits: large if limits[-1] else replace(large, slice=LogSlice(b"", 0, 0))
     first = {0: PARTITION_BYTES_MAX // BATCH_BYTES}
     whole = await world.fetch(world.set(max_bytes=50 * MIB), max_bytes=50 * MIB)
     assert first | {1: 3 * MIB // BATCH_BYTES} == counts(whole)

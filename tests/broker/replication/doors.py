@@ -5,6 +5,7 @@ It answers Fetch only, in full and without sessions; a long poll reads the repli
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from dataclasses import astuple
 from typing import Any
 from uuid import UUID
 
@@ -126,7 +127,7 @@ class FetchConnection(asyncio.Protocol):
             )
         except RefusedError as refused:
             return PartitionData(partition_index=asked.partition, error_code=refused.code)
-        diverging = EpochEndOffset() if found.diverging is None else EpochEndOffset(*found.diverging)
+        diverging = EpochEndOffset() if found.diverging is None else EpochEndOffset(*astuple(found.diverging))
         return PartitionData(
             partition_index=asked.partition,
             high_watermark=found.high_watermark,

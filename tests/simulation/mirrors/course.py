@@ -170,7 +170,8 @@ def _records_in(log: PartitionLog) -> list[tuple[int, int]]:
     """(offset, value) of each record."""
     found, offset = [], log.log_start_offset
     while offset < log.log_end_offset:
-        data, _, offset = log.read(offset, max_bytes=1 << 20, upper_offset=log.log_end_offset)
+        piece = log.read(offset, max_bytes=1 << 20, upper_offset=log.log_end_offset)
+        data, offset = piece.data, piece.next_offset
         for batch in iterate_batches(data):
             if not batch.is_control:
                 if batch.producer_id != NO_PRODUCER_ID or batch.is_transactional:

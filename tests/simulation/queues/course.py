@@ -100,7 +100,8 @@ class QueueCourse(MixedFaultsCourse):
         log = self._leader(DEAD_LETTERS, 0).replica(self._cluster.watch.image.topic_ids[DEAD_LETTERS], 0).log
         found, offset = set(), 0
         while offset < log.high_watermark:
-            data, _, offset = log.read(offset, max_bytes=1 << 20, upper_offset=log.high_watermark)
+            piece = log.read(offset, max_bytes=1 << 20, upper_offset=log.high_watermark)
+            data, offset = piece.data, piece.next_offset
             for record in (one for batch in iterate_batches(data) for one in batch.records()):
                 facts = {name.removeprefix(HEADER_PREFIX): bytes(value).decode() for name, value in record.headers}
                 found.add((facts["topic"], int(facts["partition"]), int(facts["offset"])))

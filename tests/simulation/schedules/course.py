@@ -281,5 +281,6 @@ class ScheduleCourse(Course):
             log = self._leader(name, partition).log
             offset = log.log_start_offset
             while offset < log.high_watermark:
-                data, _, offset = log.read(offset, max_bytes=1 << 20, upper_offset=log.high_watermark)
+                piece = log.read(offset, max_bytes=1 << 20, upper_offset=log.high_watermark)
+                data, offset = piece.data, piece.next_offset
                 yield from (record for batch in iterate_batches(data) for record in batch.records())
