@@ -7,6 +7,7 @@ batch is tiny. A row is named by its number of partitions, and `-highest` means 
   requests at a time to a broker, so its rate depends on the time from one small append to its answer.
 - `1000-gathered`: a minimal client that puts all waiting partitions of a broker into one request.
 - `java-1`, `java-100`: Java's producer, which does the same. It needs a JDK and Kafka's jars, as do all rows below.
+- `java-16-busy`, `java-100-busy`: 2,000 records a second. Their bounds are those beside release 0.4.0.
 - `java-acks-1`: 100 partitions with `acks=1`.
 - `java-64k`, `java-512k`: the highest rate of such records in 3 partitions.
 - `failover`: the longest wait of a record when a node is killed, and the next start of that node.

@@ -111,6 +111,9 @@ JAVA_ROWS: Final[Mapping[str, Row]] = {
     "java-100-highest": Row(
         partial(_java_load, 100, None), (Bound("per_s", at_least=3),), (Bound("per_s", at_least=1.3),)
     ),
+    "java-16-busy": Row(partial(_java_load, 16, 2_000), (Bound("p50_ms", 0.7),)),
+    "java-100-busy": Row(partial(_java_load, 100, 2_000), (Bound("p50_ms", 0.7),)),
+    "java-16-highest": Row(partial(_java_load, 16, None), _NO_FEWER),
     "java-1": Row(partial(_java_load, 1, 200), (Bound("p50_ms", 0.6), Bound("p99_ms", 1)), _NO_SLOWER),
     "java-acks-1": Row(partial(_java_load, 100, 1_000, acks="1"), _NO_SLOWER),
     "java-acks-1-highest": Row(partial(_java_load, 100, None, acks="1"), _NO_FEWER),
