@@ -59,6 +59,8 @@ class ConnectionCount:
         self._clients: set[Slot] = set()
         self._unidentified: dict[Slot, Evict] = {}
         self._probes: dict[Slot, Evict] = {}
+        self._listings: dict[Slot, Evict] = {}
+        """The requests of `kraft status`. They use the places that probes leave free, because clients send them too."""
         self._for_nodes: set[Slot] = set()
         self._full_s = self._limited_s = -math.inf
         self._limited_address: str | None = None
@@ -71,7 +73,7 @@ class ConnectionCount:
 
     @property
     def surplus_count(self) -> int:
-        return len(self._unidentified) + len(self._probes) + len(self._for_nodes)
+        return len(self._unidentified) + len(self._probes) + len(self._listings) + len(self._for_nodes)
 
     def add(self, address: str, evict: Evict) -> Slot:
         """Count a new connection, as a client's or as a surplus connection. Call `remove` when it has ended."""
@@ -80,7 +82,9 @@ class ConnectionCount:
             self._clients.add(slot)
             self._by_address[address] += 1
         else:
-            _enter(self._unidentified, slot, evict, UNIDENTIFIED_MAX)
+            self._unidentified[slot] = evict
+            if len(self._unidentified) > UNIDENTIFIED_MAX:
+                _evict_oldest(self._unidentified)
         return slot
 
     def remove(self, slot: Slot) -> None:
@@ -92,13 +96,19 @@ class ConnectionCount:
                 del self._by_address[slot.address]
         self._unidentified.pop(slot, None)
         self._probes.pop(slot, None)
+        self._listings.pop(slot, None)
         self._for_nodes.discard(slot)
 
-    def keep_for_probe(self, slot: Slot) -> bool:
+    def keep_for_probe(self, slot: Slot, *, is_listing: bool = False) -> bool:
         """Let a surplus connection stay for one answer. Return False if it may not, as from a forbidden address."""
         if slot not in self._unidentified or not self._limit_of(slot.address):
             return False
-        _enter(self._probes, slot, self._unidentified.pop(slot), PROBES_MAX)
+        if len(self._probes) + len(self._listings) == PROBES_MAX:
+            if is_listing and not self._listings:
+                return False
+            _evict_oldest(self._listings or self._probes)
+        kept = self._listings if is_listing else self._probes
+        kept[slot] = self._unidentified.pop(slot)
         return True
 
     def keep_for_node(self, slot: Slot) -> bool:
@@ -151,9 +161,6 @@ class ConnectionCount:
         return f"max.connections.per.ip={self.per_address_max}"
 
 
-def _enter(slots: dict[Slot, Evict], slot: Slot, evict: Evict, count_max: int) -> None:
-    """Add the slot, and evict the oldest connection if there are too many then."""
-    slots[slot] = evict
-    if len(slots) > count_max:
-        evict_oldest = slots.pop(next(iter(slots)))
-        evict_oldest()
+def _evict_oldest(slots: dict[Slot, Evict]) -> None:
+    evict = slots.pop(next(iter(slots)))
+    evict()

@@ -1,15 +1,17 @@
 """Nodes, probes and scrapes get through the limits on connections, and clients do not (L8)."""
 
 import asyncio
+import contextlib
 from functools import partial
 
 import aiohttp
 import pytest
 
 from api.connection_count import FOR_NODES_MAX, PROBES_MAX, REPORTED_S, UNIDENTIFIED_MAX, ConnectionCount
+from api.http.protocol.errors import ApiError
 from api.http.routes import STAGES
 from api.http.routing.context import CONTEXT
-from api.http.routing.surplus import PROBES
+from api.http.routing.surplus import PROBES, Surplus
 from api.http.settings import HttpSettings
 from api.kafka.login import login
 from api.kafka.settings import KafkaSettings
@@ -48,6 +50,15 @@ def test_the_reserve_is_bounded_and_a_flood_evicts_only_the_oldest_unidentified_
     for slot in 2 * slots:
         count.remove(slot)
     assert (0, 0) == (count.total, count.surplus_count)
+
+
+@pytest.mark.parametrize("scrapes_count", [1, PROBES_MAX])
+def test_the_listings_of_clients_evict_no_scrape(scrapes_count):
+    count, evicted = ConnectionCount(connections_max=0, per_address_max=9), []
+    for name in ["getMetrics"] * scrapes_count + ["listKafkaClusters", "listKafkaTopics"] * PROBES_MAX:
+        with contextlib.suppress(ApiError):
+            Surplus(count, count.add("10.0.0.1", partial(evicted.append, name))).check(name, is_signed=False)
+    assert ("getMetrics" in evicted, bool(evicted)) == (False, scrapes_count < PROBES_MAX)
 
 
 def test_health_names_the_limit_and_the_addresses_until_a_while_after_the_last_refusal():

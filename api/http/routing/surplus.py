@@ -14,13 +14,14 @@ if TYPE_CHECKING:
     from api.connection_count import ConnectionCount, Slot
 
 
-PROBES: Final = frozenset(
+LISTINGS: Final = frozenset(
     {
-        "getLiveness", "getReadiness", "getCaughtUp", "getMetrics", "getKraftHealth",
         "listKafkaClusters", "getKraftQuorum", "getKraftMetadataVersion", "listKafkaBrokers", "listKafkaTopics",
         "listKafkaAllPartitions",
     }
 )  # fmt: skip
+"""The routes that `kraft status` shares with ordinary clients, which therefore never take a probe's place."""
+PROBES: Final = LISTINGS | {"getLiveness", "getReadiness", "getCaughtUp", "getMetrics", "getKraftHealth"}
 """The names of the routes that watch a node: its probes, its metrics, and the routes that `kraft status` asks."""
 
 
@@ -38,7 +39,8 @@ class Surplus(NamedTuple):
         """Raise 429 unless the request may use the reserve."""
         if is_signed and self.connections.keep_for_node(self.slot):
             return
-        if route_name not in PROBES or not self.connections.keep_for_probe(self.slot):
+        is_listing = route_name in LISTINGS
+        if route_name not in PROBES or not self.connections.keep_for_probe(self.slot, is_listing=is_listing):
             raise self.refusal()
 
     def refusal(self) -> ApiError:
