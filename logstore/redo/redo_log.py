@@ -71,8 +71,8 @@ class RedoLog:
         self._needs_successor = False
         """Whether the last frame has ended the validity of entries, by a void or by its tail.
 
-        Damage to the last frame looks like a torn write, and a replay would then write those entries. So an idle ring
-        gets one more frame.
+        Damage to the last frame looks like a torn write, and a replay would then write those entries. So the ring
+        gets one more frame before any segment changes, or else at the next tick.
         """
         self._is_closing = False
         if queue is not None:
@@ -297,9 +297,28 @@ class RedoLog:
         """Make sure that no replay writes into a partition's present segments, because they are about to change.
 
         With `up_to_base_offset`, only the segments up to that one will change. If a replay could write into them, this
-        blocks for a sync and a write. Raise KAFKA_STORAGE_ERROR if the disk is offline or full or descriptors are
+        blocks for a sync and two writes. Raise KAFKA_STORAGE_ERROR if the disk is offline or full or descriptors are
         lacking, and OSError for any other failure.
         """
+        self._write_void(key, up_to_base_offset)
+        if self._needs_successor:
+            self._write_successor()
+
+    def _write_successor(self) -> None:
+        """Block until the last frame has a successor. A full ring or disk goes without, since the change must go on."""
+        self._finish_writing()
+        if self._disk.failure is None and self.space.largest_frame_bytes(len(self._replayed) + 1) > 0:
+            self._write_now(b"", has_void=False)
+        if self._disk.failure is not None:
+            self._disk.refuse_offline()
+
+    def _write_now(self, body: bytes, *, has_void: bool) -> OSError | None:
+        write = self._make_write(body, [], has_void=has_void)
+        write.run(self._disk.storage, self._file)
+        self._end(write)
+        return write.error
+
+    def _write_void(self, key: PartitionKey, up_to_base_offset: int | None) -> None:
         coverage = self._replayed.get(key)
         if coverage is None:
             return
@@ -317,11 +336,8 @@ class RedoLog:
             self._flusher.post(
                 partial(self._syncs.on_sync_ended, coverage)
             )  # its requested sync may find nothing to do
-        write = self._make_write(coverage.make_void(), [], has_void=True)
-        write.run(self._disk.storage, self._file)
-        self._end(write)
-        if write.error is not None:
-            self._disk.refuse_or_fail(write.error, f"no space to write the redo log of {self._disk.path}")
+        if (error := self._write_now(coverage.make_void(), has_void=True)) is not None:
+            self._disk.refuse_or_fail(error, f"no space to write the redo log of {self._disk.path}")
         coverage.on_voided()
         del self._replayed[key]
 

@@ -23,7 +23,7 @@ from tests.logstore.redo.power_cuts import (
     values,
     write_round,
 )
-from tests.logstore.redo.rings import RING, flip_bit, needed_frames, owner_with_ring, tick
+from tests.logstore.redo.rings import RING, SMALL_RING_BYTES, flip_bit, needed_frames, owner_with_ring, tick
 
 ALL = [b"first", b"second", b"third"]
 
@@ -173,3 +173,20 @@ def test_a_doubt_is_no_damage_and_outlives_starts_until_it_is_forgotten():
     owner.directory.redo.forget_doubt()
     owner.close()
     assert not owner_with_ring(storage).open().directory.redo.has_doubtful_frame
+
+
+@pytest.mark.parametrize("is_void_needed", [True, False])
+def test_damage_to_the_newest_frame_does_not_put_removed_records_over_acknowledged_ones(is_void_needed):
+    storage, owner, (log,) = using_the_ring(1)
+    write_round(owner, [log], b"removed")
+    if not is_void_needed:
+        log.sync_again()
+        owner.settle()
+        tick(owner)
+        assert {} == read_ring(storage, RING).entries
+    log.truncate_to(1)
+    write_round(owner, [log], large := bytes(SMALL_RING_BYTES))  # it is synced, and gets no frame
+    lose_all_unsynced(storage)
+    flip_bit(storage, needed_frames(storage)[-1].position + FRAME_HEAD_BYTES - 1)
+    owner = owner_with_ring(storage).open()
+    assert ([b"first", large], []) == (values(owner), damaged(owner))
