@@ -31,6 +31,7 @@ from logstore.files.disk import DELETED_SUFFIX, Disk, Shortage, storage_refusal
 from logstore.files.partition_folder import (
     PartitionName,
     folder_name,
+    parse_folder_name,
     read_partition_name,
     write_metadata,
 )
@@ -87,6 +88,8 @@ class LogDirectory:
         """The logs that ended below their checkpointed high watermark when they were opened, or may lack their end."""
         self.missing_logs: tuple[PartitionKey, ...] = ()
         """Logs that have synced records according to the checkpoints, but no folder (S18)."""
+        self.moved_starts: dict[PartitionKey, int] = {}
+        """The `orphaned_starts` of the node's directories. Set it before `open`, in case their folders are here now."""
         self.was_clean_shutdown = False
         self.scanned_bytes = 0
         self.storage = storage
@@ -155,6 +158,17 @@ class LogDirectory:
 
     # ---- opening
 
+    def orphaned_starts(self) -> dict[PartitionKey, int]:
+        """Return the stored starts of the logs whose folders have left. Call it before `open`. Raises OSError.
+
+        A folder does not hold its log's start, so in another directory it would serve trimmed records again (S28).
+        """
+        starts = self._read_offsets(LOG_START_FILE)
+        for name in map(parse_folder_name, self.storage.list_directory(self.path) if starts else ()):
+            if name is not None:
+                starts.pop((name.topic_id, name.partition), None)
+        return starts
+
     def open(self, config_of: Callable[[UUID, str], LogConfig] | None = None) -> None:
         """Lock the directory and load every log; `config_of(topic_id, topic_name)` returns a topic's settings.
 
@@ -188,6 +202,7 @@ class LogDirectory:
         points, producers, tail_may_be_torn = self._read_recovery_points(names)
         high_watermarks = self._read_offsets(HIGH_WATERMARK_FILE)
         clean_ends = self._read_clean_ends(names)
+        moved_starts = {key: start for key, start in self.moved_starts.items() if key not in points}
         for name in names:
             if name.endswith(DELETED_SUFFIX):
                 self._remove_later(f"{self.path}/{name}")
@@ -203,7 +218,7 @@ class LogDirectory:
                 point=points.get(key),
                 producers=producers.get(key, ()),
                 tail_may_be_torn=tail_may_be_torn,
-                log_start_offset=start_offsets.get(key, 0),
+                log_start_offset=start_offsets.get(key, moved_starts.get(key, 0)),
                 high_watermark=high_watermarks.get(key, 0),
                 # If the cleaner's file is lost, any log may have been compacted, so all logs must allow holes.
                 clean_end_offset=0 if clean_ends is None else clean_ends.get(key),
@@ -215,6 +230,8 @@ class LogDirectory:
             for key, log in self.logs.items()
             if log.log_end_offset < high_watermarks.get(key, 0) or log.is_end_marked_missing
         )
+        if moved_starts.keys() & self.logs.keys():
+            self._checkpoints.write_now()  # before their former directory forgets them
 
     def _note_lost_redo(self) -> None:
         """Mark the logs that may lack acknowledged records although the redo log was replayed."""

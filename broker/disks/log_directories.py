@@ -230,7 +230,11 @@ class LogDirectories:
             self._machine.identify_directory(path, cluster_id=self._cluster_id, node_id=self._config.node_id)
             for path in self._config.log_directories
         )
+        moved_starts: dict[tuple[UUID, int], int] = {}
+        for directory in self._directories if len(self._directories) > 1 else ():
+            moved_starts |= await self._loop.run_in_executor(self._recovery, directory.orphaned_starts)
         for directory in self._directories:
+            directory.moved_starts = moved_starts
             await self._loop.run_in_executor(self._recovery, directory.open, config_of)
             self._opened.append(directory)
             self.proofs.open(directory)

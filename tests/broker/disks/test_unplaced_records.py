@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from logstore.files.checkpoints import LOG_START_FILE, read_offsets
 from metadata.requests import DeleteTopicRequest
 from tests.broker.nodes import leader_on, ready, send, set_aside, values
 from tests.clusters import RealCluster, create
@@ -18,7 +19,7 @@ class Crashed:
         self.first, self.second = folder / "first", folder / "second"
         self.cluster = RealCluster(folder, 1, (f"log.dirs={self.first},{self.second}", "log.redo.bytes=65536"))
 
-    async def crash(self, *, loses_power: bool = True, deletes_topic: bool = False) -> None:
+    async def crash(self, *, loses_power: bool = True, deletes_topic: bool = False, trims_to: int = 0) -> None:
         async with self.cluster.running() as node:
             self.topic_id = await create(await ready(node), "pay")
             replica = await leader_on(node, self.topic_id)
@@ -29,7 +30,11 @@ class Crashed:
             lost = [*self.first.glob("*-checkpoint"), *(self.folder.glob("*.log") if loses_power else ())]
             files = {path: path.read_bytes() for path in lost}
             await send(replica, b"in the ring")
+            if trims_to:
+                await send(replica, b"kept")
             files[self.first / "redo-log"] = (self.first / "redo-log").read_bytes()
+            replica.log.delete_records_before(trims_to)
+            del files[self.first / LOG_START_FILE]
             if deletes_topic:
                 await node.admin(DeleteTopicRequest(name="pay"), timeout_s=30)
         (self.first / ".kraft_cleanshutdown").unlink()
@@ -68,3 +73,15 @@ async def test_the_records_of_a_deleted_topic_go_away_without_a_notice(tmp_path)
         await ready(node)
         assert node._directories._opened[0].redo.replayed.size_bytes
         assert {"unplaced", "set-aside"}.isdisjoint(path.name for path in site.first.iterdir())
+
+
+@pytest.mark.parametrize("loses_power", [True, False])
+async def test_a_moved_folder_brings_no_trimmed_record_back(tmp_path, loses_power):
+    site = Crashed(tmp_path)
+    await site.crash(loses_power=loses_power, trims_to=2)
+    for target in (site.second, site.first):
+        site.folder = shutil.move(site.folder, target)
+        async with site.cluster.running() as node:
+            (log,) = (await ready(node))._directories.logs()
+            assert (2, 2 if loses_power else 3) == (log.log_start_offset, log.log_end_offset)
+            assert {log.key: (2,)} == read_offsets(log.disk.storage, str(target / LOG_START_FILE))
