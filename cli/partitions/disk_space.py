@@ -1,6 +1,7 @@
 """Finds out how much each broker may receive before its disk reaches `auto.replica.moves.max.disk.percent`."""
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Hashable, Mapping, Sequence
 from http import HTTPStatus
 
 from cli.client.http_client import HttpClient, RequestFailure
@@ -8,6 +9,7 @@ from kraft_log.api_types import BrokerData
 from metadata.balance_plan import BrokerSpace
 from metadata.broker_settings import DISK_PERCENT_MAX, DYNAMIC_SETTINGS
 from metadata.locations import location_of
+from metadata.reassignment_plan import Move
 
 
 def read_spaces(client: HttpClient, brokers: Sequence[BrokerData]) -> dict[int, BrokerSpace]:
@@ -30,6 +32,17 @@ def read_spaces(client: HttpClient, brokers: Sequence[BrokerData]) -> dict[int, 
             (space_bytes, total_bytes), location = min(disks), location_of(broker["rack"], broker["peer"]["host"])
             spaces[broker["broker_id"]] = BrokerSpace(location, (location, total_bytes), space_bytes)
     return spaces
+
+
+def fits(moves: Sequence[Move], sizes: Mapping[tuple[str, int], int], spaces: Mapping[int, BrokerSpace]) -> bool:
+    """Whether every broker that these moves copy to has reported enough space. `sizes` has each partition's bytes."""
+    copied = Counter[Hashable]()
+    for move in moves:
+        for space in map(spaces.get, move.copied):
+            if space is None or copied[space.disk] + sizes[move[:2]] > space.space_bytes:
+                return False
+            copied[space.disk] += sizes[move[:2]]
+    return True
 
 
 def crowded_brokers(client: HttpClient, brokers: Sequence[BrokerData]) -> set[int]:

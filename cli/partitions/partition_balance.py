@@ -13,7 +13,7 @@ import click
 from cli.client.cluster_partitions import brokers_text, in_service, key_of, list_brokers, list_partitions, name_of
 from cli.client.hidden_replicas import count_hidden_replicas
 from cli.client.http_client import HttpClient
-from cli.partitions.disk_space import read_spaces
+from cli.partitions.disk_space import fits, read_spaces
 from cli.partitions.partition_move import run_moves, throttle_option
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
@@ -59,7 +59,7 @@ def balance(*, sample_s: float, throttle: int | str | None, dry_run: bool) -> No
     brokers = [one for one in list_brokers(client) if in_service(one) and not one["is_drained"]]
     ids = {one["broker_id"] for one in brokers}
     partitions = _measure(client, ids, sample_s)
-    spaces = _ask_until_whole(lambda: read_spaces(client, brokers), lambda found: found.keys() == ids)
+    spaces = _ask_until_whole(lambda: read_spaces(client, brokers), ids.issubset)
     if not spaces or ids - spaces.keys():
         raise Failure("not every broker has reported its disks: see kraft status", ExitCode.CONFLICT)
     plan = plan_balance(partitions, spaces)
@@ -73,6 +73,8 @@ def balance(*, sample_s: float, throttle: int | str | None, dry_run: bool) -> No
         present = {key: tuple(row["replica_ids"]) for key, row in _sample(client, ids).items()}
         if any(present.get(move[:2]) != move.before for move in plan.moves):
             raise Failure("partitions have moved since the plan was made: run the command again", ExitCode.CONFLICT)
+        if not fits(plan.moves, sizes, _ask_until_whole(lambda: read_spaces(client, brokers), ids.issubset)):
+            raise Failure("a disk has no space for the plan any more: run the command again", ExitCode.CONFLICT)
         run_moves(invocation, client, plan.moves, throttle=throttle, waits=True)
 
 

@@ -48,6 +48,15 @@ async def test_the_measured_load_is_evened_out_and_the_json_is_a_plan(site, kraf
         return json.loads((await kraft(site, "partition", "move", f"--plan={plan}", "--dry-run", "--format=json")).out)
 
     assert [3] * 4 == [broker for move in await planned_moves() for broker in move["copied_to"]]
+    with monkeypatch.context() as filling:
+        left = iter([10**9, 30_000])
+
+        def shrinking_spaces(*arguments):
+            space_bytes = next(left)
+            return {at: one._replace(space_bytes=space_bytes) for at, one in disk_space.read_spaces(*arguments).items()}
+
+        filling.setattr(partition_balance, "read_spaces", shrinking_spaces)
+        assert "no space for the plan" in (await kraft(site, *balance, "-y", code=4)).err
     assert "copies 4 replicas" in (await kraft(site, *balance, "-y", "--throttle", "50MB")).out
     await until(lambda: [1, 1, 2, 2, 3, 3] == sorted(state.leader for state in states(site)))
     assert [] == await planned_moves()
