@@ -12,7 +12,7 @@ import sys
 import textwrap
 from pathlib import Path
 from types import UnionType
-from typing import Any, Final, get_args
+from typing import Any, Final, get_args, get_origin
 
 from msgspec import NODEFAULT, inspect
 
@@ -71,6 +71,10 @@ OWN_NAMES: Final = {
 """Where the rule would give two methods one name, or an odd one."""
 UNNAMED: Final = {"/console": "get_console"}
 """The routes that get a method although they are no operations of the OpenAPI document."""
+SHAPE_KEYS: Final = 3
+"""An answer is recognized by this many of its first required fields, so nodes of all releases must send those."""
+LATER_FIELDS: Final = {"unreadable_partitions"}
+"""The fields that would be among those, but that an older release lacks."""
 SIMPLE: Final[dict[type, str]] = {
     inspect.NoneType: "None",
     inspect.BoolType: "bool",
@@ -182,6 +186,7 @@ def _method(declared: Route, types: Types) -> str:
     arguments += [f"accept={media_type!r}"] * (media_type != JSON)
     arguments += ["is_write=True"] * declared.changes_state + ["is_repeatable=False"] * (not declared.may_be_repeated)
     arguments += _wait(declared, {field.encode_name for field in query})
+    arguments.append(f"shapes={_answer_shapes(content)!r}")
     about = "" if "\n" in declared.about else declared.about
     return "\n".join(
         [
@@ -190,6 +195,30 @@ def _method(declared: Route, types: Types) -> str:
             f"        return build({', '.join(arguments)})",
         ]
     )
+
+
+def _answer_shapes(content: Any) -> tuple[str, ...] | None:
+    """Return `Call.shapes` for a route with this answer."""
+    by_type = {} if content is None else by_media_type(content)
+    kinds = [kind for name, kind in by_type.items() if name.endswith(("/json", "+json"))]
+    return None if bytes in kinds else tuple(dict.fromkeys(shape for kind in kinds for shape in _shapes(kind)))
+
+
+def _shapes(kind: Any) -> list[str]:
+    if isinstance(kind, UnionType):
+        return [shape for one in get_args(kind) for shape in _shapes(one)]
+    if get_origin(kind) is list:
+        return [f"[]{shape}" for shape in _shapes(get_args(kind)[0])]
+    described = inspect.type_info(kind)
+    if not isinstance(described, inspect.StructType):
+        return [f"<{kind.__name__}>"]
+    sends_defaults = not kind.__struct_config__.omit_defaults
+    keys = [described.tag_field] if described.tag_field else []
+    keys += [
+        one.encode_name for one in described.fields if one.required or (sends_defaults and one.default is not NODEFAULT)
+    ]
+    keys = [key for key in keys if key not in LATER_FIELDS]
+    return [" ".join(keys[:SHAPE_KEYS])] if keys else ["", *(one.encode_name for one in described.fields)]
 
 
 def _fields(kind: Any) -> tuple[inspect.Field, ...]:

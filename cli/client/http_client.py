@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Unpack
 
 import click
 
+from cli.client.address_probes import Probes
 from cli.client.bootstrap import Server, default_cluster_of, is_default_address, servers
 from cli.client.login import Login, TokenLogin
 from cli.local.data_directory import ADMIN
@@ -29,12 +30,14 @@ from kraft_log.core.cluster_check import ClusterCheck
 from kraft_log.core.foreign_answers import is_from_node
 from kraft_log.core.requester import Requester, read_answer
 from kraft_log.core.retries import NoAnswerError, NotANodeError
+from kraft_log.core.runtime import Attempt
 from runtime.tls.contexts import client_context, public_client_context
 
 if TYPE_CHECKING:
     from kraft_log.api_types import Error
 
 DEFAULT_TIMEOUT_S: Final = 30.0
+PROBES_WAIT_S: Final = 2.0
 _NAME_MISMATCHES: Final = frozenset({62, 64})
 """OpenSSL's error codes for a certificate that does not name the host.
 
@@ -112,6 +115,20 @@ class _Credentials:
         return self._contexts[authority]
 
 
+class _Runtime(BlockingRuntime):
+    """Passes over the advertised addresses that are out of reach, if the client also has one from the operator."""
+
+    def __init__(self, *, has_given_server: bool) -> None:
+        # A long poll raises OutputClosed if the reader of stdout leaves meanwhile.
+        super().__init__(lambda socket, left_s: check_reader(socket=socket, timeout_s=left_s))
+        self._probes = Probes(PROBES_WAIT_S) if has_given_server else None
+
+    async def exchange(self, attempt: Attempt) -> Answer:
+        if self._probes is not None and isinstance(attempt.server, Server) and attempt.server.learned_by is not None:
+            self._probes.check(attempt)
+        return await super().exchange(attempt)
+
+
 class HttpClient:
     """Sends requests to the first server that answers, and stays with that server until it fails.
 
@@ -134,8 +151,7 @@ class HttpClient:
         self.append_bytes_max: int | None = None
         """The size to which a restore or a mirror keeps its appends, once a proxy has refused a larger one."""
         self.api = Api(lambda call, options: self.ask(call, **options))
-        # A long poll raises OutputClosed if the reader of stdout leaves meanwhile.
-        self._runtime = BlockingRuntime(lambda socket, left_s: check_reader(socket=socket, timeout_s=left_s))
+        self._runtime = _Runtime(has_given_server=any(server.learned_by is None for server in servers))
         self._requester = Requester(self._runtime, servers, _Credentials(), timeout_s, self.cluster)
 
     @classmethod

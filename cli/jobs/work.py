@@ -3,6 +3,7 @@
 import os
 import shutil
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import click
@@ -172,11 +173,12 @@ def _function_environment(invocation: Invocation, settings: Settings) -> dict[by
     """Return an environment in which a `Client()` of the function finds the cluster that the options have chosen."""
     is_typed = "bootstrap_servers" in invocation.typed or invocation.data_directory is not None
     urls = (f"{server.scheme}://{server._replace(scheme='http')}" for server in settings.servers)
+    token_file = invocation.token_file and Path(invocation.token_file).absolute()  # the function may change its folder
     chosen = {
         b"KRAFT_BOOTSTRAP_SERVER": ",".join(urls) if is_typed else None,
         b"KRAFT_DATA_DIR": None if "bootstrap_servers" in invocation.typed else invocation.data_directory,
         b"KRAFT_USER": "" if "token_file" in invocation.typed else invocation.user,
-        b"KRAFT_TOKEN_FILE": invocation.token_file,
+        b"KRAFT_TOKEN_FILE": token_file,
         b"KRAFT_PASSWORD_FILE": invocation.password_file,
         b"KRAFT_COMMAND_CONFIG": invocation.command_config,
     }

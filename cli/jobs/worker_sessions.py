@@ -1,20 +1,19 @@
 """Gives the workers of `kraft work` their access to the cluster, with the servers and the login of the command."""
 
 import math
-import threading
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
+from cli.client.address_probes import Probes
 from cli.client.bootstrap import Server
 from cli.client.client_properties import certificates_in
 from cli.client.http_client import HttpClient, trusting_context
 from cli.client.login import Login, TokenLogin
 from kraft_log.core.access import addresses
-from kraft_log.core.blocking_runtime import BlockingRuntime, run
+from kraft_log.core.blocking_runtime import BlockingRuntime
 from kraft_log.core.calls import Answer
-from kraft_log.core.retries import NoAnswerError
 from kraft_log.core.runtime import Address, Attempt
-from kraft_log.core.session import CALLS, Session
+from kraft_log.core.session import Session
 from kraft_log.core.settings import Settings
 
 WAIT_MS: Final = 10_000
@@ -66,33 +65,19 @@ def _login_of(server: Server) -> object:
 class _Runtime(BlockingRuntime):
     """Keeps the connections of long polls apart, so that ending them can't break a request that has verdicts.
 
-    It also lets no request wait for an advertised address that has never answered. Behind a load balancer, such an
-    address may swallow every attempt until its timeout, and the locks of the running jobs would expire meanwhile.
+    No request waits for an advertised address that has never answered, because the jobs' locks would expire meanwhile.
     """
 
     def __init__(self, advertised: Collection[Address]) -> None:
         super().__init__()
         self.long_polls = BlockingRuntime()
-        self._unreached = {server: threading.Lock() for server in advertised}
-        """The advertised addresses that have never answered, each with a lock that is held while it is being asked."""
+        self._advertised = advertised
+        self._probes = Probes(wait_s=0)
 
     async def exchange(self, attempt: Attempt) -> Answer:
-        if (asking := self._unreached.get(attempt.server)) is not None:
-            if asking.acquire(blocking=False):
-                threading.Thread(target=self._reach, args=(attempt, asking), daemon=True).start()
-            raise NoAnswerError(attempt.server, "this machine has not reached it yet", is_sent=False)
+        if attempt.server in self._advertised:
+            self._probes.check(attempt)
         return await (self.long_polls.exchange(attempt) if attempt.call.wait_s else super().exchange(attempt))
-
-    def _reach(self, attempt: Attempt, asking: "threading.Lock") -> None:
-        """Ask the server of this attempt a harmless question, and allow requests to that server if it answers."""
-        runtime = BlockingRuntime()
-        try:
-            run(runtime.exchange(attempt._replace(call=CALLS.list_clusters())))
-            del self._unreached[attempt.server]
-        except NoAnswerError:
-            asking.release()
-        finally:
-            run(runtime.close())
 
     async def close(self) -> None:
         await self.long_polls.close()

@@ -76,7 +76,7 @@ class RegistryCopier:
         return foreign
 
     def _read(self, call: Call[object]) -> bytes:
-        return self._client.request(call._replace(target=self._base + call.target)).body
+        return self._client.request(call._replace(target=self._base + call.target, shapes=None)).body
 
     def _has_next_id(self) -> bool:
         try:

@@ -8,6 +8,7 @@ from cli.records.producer import Doubt, ProduceOptions, Producer
 from cli.records.resumption import ResumePoint
 from cli.records.scheduling import entry_of, with_body
 from cli.terminal.invocation import current
+from kraft_log.core.foreign_answers import check_receipts
 from kraft_log.core.session import CALLS
 from kraft_log.core.write_rules import SCHEDULES_MAX, ask_once
 
@@ -66,6 +67,7 @@ class LaterProducer(Producer):
         call = with_body(call, {"entries": [*map(self._entry_of, lines)]})
         self.doubt = Doubt(partition, lines)
         answer = await ask_once(self._session, call)
+        check_receipts(answer["data"], len(lines))
         self.first_due = self.first_due or answer["data"][0]["due"]
 
     def _entry_of(self, line: Line) -> dict[str, Any]:

@@ -274,7 +274,9 @@ class RegistryReader:
             return None
 
     def _get(self, call: Call[object], kind: Any) -> Any:
-        answer = self._client.request(call._replace(target=self._base + call.target), attempt_s=ATTEMPT_S)
+        call = call._replace(target=self._base + call.target, shapes=None)
+        # Such a registry sends a long list in one answer, so each of two attempts gets the whole time.
+        answer = self._client.request(call, attempt_s=ATTEMPT_S, timeout_s=2 * self._client.timeout_s)
         try:
             return msgspec.json.decode(answer.body, type=kind)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:

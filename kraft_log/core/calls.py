@@ -49,6 +49,12 @@ class Call(NamedTuple, Generic[T_co]):
     """How long the request asks the node to wait, as a long poll does. The client waits this much longer."""
     number: Callable[[str], str] | None = None
     """If each attempt needs a number of its own: a function that takes `target`, and adds the next number to it."""
+    shapes: tuple[str, ...] | None = None
+    """The forms of JSON that a node's successful answer can have, or None if the caller checks the answer itself.
+
+    An object is written as some of its keys, such as `kind data`, and another value as its type, such as `<int>`. A
+    list is `[]` and then the form of its items. The tuple is empty for a route whose answer is never JSON.
+    """
 
     def __repr__(self) -> str:
         return f"<Call {self.method} {self.target}>"  # the body may have a password
@@ -64,7 +70,10 @@ class Options(TypedDict, total=False):
     timeout_s: float
     """How long the call keeps trying, in place of the client's `timeout_s`."""
     attempt_s: float
-    """How long to wait for the answer of one node before the next node is asked."""
+    """How long to wait for the answer of one node before the next is asked.
+
+    The first attempt of a read gets at most half of the timeout.
+    """
     retry: bool
     """Whether to retry after a temporary refusal (429 or 503), which is the default.
 

@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 TOO_LARGE: Final = 413
 QUOTED_CHARACTERS_MAX: Final = 120
+PARSED_BYTES_MAX: Final = 2_048
+"""A longer answer is first only searched for its keys, so that the client does not parse its records twice."""
+_OWN_TYPES: Final = ("application/vnd.kafka.", "application/vnd.kraft.", "application/vnd.schemaregistry")
 
 
 def node_error(answer: Answer) -> Any:
@@ -29,6 +32,14 @@ def node_error(answer: Answer) -> Any:
     return fields if isinstance(fields.get("error_code"), int) and "message" in fields else None
 
 
+def not_ready(answer: Answer) -> dict[str, Any] | None:
+    """Return the body of a node's 503 to a question about its readiness, with a message, or else None."""
+    fields = _fields(answer)
+    if fields.get("ready") is not False or not isinstance(reasons := fields.get("reasons"), list):
+        return None
+    return {**fields, "message": f"the node is not ready: {'; '.join(map(str, reasons))}"}
+
+
 def is_from_node(error: KraftError) -> bool:
     """Whether a node has answered with this error. Otherwise no answer has come, or only that of a proxy."""
     return error.status is not None and "error_code" in error.details
@@ -36,21 +47,45 @@ def is_from_node(error: KraftError) -> bool:
 
 def is_proxy_failure(answer: Answer) -> bool:
     """Whether a proxy reports that it has no answer from a node. The node may still have carried the request out."""
-    return answer.status >= 500 and node_error(answer) is None
+    return answer.status >= 500 and node_error(answer) is None and not_ready(answer) is None
 
 
 def is_success(call: Call[Any], answer: Answer) -> bool:
-    """Whether the answer has a status of success, and is not a page in place of the data that the call accepts."""
+    """Whether the answer has a status of success, and the type and shape that a node gives it."""
     if answer.status >= 300:
         return False
-    kind = answer.headers.get("content-type", "")
-    if kind == call.accept or not call.accept.startswith("application/"):
-        return True
+    kind = answer.headers.get("content-type", "").partition(";")[0]
     if answer.status in (201, 204) and not answer.body:
+        return not call.shapes
+    if kind.startswith(_OWN_TYPES) or "kraft-cluster" in answer.headers:
         return True
-    if call.accept == JSON:
-        return "json" in kind or answer.body.startswith((b"{", b"["))
-    return not kind.startswith("text/")
+    if call.accept != JSON and not kind.endswith(("/json", "+json")):
+        return kind == call.accept or not kind.startswith("text/")
+    if call.shapes is None:
+        return "json" in call.accept and ("json" in kind or answer.body.startswith((b"{", b"[")))
+    return "json" in call.accept and _has_shape(answer, call.shapes)
+
+
+def _has_shape(answer: Answer, shapes: tuple[str, ...]) -> bool:
+    body = answer.body
+    if len(body) > PARSED_BYTES_MAX:
+        for shape in shapes:
+            keys = [f'"{key}":'.encode() for key in shape.split()]
+            if keys and body.startswith(b"{" + keys[0]) and all(key in body for key in keys):
+                return True
+    try:
+        document = answer.document()
+    except ValueError:
+        return False
+    return any(_fits(document, shape) for shape in shapes)
+
+
+def _fits(value: object, shape: str) -> bool:
+    if shape.startswith("[]"):
+        return isinstance(value, list) and (not value or _fits(value[0], shape[2:]))
+    if isinstance(value, dict):
+        return value.keys() >= set(shape.split()) if shape else not value
+    return shape == f"<{type(value).__name__}>"
 
 
 def summary(answer: Answer) -> str:
@@ -63,6 +98,8 @@ def summary(answer: Answer) -> str:
     words = _quotable(title[1].decode(errors="replace") if title else str(_fields(answer).get("message") or ""))
     if answer.status < 300:
         status += f" with {_quotable(answer.headers.get('content-type', '').partition(';')[0]) or 'no content type'}"
+        if keys := _quotable(", ".join(_fields(answer))):  # the values may be secrets
+            status += f" and the fields {keys}"
     return f'{status} ("{words}")' if words and not words.startswith(str(answer.status)) else status
 
 
@@ -82,6 +119,12 @@ def explain(call: Call[Any], answer: Answer) -> str:
 def unconfirmed_write(answer: Answer) -> OutcomeUnknown:
     """Return the error for a write whose answer looks like a success, but has no offsets."""
     return OutcomeUnknown(f"the server answered {summary(answer)}, but not with the offsets of the records")
+
+
+def check_receipts(receipts: object, count: int) -> None:
+    """Raise OutcomeUnknown unless these are the receipts of `count` schedules. Many programs answer with `data`."""
+    if not (isinstance(receipts, list) and len(receipts) == count and _fits(receipts, "[]id due")):
+        raise OutcomeUnknown("the server answered with JSON, but its field data lacks the receipts of the schedules")
 
 
 def _fields(answer: Answer) -> dict[str, Any]:

@@ -251,7 +251,7 @@ class Lane:
             return -1
         try:
             return _decode_offsets(answer.body).offsets[0].offset
-        except msgspec.DecodeError:
+        except (msgspec.DecodeError, IndexError):
             raise unconfirmed_write(answer) from None
 
 
@@ -259,7 +259,7 @@ class Lane:
 def _produce_call(topic: str, partition: int, timeout_ms: int) -> Call[object]:
     """Return the produce call without its body. It is cached, because most requests of a lane have the same timeout."""
     call = CALLS.produce_record_to_partition(topic, partition, {}, timeout=timeout_ms)
-    return call._replace(content_type=MSGPACK)
+    return call._replace(content_type=MSGPACK, shapes=None)
 
 
 def own_copy(error: BaseException) -> BaseException:

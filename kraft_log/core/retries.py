@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kraft_log.core.error_codes import DAMAGED
-from kraft_log.core.foreign_answers import explain, node_error, summary
+from kraft_log.core.foreign_answers import explain, node_error, not_ready, summary
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 
 if TYPE_CHECKING:
@@ -113,13 +113,15 @@ class Attempts:
         Even a single address gets a limit, because it may be a load balancer that has chosen a frozen node. It may also
         be a slow node, so the limit grows with each timeout, and has doubled when every address has had its turn.
         """
-        usual_s = ANSWER_S_MAX
+        usual_s, left_s = ANSWER_S_MAX, self._deadline_s - now_s
         if self._is_repeatable and not self._call.is_write:
             rounds = min(self._timeouts_count / self._servers_count, 16)
             usual_s = min(usual_s, min(READ_ATTEMPT_S, self._timeout_s / 2) * 2**rounds)
+            if not self._timeouts_count:  # even a long `attempt_s` must leave time for another node
+                left_s = min(left_s, self._timeout_s / 2)
         elif self._is_repeatable and len(self._call.body or b"") <= UPLOAD_BYTES:
             usual_s = min(usual_s, max(WRITE_ATTEMPT_S, self._timeout_s / 2))
-        attempt_s = min(self._options.get("attempt_s", usual_s), self._deadline_s - now_s)
+        attempt_s = min(self._options.get("attempt_s", usual_s), left_s)
         return max(WAIT_S_MIN, attempt_s + self._call.wait_s)
 
     def on_silence(self, silence: NoAnswerError, now_s: float, *, has_connected: bool = False) -> Next:
@@ -180,7 +182,7 @@ class Attempts:
         raise self._answer_error(answer)
 
     def _answer_error(self, answer: Answer) -> KraftError:
-        details: Any = node_error(answer) or {"message": explain(self._call, answer)}
+        details: Any = node_error(answer) or not_ready(answer) or {"message": explain(self._call, answer)}
         kind = OutcomeUnknown if self.is_in_doubt else Unavailable if answer.status in _PASSING else Refused
         error = kind(details["message"], answer.status, details)
         error.retry_after_s = retry_after_s(answer) if answer.status == ABOVE_QUOTA else None

@@ -28,6 +28,7 @@ class Routes:
             f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/hanging-transactions:abort",
             body=body,
             is_repeatable=False,
+            shapes=("topic_name partition_id producer_id",),
         )
 
     @route
@@ -36,7 +37,11 @@ class Routes:
 
         The state `PrepareAbort` means that the abort is decided, but some markers are not yet written.
         """
-        return build(f"POST /v3/clusters/-/transactions/{segment(transactional_id)}/abort", is_repeatable=False)
+        return build(
+            f"POST /v3/clusters/-/transactions/{segment(transactional_id)}/abort",
+            is_repeatable=False,
+            shapes=("kind metadata cluster_id",),
+        )
 
     @route
     def acknowledge_share_group_records(
@@ -46,7 +51,11 @@ class Routes:
 
         Each receipt has its own outcome. The request can be repeated, at any node.
         """
-        return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/records:acknowledge", body=body)
+        return build(
+            f"POST /v3/clusters/-/share-groups/{segment(group)}/records:acknowledge",
+            body=body,
+            shapes=("successes failures",),
+        )
 
     @route
     def acquire_share_group_records(
@@ -67,6 +76,7 @@ class Routes:
             body=body,
             is_repeatable=False,
             wait_s=body.get("timeout", 0) / 1000,
+            shapes=("records lock_ms last_delivery_waits",),
         )
 
     @route
@@ -75,7 +85,7 @@ class Routes:
 
         This switches off the automatic choice of voters. The request can be repeated.
         """
-        return build(f"PUT /v3/clusters/-/quorum/voters/{segment(broker_id)}")
+        return build(f"PUT /v3/clusters/-/quorum/voters/{segment(broker_id)}", shapes=("kind cluster_id voter_ids",))
 
     @route
     def adopt_stored_topics(self, body: api_types.Adoption) -> Call[api_types.AdoptionData]:
@@ -83,7 +93,7 @@ class Routes:
 
         The first step of `kraft restore --take-over`. It changes nothing in the store.
         """
-        return build("POST /v3/clusters/-/remote-storage:adopt", body=body)
+        return build("POST /v3/clusters/-/remote-storage:adopt", body=body, shapes=("kind topics is_owner",))
 
     @route
     def assign_consumer_instance(
@@ -101,6 +111,7 @@ class Routes:
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/assignments",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
             body=body,
+            shapes=(),
         )
 
     @route
@@ -109,13 +120,15 @@ class Routes:
 
         They are stored 1,000 at a time: after an error, send them again.
         """
-        return build("POST /v3/clusters/-/acls:batch", body=body)
+        return build("POST /v3/clusters/-/acls:batch", body=body, shapes=())
 
     @route
     def cancel_schedule(self, topic: str, schedule_id: str) -> Call[api_types.Cancellation]:
         """Cancel a schedule, and learn whether that came in time."""
         return build(
-            f"DELETE /v3/clusters/-/topics/{segment(topic)}/schedules/{segment(schedule_id)}", is_repeatable=False
+            f"DELETE /v3/clusters/-/topics/{segment(topic)}/schedules/{segment(schedule_id)}",
+            is_repeatable=False,
+            shapes=("is_cancelled",),
         )
 
     @route
@@ -138,6 +151,7 @@ class Routes:
                 "resource_name": resource_name,
                 "host": host,
             },
+            shapes=("is_allowed is_super_user acl",),
         )
 
     @route
@@ -145,7 +159,12 @@ class Routes:
         self, subject: str, body: api_types.CheckSchemaRequest, *, verbose: bool | None = None
     ) -> Call[api_types.CompatibilityCheck]:
         """Check whether a schema could be registered."""
-        return build(f"POST /compatibility/subjects/{segment(subject)}/versions", {"verbose": verbose}, body=body)
+        return build(
+            f"POST /compatibility/subjects/{segment(subject)}/versions",
+            {"verbose": verbose},
+            body=body,
+            shapes=("is_compatible messages",),
+        )
 
     @route
     def check_compatibility_with_version(
@@ -156,6 +175,7 @@ class Routes:
             f"POST /compatibility/subjects/{segment(subject)}/versions/{segment(version)}",
             {"verbose": verbose},
             body=body,
+            shapes=("is_compatible messages",),
         )
 
     @route
@@ -166,6 +186,7 @@ class Routes:
         return build(
             f"GET /v3/clusters/-/topics/{segment(topic)}/webhook",
             {"headers": headers, "key_header": key_header, "params": params},
+            shapes=("topic_name",),
         )
 
     @route
@@ -176,7 +197,11 @@ class Routes:
 
         All offsets are committed, or none. A group that does not exist is created.
         """
-        return build(f"POST /v3/clusters/-/consumer-groups/{segment(group)}/offsets:commit", body=body)
+        return build(
+            f"POST /v3/clusters/-/consumer-groups/{segment(group)}/offsets:commit",
+            body=body,
+            shapes=("kind metadata data",),
+        )
 
     @route
     def commit_consumer_instance_offsets(
@@ -198,12 +223,13 @@ class Routes:
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/offsets",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
             body=body,
+            shapes=(),
         )
 
     @route
     def commit_named_group_offsets(self, body: api_types.NamedOffsetCommit) -> Call[None]:
         """Like `offsets:commit`, but the body names the group, so the name may be empty or very long."""
-        return build("POST /v3/clusters/-/consumer-groups:commit", body=body)
+        return build("POST /v3/clusters/-/consumer-groups:commit", body=body, shapes=())
 
     @route
     def compare_replicas(self, topic: str, partition: int) -> Call[api_types.ReplicaComparisonData]:
@@ -212,7 +238,10 @@ class Routes:
         Each replica reads its whole log. Repeat the request at the same node while the verdict is `running`. In a
         compacted log, the last value of each key counts.
         """
-        return build(f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/replicas:compare")
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/replicas:compare",
+            shapes=("topic_name partition_id verdict",),
+        )
 
     @route
     def confirm_places(self) -> Call[api_types.ConfirmationData]:
@@ -220,7 +249,7 @@ class Routes:
 
         Same as `kraft cluster confirm`. If you confirm a copy, it can delete the original's records.
         """
-        return build("POST /v3/clusters/-/remote-storage:confirm")
+        return build("POST /v3/clusters/-/remote-storage:confirm", shapes=("kind had_moved",))
 
     @route
     def consume_records(
@@ -243,6 +272,7 @@ class Routes:
             {"isolation": isolation, "timeout": timeout, "format": format, "max_value_bytes": max_value_bytes},
             body=body,
             wait_s=(timeout or 0) / 1000,
+            shapes=("cluster_id topic_name partition_data_list",),
         )
 
     @route
@@ -267,22 +297,23 @@ class Routes:
             body=body,
             content_type="application/vnd.kafka.recordbatch",
             is_repeatable=False,
+            shapes=("topic_name partition_id log_end_offset",),
         )
 
     @route
     def copy_group_offsets(self, body: api_types.GroupOffsetsCopy) -> Call[api_types.KeptOffsets]:
         """Copy offsets from a mirror's source, except where the group is ahead or has set its own."""
-        return build("POST /v3/clusters/-/group-offsets:copy", body=body)
+        return build("POST /v3/clusters/-/group-offsets:copy", body=body, shapes=("kept",))
 
     @route
     def count_schedules(self) -> Call[api_types.ScheduleCountList]:
         """Count the pending and the overdue schedules of each topic that has any."""
-        return build("GET /v3/clusters/-/schedules")
+        return build("GET /v3/clusters/-/schedules", shapes=("kind metadata data",))
 
     @route
     def create_acls(self, body: api_types.NewAcl) -> Call[None]:
         """Create an ACL."""
-        return build("POST /v3/clusters/-/acls", body=body)
+        return build("POST /v3/clusters/-/acls", body=body, shapes=())
 
     @route
     def create_checkpoint(self) -> Call[api_types.CheckpointData]:
@@ -290,7 +321,7 @@ class Routes:
 
         The checkpoint covers every committed record of the stored topics, except in `stale_partitions`.
         """
-        return build("POST /v3/clusters/-/remote-storage/checkpoints")
+        return build("POST /v3/clusters/-/remote-storage/checkpoints", shapes=("kind number created_ms",))
 
     @route
     def create_consumer_instance(
@@ -300,7 +331,9 @@ class Routes:
 
         Without a body the instance has the defaults.
         """
-        return build(f"POST /consumers/{segment(group)}", body=body, is_repeatable=False)
+        return build(
+            f"POST /consumers/{segment(group)}", body=body, is_repeatable=False, shapes=("instance_id base_uri",)
+        )
 
     @route
     def create_producer(self, body: api_types.KnownProducer | None = None) -> Call[api_types.ProducerData]:
@@ -308,7 +341,7 @@ class Routes:
 
         Sequences start at 0 with each epoch, and records of older epochs are refused.
         """
-        return build("POST /v3/clusters/-/producers", body=body)
+        return build("POST /v3/clusters/-/producers", body=body, shapes=("kind cluster_id producer_id",))
 
     @route
     def create_schedule(self, topic: str, body: api_types.NewSchedule) -> Call[api_types.ScheduleReceipt]:
@@ -317,7 +350,12 @@ class Routes:
         The answer comes when the schedule is stored as safely as a record with `acks=all`. A repeating schedule
         that is declared again with the same times keeps its next time.
         """
-        return build(f"POST /v3/clusters/-/topics/{segment(topic)}/schedules", body=body, is_repeatable=False)
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/schedules",
+            body=body,
+            is_repeatable=False,
+            shapes=("id due is_replacement",),
+        )
 
     @route
     def create_schedules(self, topic: str, body: api_types.NewSchedules) -> Call[api_types.ScheduleReceipts]:
@@ -326,7 +364,12 @@ class Routes:
         If one entry is invalid, none is stored. After an error with the outcome `unknown`, some entries may be
         stored, and the same request with the same `Idempotency-Key` stores the others.
         """
-        return build(f"POST /v3/clusters/-/topics/{segment(topic)}/schedules:batch", body=body, is_repeatable=False)
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/schedules:batch",
+            body=body,
+            is_repeatable=False,
+            shapes=("data",),
+        )
 
     @route
     def create_topic(self, body: api_types.NewTopic) -> Call[api_types.TopicData]:
@@ -334,12 +377,12 @@ class Routes:
 
         With `validate_only`, the node only checks the request and says what it would create.
         """
-        return build("POST /v3/clusters/-/topics", body=body, is_repeatable=False)
+        return build("POST /v3/clusters/-/topics", body=body, is_repeatable=False, shapes=("kind metadata cluster_id",))
 
     @route
     def create_user(self, body: api_types.NewUser) -> Call[api_types.UserData]:
         """Create a user."""
-        return build("POST /v3/clusters/-/users", body=body, is_repeatable=False)
+        return build("POST /v3/clusters/-/users", body=body, is_repeatable=False, shapes=("kind metadata cluster_id",))
 
     @route
     def delete_acls(
@@ -365,27 +408,28 @@ class Routes:
                 "operation": operation,
                 "permission": permission,
             },
+            shapes=("kind metadata data",),
         )
 
     @route
     def delete_broker(self, broker_id: int) -> Call[None]:
         """Remove a broker that is gone for good."""
-        return build(f"DELETE /v3/clusters/-/brokers/{segment(broker_id)}")
+        return build(f"DELETE /v3/clusters/-/brokers/{segment(broker_id)}", shapes=())
 
     @route
     def delete_broker_config(self, broker_id: int, config: str) -> Call[None]:
         """Reset a setting of a broker to the value that applies to all brokers."""
-        return build(f"DELETE /v3/clusters/-/brokers/{segment(broker_id)}/configs/{segment(config)}")
+        return build(f"DELETE /v3/clusters/-/brokers/{segment(broker_id)}/configs/{segment(config)}", shapes=())
 
     @route
     def delete_cluster_config(self, config: str) -> Call[None]:
         """Reset a setting of all brokers to the value in their configuration files."""
-        return build(f"DELETE /v3/clusters/-/broker-configs/{segment(config)}")
+        return build(f"DELETE /v3/clusters/-/broker-configs/{segment(config)}", shapes=())
 
     @route
     def delete_consumer_group(self, group: str) -> Call[None]:
         """Delete a consumer group with its committed offsets."""
-        return build(f"DELETE /v3/clusters/-/consumer-groups/{segment(group)}", is_repeatable=False)
+        return build(f"DELETE /v3/clusters/-/consumer-groups/{segment(group)}", is_repeatable=False, shapes=())
 
     @route
     def delete_consumer_group_offsets(
@@ -393,7 +437,10 @@ class Routes:
     ) -> Call[api_types.ConsumerGroupOffsetDataList]:
         """Delete committed offsets of a group."""
         return build(
-            f"POST /v3/clusters/-/consumer-groups/{segment(group)}/offsets:delete", body=body, is_repeatable=False
+            f"POST /v3/clusters/-/consumer-groups/{segment(group)}/offsets:delete",
+            body=body,
+            is_repeatable=False,
+            shapes=("kind metadata data",),
         )
 
     @route
@@ -403,22 +450,23 @@ class Routes:
             f"DELETE /consumers/{segment(group)}/instances/{segment(instance)}",
             {"incarnation": incarnation},
             is_repeatable=False,
+            shapes=(),
         )
 
     @route
     def delete_global_config(self) -> Call[api_types.CurrentLevel]:
         """Reset the default compatibility level to BACKWARD."""
-        return build("DELETE /config", is_repeatable=False)
+        return build("DELETE /config", is_repeatable=False, shapes=("", "compatibilityLevel", "normalize"))
 
     @route
     def delete_global_mode(self) -> Call[api_types.CurrentMode]:
         """Reset the default mode of subjects to READWRITE."""
-        return build("DELETE /mode", is_repeatable=False)
+        return build("DELETE /mode", is_repeatable=False, shapes=("mode",))
 
     @route
     def delete_group_config(self, group: str, config: str) -> Call[None]:
         """Reset a setting of a group to its preset or the brokers' default."""
-        return build(f"DELETE /v3/clusters/-/groups/{segment(group)}/configs/{segment(config)}")
+        return build(f"DELETE /v3/clusters/-/groups/{segment(group)}/configs/{segment(config)}", shapes=())
 
     @route
     def delete_reassignment(self, topic: str, partition: int) -> Call[None]:
@@ -426,27 +474,32 @@ class Routes:
         return build(
             f"DELETE /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/reassignment",
             is_repeatable=False,
+            shapes=(),
         )
 
     @route
     def delete_share_group(self, group: str) -> Call[None]:
         """Delete a share group; its topic of dead letters stays."""
-        return build(f"DELETE /v3/clusters/-/share-groups/{segment(group)}", is_repeatable=False)
+        return build(f"DELETE /v3/clusters/-/share-groups/{segment(group)}", is_repeatable=False, shapes=())
 
     @route
     def delete_subject(self, subject: str, *, permanent: bool | None = None) -> Call[list[int]]:
         """Delete all versions of a subject."""
-        return build(f"DELETE /subjects/{segment(subject)}", {"permanent": permanent}, is_repeatable=False)
+        return build(
+            f"DELETE /subjects/{segment(subject)}", {"permanent": permanent}, is_repeatable=False, shapes=("[]<int>",)
+        )
 
     @route
     def delete_subject_config(self, subject: str) -> Call[api_types.CurrentLevel]:
         """Reset a subject's compatibility level to the default."""
-        return build(f"DELETE /config/{segment(subject)}", is_repeatable=False)
+        return build(
+            f"DELETE /config/{segment(subject)}", is_repeatable=False, shapes=("", "compatibilityLevel", "normalize")
+        )
 
     @route
     def delete_subject_mode(self, subject: str) -> Call[api_types.CurrentMode]:
         """Reset a subject's mode to the default."""
-        return build(f"DELETE /mode/{segment(subject)}", is_repeatable=False)
+        return build(f"DELETE /mode/{segment(subject)}", is_repeatable=False, shapes=("mode",))
 
     @route
     def delete_subject_version(self, subject: str, version: int | str, *, permanent: bool | None = None) -> Call[int]:
@@ -455,34 +508,41 @@ class Routes:
             f"DELETE /subjects/{segment(subject)}/versions/{segment(version)}",
             {"permanent": permanent},
             is_repeatable=False,
+            shapes=("<int>",),
         )
 
     @route
     def delete_topic(self, topic: str, *, topic_id: str | None = None) -> Call[None]:
         """Delete a topic with its records."""
-        return build(f"DELETE /v3/clusters/-/topics/{segment(topic)}", {"topic_id": topic_id}, is_repeatable=False)
+        return build(
+            f"DELETE /v3/clusters/-/topics/{segment(topic)}", {"topic_id": topic_id}, is_repeatable=False, shapes=()
+        )
 
     @route
     def delete_topic_config(self, topic: str, config: str) -> Call[None]:
         """Reset a setting of a topic to the brokers' default."""
-        return build(f"DELETE /v3/clusters/-/topics/{segment(topic)}/configs/{segment(config)}")
+        return build(f"DELETE /v3/clusters/-/topics/{segment(topic)}/configs/{segment(config)}", shapes=())
 
     @route
     def delete_user(
         self, user: str, *, mechanism: Literal["SCRAM-SHA-256", "SCRAM-SHA-512"] | None = None
     ) -> Call[None]:
         """Delete a user. ACLs and quotas of that name stay."""
-        return build(f"DELETE /v3/clusters/-/users/{segment(user)}", {"mechanism": mechanism}, is_repeatable=False)
+        return build(
+            f"DELETE /v3/clusters/-/users/{segment(user)}", {"mechanism": mechanism}, is_repeatable=False, shapes=()
+        )
 
     @route
     def elect_leaders(self, body: api_types.Election | None = None) -> Call[api_types.ElectionOutcomes]:
         """Elect the leaders of partitions: by default their preferred leaders."""
-        return build("POST /v3/clusters/-/partitions:elect-leaders", body=body)
+        return build("POST /v3/clusters/-/partitions:elect-leaders", body=body, shapes=("successes failures",))
 
     @route
     def encode_records(self, topic: str, body: api_types.EncodeRequest) -> Call[api_types.EncodeResponse]:
         """Encode JSON by a schema, without writing it."""
-        return build(f"POST /v3/clusters/-/topics/{segment(topic)}/records:encode", body=body)
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/records:encode", body=body, shapes=("schema_id results",)
+        )
 
     @route
     def export_schedules(self, *, shard: int | None = None, offset: int | None = None) -> Call[bytes]:
@@ -491,12 +551,13 @@ class Routes:
             "GET /v3/clusters/-/schedules:export",
             {"shard": shard, "offset": offset},
             accept="application/vnd.kraft.archive",
+            shapes=(),
         )
 
     @route
     def export_schemas(self, *, page: str | None = None) -> Call[api_types.RegistryPage]:
         """Export the whole registry, in pages."""
-        return build("GET /v3/clusters/-/schemas:export", {"page": page})
+        return build("GET /v3/clusters/-/schemas:export", {"page": page}, shapes=("part next_page",))
 
     @route
     def fetch_records(
@@ -534,6 +595,7 @@ class Routes:
                 "max_value_bytes": max_value_bytes,
             },
             wait_s=(timeout or 0) / 1000,
+            shapes=("records next_offset high_watermark",),
         )
 
     @route
@@ -569,57 +631,70 @@ class Routes:
             },
             accept="application/vnd.kafka.json.v2+json",
             wait_s=(timeout or 0) / 1000,
+            shapes=("[]topic key value",),
         )
 
     @route
     def get_access_control(self) -> Call[api_types.AccessControlData]:
         """Show whether the nodes apply the ACLs, and what they refused lately."""
-        return build("GET /v3/clusters/-/access-control")
+        return build("GET /v3/clusters/-/access-control", shapes=("kind metadata cluster_id",))
 
     @route
     def get_broker(self, broker_id: int, *, lag: bool | None = None) -> Call[api_types.BrokerData]:
         """Describe a broker: its addresses, its state and what it holds."""
-        return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}", {"lag": lag})
+        return build(
+            f"GET /v3/clusters/-/brokers/{segment(broker_id)}", {"lag": lag}, shapes=("kind metadata cluster_id",)
+        )
 
     @route
     def get_broker_config(self, broker_id: int, config: str) -> Call[api_types.BrokerConfigData]:
         """Show a setting of a broker."""
-        return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}/configs/{segment(config)}")
+        return build(
+            f"GET /v3/clusters/-/brokers/{segment(broker_id)}/configs/{segment(config)}",
+            shapes=("kind metadata cluster_id",),
+        )
 
     @route
     def get_broker_rates(self, broker_id: int, *, seconds: int | None = None) -> Call[api_types.BrokerRatesData]:
         """Show how busy a broker is and was, for up to an hour."""
-        return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}/rates", {"seconds": seconds})
+        return build(
+            f"GET /v3/clusters/-/brokers/{segment(broker_id)}/rates",
+            {"seconds": seconds},
+            shapes=("kind metadata cluster_id",),
+        )
 
     @route
     def get_caught_up(self) -> Call[api_types.Readiness]:
         """Check whether the node is ready and has caught up, so that the next one may be restarted."""
-        return build("GET /caughtupz")
+        return build("GET /caughtupz", shapes=("ready reasons",))
 
     @route
     def get_cluster(self) -> Call[api_types.ClusterData]:
         """Describe the cluster, and how Kafka clients reach it."""
-        return build("GET /v3/clusters/-")
+        return build("GET /v3/clusters/-", shapes=("kind metadata cluster_id",))
 
     @route
     def get_cluster_config(self, config: str) -> Call[api_types.ClusterConfigData]:
         """Show a setting that was set for all brokers at run time."""
-        return build(f"GET /v3/clusters/-/broker-configs/{segment(config)}")
+        return build(f"GET /v3/clusters/-/broker-configs/{segment(config)}", shapes=("kind metadata cluster_id",))
 
     @route
     def get_cluster_state(self) -> Call[bytes]:
         """Get everything for a backup except the records, including all password verifiers."""
-        return build("GET /v3/clusters/-/state", accept="application/vnd.kraft.archive")
+        return build("GET /v3/clusters/-/state", accept="application/vnd.kraft.archive", shapes=())
 
     @route
     def get_console(self) -> Call[bytes]:
         """Open the console in a browser."""
-        return build("GET /console", accept="text/html")
+        return build("GET /console", accept="text/html", shapes=())
 
     @route
     def get_consumer(self, group: str, consumer: str) -> Call[api_types.ConsumerData]:
         """Describe a member of a group."""
-        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers/{segment(consumer)}")
+        return build(
+            f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers/{segment(consumer)}",
+            shapes=("kind metadata cluster_id",),
+        )
 
     @route
     def get_consumer_assignment(
@@ -627,18 +702,21 @@ class Routes:
     ) -> Call[api_types.ConsumerAssignmentData]:
         """Describe the assignment of a partition to a member."""
         return build(
-            f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers/{segment(consumer)}/assignments/{segment(topic)}/partitions/{segment(partition)}"
+            f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers/{segment(consumer)}/assignments/{segment(topic)}/partitions/{segment(partition)}",
+            shapes=("kind metadata cluster_id",),
         )
 
     @route
     def get_consumer_group(self, group: str) -> Call[api_types.ConsumerGroupData]:
         """Describe a consumer group."""
-        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}")
+        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}", shapes=("kind metadata cluster_id",))
 
     @route
     def get_consumer_group_lag_summary(self, group: str) -> Call[api_types.ConsumerGroupLagSummaryData]:
         """Get a group's largest and total lag."""
-        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/lag-summary")
+        return build(
+            f"GET /v3/clusters/-/consumer-groups/{segment(group)}/lag-summary", shapes=("kind metadata cluster_id",)
+        )
 
     @route
     def get_consumer_instance_assignment(
@@ -654,6 +732,7 @@ class Routes:
         return build(
             f"GET /consumers/{segment(group)}/instances/{segment(instance)}/assignments",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
+            shapes=("partitions",),
         )
 
     @route
@@ -675,6 +754,7 @@ class Routes:
             f"GET /consumers/{segment(group)}/instances/{segment(instance)}/offsets",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
             body=body,
+            shapes=("offsets",),
         )
 
     @route
@@ -691,29 +771,34 @@ class Routes:
         return build(
             f"GET /consumers/{segment(group)}/instances/{segment(instance)}/subscription",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
+            shapes=("topics",),
         )
 
     @route
     def get_consumer_lag(self, group: str, topic: str, partition: int) -> Call[api_types.ConsumerLagData]:
         """Get a group's lag on one partition."""
         return build(
-            f"GET /v3/clusters/-/consumer-groups/{segment(group)}/lags/{segment(topic)}/partitions/{segment(partition)}"
+            f"GET /v3/clusters/-/consumer-groups/{segment(group)}/lags/{segment(topic)}/partitions/{segment(partition)}",
+            shapes=("kind metadata cluster_id",),
         )
 
     @route
     def get_global_config(self) -> Call[api_types.CurrentLevel]:
         """Show the default compatibility level."""
-        return build("GET /config")
+        return build("GET /config", shapes=("", "compatibilityLevel", "normalize"))
 
     @route
     def get_global_mode(self) -> Call[api_types.CurrentMode]:
         """Show the default mode of subjects."""
-        return build("GET /mode")
+        return build("GET /mode", shapes=("mode",))
 
     @route
     def get_group_config(self, group: str, config: str) -> Call[api_types.GroupConfigData]:
         """Show a setting of a group."""
-        return build(f"GET /v3/clusters/-/groups/{segment(group)}/configs/{segment(config)}")
+        return build(
+            f"GET /v3/clusters/-/groups/{segment(group)}/configs/{segment(config)}",
+            shapes=("kind metadata cluster_id",),
+        )
 
     @route
     def get_health(self, *, limit: int | None = None) -> Call[api_types.HealthData]:
@@ -721,120 +806,149 @@ class Routes:
 
         `GET /v3/clusters/{cluster_id}/partitions?state=` lists all partitions in a state, in pages.
         """
-        return build("GET /v3/clusters/-/health", {"limit": limit})
+        return build("GET /v3/clusters/-/health", {"limit": limit}, shapes=("kind cluster_id healthy",))
 
     @route
     def get_highest_schema_id(self) -> Call[api_types.HighestSchemaId]:
         """Get the highest schema id that may be in use."""
-        return build("GET /v3/clusters/-/schemas:highest-id")
+        return build("GET /v3/clusters/-/schemas:highest-id", shapes=("highest_id",))
 
     @route
     def get_keeping(self) -> Call[api_types.KeepingData]:
         """Show how many voters the cluster maintains, and which replicas it moves by itself."""
-        return build("GET /v3/clusters/-/keeping")
+        return build("GET /v3/clusters/-/keeping", shapes=("kind cluster_id wanted_voters",))
 
     @route
     def get_liveness(self) -> Call[api_types.Liveness]:
         """Check that the node's process answers."""
-        return build("GET /healthz")
+        return build("GET /healthz", shapes=("status",))
 
     @route
     def get_log_directories(self, broker_id: int) -> Call[api_types.LogDirectoriesData]:
         """Show how full the disks of a broker are."""
-        return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}/log-directories")
+        return build(
+            f"GET /v3/clusters/-/brokers/{segment(broker_id)}/log-directories", shapes=("kind metadata cluster_id",)
+        )
 
     @route
     def get_metadata_version(self) -> Call[api_types.MetadataVersionData]:
         """Show the version of the cluster's metadata."""
-        return build("GET /v3/clusters/-/metadata-version")
+        return build("GET /v3/clusters/-/metadata-version", shapes=("kind metadata cluster_id",))
 
     @route
     def get_metrics(self) -> Call[bytes]:
         """Show the node's metrics, for Prometheus."""
-        return build("GET /metrics", accept="text/plain")
+        return build("GET /metrics", accept="text/plain", shapes=())
 
     @route
     def get_partition(self, topic: str, partition: int) -> Call[api_types.PartitionData]:
         """Describe a partition: leader, replicas, offsets, size."""
-        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}")
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}",
+            shapes=("kind metadata cluster_id",),
+        )
 
     @route
     def get_partition_offsets_v2(
         self, topic: str, partition: int, *, isolation: Literal["read_committed", "read_uncommitted"] | None = None
     ) -> Call[api_types.PartitionOffsetsV2]:
         """Return the first and the next offset of a partition."""
-        return build(f"GET /topics/{segment(topic)}/partitions/{segment(partition)}/offsets", {"isolation": isolation})
+        return build(
+            f"GET /topics/{segment(topic)}/partitions/{segment(partition)}/offsets",
+            {"isolation": isolation},
+            shapes=("beginning_offset end_offset",),
+        )
 
     @route
     def get_partition_v2(self, topic: str, partition: int) -> Call[api_types.PartitionV2]:
         """Describe a partition."""
-        return build(f"GET /topics/{segment(topic)}/partitions/{segment(partition)}")
+        return build(
+            f"GET /topics/{segment(topic)}/partitions/{segment(partition)}", shapes=("partition leader replicas",)
+        )
 
     @route
     def get_quorum(self) -> Call[api_types.QuorumData]:
         """Show the metadata quorum: its leader, its term, and each node's position."""
-        return build("GET /v3/clusters/-/quorum")
+        return build("GET /v3/clusters/-/quorum", shapes=("kind cluster_id node_id",))
 
     @route
     def get_readiness(self) -> Call[api_types.Readiness]:
         """Check whether the node can serve clients."""
-        return build("GET /readyz")
+        return build("GET /readyz", shapes=("ready reasons",))
 
     @route
     def get_reassignment(self, topic: str, partition: int) -> Call[api_types.ReassignmentData]:
         """Show the progress of a partition's move."""
-        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/reassignment")
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/reassignment",
+            shapes=("kind metadata cluster_id",),
+        )
 
     @route
     def get_record_schema(self, topic: str, schema_id: int) -> Call[api_types.RecordSchema]:
         """Get the schema that a record names, and all schemas that it refers to."""
-        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/schemas/{segment(schema_id)}")
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/schemas/{segment(schema_id)}",
+            shapes=("schema_id schema_type schema",),
+        )
 
     @route
     def get_registry_id(self) -> Call[api_types.RegistryId]:
         """Show to which cluster the registry belongs."""
-        return build("GET /v1/metadata/id")
+        return build("GET /v1/metadata/id", shapes=("id scope",))
 
     @route
     def get_registry_version(self) -> Call[api_types.RegistryVersion]:
         """Show which release of Confluent's API the registry follows."""
-        return build("GET /v1/metadata/version")
+        return build("GET /v1/metadata/version", shapes=("version commitId",))
 
     @route
     def get_replica(self, topic: str, partition: int, broker_id: int) -> Call[api_types.ReplicaData]:
         """Describe the replica of a partition on one broker."""
         return build(
-            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/replicas/{segment(broker_id)}"
+            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/replicas/{segment(broker_id)}",
+            shapes=("kind metadata cluster_id",),
         )
 
     @route
     def get_replication_throttle(self) -> Call[api_types.ReplicationThrottleData]:
         """Show how fast a broker may copy the replicas that move to it."""
-        return build("GET /v3/clusters/-/replication-throttle")
+        return build("GET /v3/clusters/-/replication-throttle", shapes=("kind metadata cluster_id",))
 
     @route
     def get_root(self) -> Call[api_types.ApiRoot]:
         """Show where the API begins."""
-        return build("GET /")
+        return build("GET /", shapes=("clusters",))
 
     @route
     def get_schedule(self, topic: str, schedule_id: str) -> Call[api_types.ScheduleWithRecord]:
         """Show a pending schedule with its record."""
-        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/schedules/{segment(schedule_id)}")
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/schedules/{segment(schedule_id)}",
+            shapes=("kind metadata cluster_id",),
+        )
 
     @route
     def get_schema_by_guid(
         self, guid: str, *, format: str | None = None, subject: str | None = None
     ) -> Call[api_types.SchemaString]:
         """Get a schema by its GUID."""
-        return build(f"GET /schemas/guids/{segment(guid)}", {"format": format, "subject": subject})
+        return build(
+            f"GET /schemas/guids/{segment(guid)}",
+            {"format": format, "subject": subject},
+            shapes=("id guid schemaType",),
+        )
 
     @route
     def get_schema_by_id(
         self, schema_id: int, *, format: str | None = None, subject: str | None = None
     ) -> Call[api_types.SchemaString]:
         """Get a schema by its id."""
-        return build(f"GET /schemas/ids/{segment(schema_id)}", {"format": format, "subject": subject})
+        return build(
+            f"GET /schemas/ids/{segment(schema_id)}",
+            {"format": format, "subject": subject},
+            shapes=("id guid schemaType",),
+        )
 
     @route
     def get_schema_text_by_id(
@@ -842,25 +956,32 @@ class Routes:
     ) -> Call[bytes]:
         """Get only the text of a schema."""
         return build(
-            f"GET /schemas/ids/{segment(schema_id)}/schema", {"format": format, "subject": subject}, accept="text/plain"
+            f"GET /schemas/ids/{segment(schema_id)}/schema",
+            {"format": format, "subject": subject},
+            accept="text/plain",
+            shapes=(),
         )
 
     @route
     def get_share_group(self, group: str) -> Call[api_types.ShareGroupData]:
         """Show a share group's jobs by state, and its settings."""
-        return build(f"GET /v3/clusters/-/share-groups/{segment(group)}")
+        return build(f"GET /v3/clusters/-/share-groups/{segment(group)}", shapes=("kind metadata cluster_id",))
 
     @route
     def get_subject_config(
         self, subject: str, *, default_to_global: bool | None = None
     ) -> Call[api_types.CurrentLevel]:
         """Show a subject's compatibility level."""
-        return build(f"GET /config/{segment(subject)}", {"defaultToGlobal": default_to_global})
+        return build(
+            f"GET /config/{segment(subject)}",
+            {"defaultToGlobal": default_to_global},
+            shapes=("", "compatibilityLevel", "normalize"),
+        )
 
     @route
     def get_subject_mode(self, subject: str, *, default_to_global: bool | None = None) -> Call[api_types.CurrentMode]:
         """Show the mode of a subject."""
-        return build(f"GET /mode/{segment(subject)}", {"defaultToGlobal": default_to_global})
+        return build(f"GET /mode/{segment(subject)}", {"defaultToGlobal": default_to_global}, shapes=("mode",))
 
     @route
     def get_subject_version(
@@ -868,7 +989,9 @@ class Routes:
     ) -> Call[api_types.RegisteredSchema]:
         """Get a version with its schema."""
         return build(
-            f"GET /subjects/{segment(subject)}/versions/{segment(version)}", {"format": format, "deleted": deleted}
+            f"GET /subjects/{segment(subject)}/versions/{segment(version)}",
+            {"format": format, "deleted": deleted},
+            shapes=("id guid schemaType",),
         )
 
     @route
@@ -880,6 +1003,7 @@ class Routes:
             f"GET /subjects/{segment(subject)}/versions/{segment(version)}/schema",
             {"format": format, "deleted": deleted},
             accept="text/plain",
+            shapes=(),
         )
 
     @route
@@ -888,32 +1012,38 @@ class Routes:
         return build(
             f"GET /v3/clusters/-/topics/{segment(topic)}",
             {"include_authorized_operations": include_authorized_operations},
+            shapes=("kind metadata cluster_id",),
         )
 
     @route
     def get_topic_config(self, topic: str, config: str) -> Call[api_types.TopicConfigData]:
         """Show a setting of a topic."""
-        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/configs/{segment(config)}")
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/configs/{segment(config)}",
+            shapes=("kind metadata cluster_id",),
+        )
 
     @route
     def get_topic_rates(self, topic: str) -> Call[api_types.TopicRatesData]:
         """Show how busy a topic was in each minute of the last hour."""
-        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/rates")
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/rates", shapes=("kind metadata cluster_id",))
 
     @route
     def get_topic_v2(self, topic: str) -> Call[api_types.TopicV2]:
         """Describe a topic with its settings and partitions."""
-        return build(f"GET /topics/{segment(topic)}")
+        return build(f"GET /topics/{segment(topic)}", shapes=("name configs partitions",))
 
     @route
     def get_topics_state(self) -> Call[bytes]:
         """Get the topics' settings and the groups' offsets, for a backup of some topics."""
-        return build("GET /v3/clusters/-/topics/-/state", accept="application/vnd.kraft.archive")
+        return build("GET /v3/clusters/-/topics/-/state", accept="application/vnd.kraft.archive", shapes=())
 
     @route
     def get_transaction(self, transactional_id: str) -> Call[api_types.TransactionData]:
         """Show a transactional id with the partitions of its transaction."""
-        return build(f"GET /v3/clusters/-/transactions/{segment(transactional_id)}")
+        return build(
+            f"GET /v3/clusters/-/transactions/{segment(transactional_id)}", shapes=("kind metadata cluster_id",)
+        )
 
     @route
     def get_version_by_metadata(
@@ -929,6 +1059,7 @@ class Routes:
         return build(
             f"GET /subjects/{segment(subject)}/metadata",
             {"format": format, "deleted": deleted, "key": key, "value": value},
+            shapes=("id guid schemaType",),
         )
 
     @route
@@ -939,7 +1070,12 @@ class Routes:
 
         Nothing is added if an id or a version means another schema here.
         """
-        return build("POST /v3/clusters/-/schemas:import", {"validate_only": validate_only}, body=body)
+        return build(
+            "POST /v3/clusters/-/schemas:import",
+            {"validate_only": validate_only},
+            body=body,
+            shapes=("added_versions",),
+        )
 
     @route
     def list_acls(
@@ -968,12 +1104,13 @@ class Routes:
                 "operation": operation,
                 "permission": permission,
             },
+            shapes=("kind metadata data",),
         )
 
     @route
     def list_all_broker_configs(self) -> Call[api_types.BrokerConfigDataList]:
         """List the settings of each broker in service."""
-        return build("GET /v3/clusters/-/brokers/-/configs")
+        return build("GET /v3/clusters/-/brokers/-/configs", shapes=("kind metadata data",))
 
     @route
     def list_all_partitions(
@@ -990,6 +1127,7 @@ class Routes:
         return build(
             "GET /v3/clusters/-/partitions",
             {"limit": limit, "after": after, "state": state, "broker_id": broker_id, "topic": topic},
+            shapes=("kind metadata data",),
         )
 
     @route
@@ -997,54 +1135,60 @@ class Routes:
         self, *, limit: int | None = None, after: str | None = None
     ) -> Call[api_types.ReassignmentDataList]:
         """List the moves of partitions that are in progress, in pages."""
-        return build("GET /v3/clusters/-/topics/-/partitions/-/reassignment", {"limit": limit, "after": after})
+        return build(
+            "GET /v3/clusters/-/topics/-/partitions/-/reassignment",
+            {"limit": limit, "after": after},
+            shapes=("kind metadata data",),
+        )
 
     @route
     def list_all_topic_configs(
         self, *, limit: int | None = None, after: str | None = None
     ) -> Call[api_types.TopicConfigDataList]:
         """List the settings of all topics, in pages."""
-        return build("GET /v3/clusters/-/topics/-/configs", {"limit": limit, "after": after})
+        return build(
+            "GET /v3/clusters/-/topics/-/configs", {"limit": limit, "after": after}, shapes=("kind metadata data",)
+        )
 
     @route
     def list_associations(self, namespace: str, resource: str) -> Call[list[str]]:
         """Return an empty list of associations, so that serializers use the topic's name."""
-        return build(f"GET /associations/resources/{segment(namespace)}/{segment(resource)}")
+        return build(f"GET /associations/resources/{segment(namespace)}/{segment(resource)}", shapes=("[]<str>",))
 
     @route
     def list_broker_configs(self, broker_id: int) -> Call[api_types.BrokerConfigDataList]:
         """List the settings of a broker."""
-        return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}/configs")
+        return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}/configs", shapes=("kind metadata data",))
 
     @route
     def list_broker_rates(self, *, seconds: int | None = None) -> Call[api_types.BrokerRatesDataList]:
         """Show how busy all brokers are and were, for up to an hour."""
-        return build("GET /v3/clusters/-/brokers/-/rates", {"seconds": seconds})
+        return build("GET /v3/clusters/-/brokers/-/rates", {"seconds": seconds}, shapes=("kind metadata data",))
 
     @route
     def list_broker_versions(self) -> Call[api_types.BrokerVersionList]:
         """Show which release each broker runs."""
-        return build("GET /v3/clusters/-/brokers/-/versions")
+        return build("GET /v3/clusters/-/brokers/-/versions", shapes=("kind metadata data",))
 
     @route
     def list_brokers(self, *, lag: bool | None = None) -> Call[api_types.BrokerDataList]:
         """List the brokers."""
-        return build("GET /v3/clusters/-/brokers", {"lag": lag})
+        return build("GET /v3/clusters/-/brokers", {"lag": lag}, shapes=("kind metadata data",))
 
     @route
     def list_brokers_v2(self) -> Call[api_types.BrokersV2]:
         """List the ids of the brokers."""
-        return build("GET /brokers")
+        return build("GET /brokers", shapes=("brokers",))
 
     @route
     def list_cluster_configs(self) -> Call[api_types.ClusterConfigDataList]:
         """List the settings that were set for all brokers at run time."""
-        return build("GET /v3/clusters/-/broker-configs")
+        return build("GET /v3/clusters/-/broker-configs", shapes=("kind metadata data",))
 
     @route
     def list_clusters(self) -> Call[api_types.ClusterDataList]:
         """List the clusters. The list has only the node's own cluster."""
-        return build("GET /v3/clusters")
+        return build("GET /v3/clusters", shapes=("kind metadata data",))
 
     @route
     def list_consumer_assignment(self, group: str, consumer: str) -> Call[api_types.ConsumerAssignmentDataList]:
@@ -1052,12 +1196,15 @@ class Routes:
 
         The list is empty while a classic group rebalances.
         """
-        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers/{segment(consumer)}/assignments")
+        return build(
+            f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers/{segment(consumer)}/assignments",
+            shapes=("kind metadata data",),
+        )
 
     @route
     def list_consumer_group_offsets(self, group: str) -> Call[api_types.CommittedOffsetDataList]:
         """List the committed offsets of a group."""
-        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/offsets")
+        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/offsets", shapes=("kind metadata data",))
 
     @route
     def list_consumer_groups(
@@ -1070,7 +1217,9 @@ class Routes:
     ) -> Call[api_types.ConsumerGroupDataList]:
         """List the consumer groups, in pages if you give a `limit`."""
         return build(
-            "GET /v3/clusters/-/consumer-groups", {"state": state, "type": type, "limit": limit, "after": after}
+            "GET /v3/clusters/-/consumer-groups",
+            {"state": state, "type": type, "limit": limit, "after": after},
+            shapes=("kind metadata data",),
         )
 
     @route
@@ -1079,17 +1228,17 @@ class Routes:
 
         The list has every partition that has a committed offset or that a member reads.
         """
-        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/lags")
+        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/lags", shapes=("kind metadata data",))
 
     @route
     def list_consumers(self, group: str) -> Call[api_types.ConsumerDataList]:
         """List the members of a group."""
-        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers")
+        return build(f"GET /v3/clusters/-/consumer-groups/{segment(group)}/consumers", shapes=("kind metadata data",))
 
     @route
     def list_group_configs(self, group: str) -> Call[api_types.GroupConfigDataList]:
         """List the settings of a group, which need not exist."""
-        return build(f"GET /v3/clusters/-/groups/{segment(group)}/configs")
+        return build(f"GET /v3/clusters/-/groups/{segment(group)}/configs", shapes=("kind metadata data",))
 
     @route
     def list_hanging_transactions(self) -> Call[api_types.HangingTransactionDataList]:
@@ -1097,12 +1246,12 @@ class Routes:
 
         Brokers check every 5 s, and report a transaction that has been hanging for 30 s.
         """
-        return build("GET /v3/clusters/-/hanging-transactions")
+        return build("GET /v3/clusters/-/hanging-transactions", shapes=("kind metadata data",))
 
     @route
     def list_log_directories(self) -> Call[api_types.LogDirectoriesDataList]:
         """Show how full the disks of all brokers are."""
-        return build("GET /v3/clusters/-/brokers/-/log-directories")
+        return build("GET /v3/clusters/-/brokers/-/log-directories", shapes=("kind metadata data",))
 
     @route
     def list_partition_offsets(
@@ -1119,22 +1268,23 @@ class Routes:
         return build(
             f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/offset",
             {"isolation": isolation, "timestamp": timestamp, "redirect": redirect, "offset_type": offset_type},
+            shapes=("kind metadata cluster_id",),
         )
 
     @route
     def list_partitions(self, topic: str) -> Call[api_types.PartitionDataList]:
         """List the partitions of a topic."""
-        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/partitions")
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/partitions", shapes=("kind metadata data",))
 
     @route
     def list_partitions_v2(self, topic: str) -> Call[list[api_types.PartitionV2]]:
         """List the partitions of a topic."""
-        return build(f"GET /topics/{segment(topic)}/partitions")
+        return build(f"GET /topics/{segment(topic)}/partitions", shapes=("[]partition leader replicas",))
 
     @route
     def list_quotas(self) -> Call[api_types.QuotaDataList]:
         """List the quotas of users, client ids and addresses."""
-        return build("GET /v3/clusters/-/quotas")
+        return build("GET /v3/clusters/-/quotas", shapes=("kind metadata data",))
 
     @route
     def list_reassignments_by_topic(
@@ -1142,7 +1292,9 @@ class Routes:
     ) -> Call[api_types.ReassignmentDataList]:
         """List the moves of a topic's partitions that are in progress, in pages."""
         return build(
-            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/-/reassignment", {"limit": limit, "after": after}
+            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/-/reassignment",
+            {"limit": limit, "after": after},
+            shapes=("kind metadata data",),
         )
 
     @route
@@ -1153,12 +1305,16 @@ class Routes:
         return build(
             f"GET /subjects/{segment(subject)}/versions/{segment(version)}/referencedby",
             {"offset": offset, "limit": limit},
+            shapes=("[]<int>",),
         )
 
     @route
     def list_replicas(self, topic: str, partition: int) -> Call[api_types.ReplicaDataList]:
         """List the replicas of a partition, and how far each is behind."""
-        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/replicas")
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/replicas",
+            shapes=("kind metadata data",),
+        )
 
     @route
     def list_replicas_by_broker(
@@ -1166,13 +1322,15 @@ class Routes:
     ) -> Call[api_types.ReplicaDataList]:
         """List the replicas that a broker holds, in pages."""
         return build(
-            f"GET /v3/clusters/-/brokers/{segment(broker_id)}/partition-replicas", {"limit": limit, "after": after}
+            f"GET /v3/clusters/-/brokers/{segment(broker_id)}/partition-replicas",
+            {"limit": limit, "after": after},
+            shapes=("kind metadata data",),
         )
 
     @route
     def list_schedule_owners(self, *, after: str | None = None) -> Call[api_types.ScheduleOwnerList]:
         """Count the pending schedules by owner and topic, and say whether each owner may write them."""
-        return build("GET /v3/clusters/-/schedule-owners", {"after": after})
+        return build("GET /v3/clusters/-/schedule-owners", {"after": after}, shapes=("kind metadata data",))
 
     @route
     def list_schedules(
@@ -1182,12 +1340,16 @@ class Routes:
 
         A schedule whose time changes between two pages may be listed twice, or not at all.
         """
-        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/schedules", {"limit": limit, "after": after})
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/schedules",
+            {"limit": limit, "after": after},
+            shapes=("kind metadata data",),
+        )
 
     @route
     def list_schema_contexts(self) -> Call[list[str]]:
         """List the contexts. Only the default context exists."""
-        return build("GET /contexts")
+        return build("GET /contexts", shapes=("[]<str>",))
 
     @route
     def list_schema_subjects(
@@ -1195,13 +1357,15 @@ class Routes:
     ) -> Call[list[str]]:
         """List the subjects that contain this schema."""
         return build(
-            f"GET /schemas/ids/{segment(schema_id)}/subjects", {"offset": offset, "limit": limit, "deleted": deleted}
+            f"GET /schemas/ids/{segment(schema_id)}/subjects",
+            {"offset": offset, "limit": limit, "deleted": deleted},
+            shapes=("[]<str>",),
         )
 
     @route
     def list_schema_types(self) -> Call[list[str]]:
         """List the formats of schemas."""
-        return build("GET /schemas/types")
+        return build("GET /schemas/types", shapes=("[]<str>",))
 
     @route
     def list_schema_versions(
@@ -1209,7 +1373,9 @@ class Routes:
     ) -> Call[list[api_types.SubjectVersion]]:
         """List the versions that contain this schema."""
         return build(
-            f"GET /schemas/ids/{segment(schema_id)}/versions", {"offset": offset, "limit": limit, "deleted": deleted}
+            f"GET /schemas/ids/{segment(schema_id)}/versions",
+            {"offset": offset, "limit": limit, "deleted": deleted},
+            shapes=("[]subject version",),
         )
 
     @route
@@ -1237,12 +1403,17 @@ class Routes:
                 "subjectPrefix": subject_prefix,
                 "latestOnly": latest_only,
             },
+            shapes=("[]id guid schemaType",),
         )
 
     @route
     def list_share_group_dead_letters(self, group: str, *, cursor: str | None = None) -> Call[api_types.DeadLetterList]:
         """List the waiting dead letters with the reasons for their failure."""
-        return build(f"GET /v3/clusters/-/share-groups/{segment(group)}/dead-letters", {"cursor": cursor})
+        return build(
+            f"GET /v3/clusters/-/share-groups/{segment(group)}/dead-letters",
+            {"cursor": cursor},
+            shapes=("topic_name letters cursor",),
+        )
 
     @route
     def list_share_group_jobs(
@@ -1262,6 +1433,7 @@ class Routes:
         return build(
             f"GET /v3/clusters/-/share-groups/{segment(group)}/jobs",
             {"topic": topic, "partition": partition, "offset": offset, "state": state, "limit": limit},
+            shapes=("jobs total_count deliveries_max",),
         )
 
     @route
@@ -1274,7 +1446,11 @@ class Routes:
         after: str | None = None,
     ) -> Call[api_types.ShareGroupList]:
         """List the share groups, in pages if you give a `limit`."""
-        return build("GET /v3/clusters/-/share-groups", {"state": state, "type": type, "limit": limit, "after": after})
+        return build(
+            "GET /v3/clusters/-/share-groups",
+            {"state": state, "type": type, "limit": limit, "after": after},
+            shapes=("kind metadata data",),
+        )
 
     @route
     def list_subject_versions(
@@ -1290,6 +1466,7 @@ class Routes:
         return build(
             f"GET /subjects/{segment(subject)}/versions",
             {"offset": offset, "limit": limit, "deleted": deleted, "deletedOnly": deleted_only},
+            shapes=("[]<int>",),
         )
 
     @route
@@ -1312,12 +1489,13 @@ class Routes:
                 "deletedOnly": deleted_only,
                 "subjectPrefix": subject_prefix,
             },
+            shapes=("[]<str>",),
         )
 
     @route
     def list_topic_configs(self, topic: str) -> Call[api_types.TopicConfigDataList]:
         """List the settings of a topic."""
-        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/configs")
+        return build(f"GET /v3/clusters/-/topics/{segment(topic)}/configs", shapes=("kind metadata data",))
 
     @route
     def list_topic_lags(
@@ -1330,28 +1508,34 @@ class Routes:
     ) -> Call[api_types.TopicLagList]:
         """List how far each group is behind on each topic, now and in the last hour."""
         return build(
-            "GET /v3/clusters/-/consumer-lags", {"topic": topic, "group": group, "seconds": seconds, "limit": limit}
+            "GET /v3/clusters/-/consumer-lags",
+            {"topic": topic, "group": group, "seconds": seconds, "limit": limit},
+            shapes=("kind metadata data",),
         )
 
     @route
     def list_topic_rates(self, *, limit: int | None = None) -> Call[api_types.TopicRatesList]:
         """List the topics that are being written or read, the busiest first."""
-        return build("GET /v3/clusters/-/topics/-/rates", {"limit": limit})
+        return build("GET /v3/clusters/-/topics/-/rates", {"limit": limit}, shapes=("kind metadata data",))
 
     @route
     def list_topic_summaries(self) -> Call[api_types.TopicSummaryList]:
         """List all topics with size, retention and state."""
-        return build("GET /v3/clusters/-/topics/-/summaries")
+        return build("GET /v3/clusters/-/topics/-/summaries", shapes=("kind metadata data",))
 
     @route
     def list_topics(self, *, include_authorized_operations: bool | None = None) -> Call[api_types.TopicDataList]:
         """List the topics."""
-        return build("GET /v3/clusters/-/topics", {"include_authorized_operations": include_authorized_operations})
+        return build(
+            "GET /v3/clusters/-/topics",
+            {"include_authorized_operations": include_authorized_operations},
+            shapes=("kind metadata data",),
+        )
 
     @route
     def list_topics_v2(self) -> Call[list[str]]:
         """List the names of the topics."""
-        return build("GET /topics")
+        return build("GET /topics", shapes=("[]<str>",))
 
     @route
     def list_transactions(
@@ -1365,13 +1549,15 @@ class Routes:
     ) -> Call[api_types.TransactionDataList]:
         """List transactional ids with their states, in pages."""
         return build(
-            "GET /v3/clusters/-/transactions", {"state": state, "contains": contains, "limit": limit, "after": after}
+            "GET /v3/clusters/-/transactions",
+            {"state": state, "contains": contains, "limit": limit, "after": after},
+            shapes=("kind metadata data",),
         )
 
     @route
     def list_users(self) -> Call[api_types.UserDataList]:
         """List the users who can log in."""
-        return build("GET /v3/clusters/-/users")
+        return build("GET /v3/clusters/-/users", shapes=("kind metadata data",))
 
     @route
     def look_up_schema(
@@ -1383,7 +1569,12 @@ class Routes:
         deleted: bool | None = None,
     ) -> Call[api_types.RegisteredSchema]:
         """Find a schema among the versions of a subject."""
-        return build(f"POST /subjects/{segment(subject)}", {"format": format, "deleted": deleted}, body=body)
+        return build(
+            f"POST /subjects/{segment(subject)}",
+            {"format": format, "deleted": deleted},
+            body=body,
+            shapes=("id guid schemaType",),
+        )
 
     @route
     def mark_broker_drained(self, broker_id: int) -> Call[None]:
@@ -1391,7 +1582,7 @@ class Routes:
 
         Its replicas stay until they are reassigned. A reassignment to the broker removes the mark.
         """
-        return build(f"PUT /v3/clusters/-/brokers/{segment(broker_id)}/drained")
+        return build(f"PUT /v3/clusters/-/brokers/{segment(broker_id)}/drained", shapes=())
 
     @route
     def poll_consumer_instance(
@@ -1429,6 +1620,7 @@ class Routes:
             is_write=True,
             is_repeatable=False,
             wait_s=(timeout or 0) / 1000,
+            shapes=("[]topic key value", "partition_data_list"),
         )
 
     @route
@@ -1457,6 +1649,7 @@ class Routes:
             },
             body=body,
             is_repeatable=False,
+            shapes=("error_code cluster_id topic_name", "offsets key_schema_id value_schema_id"),
         )
 
     @route
@@ -1478,6 +1671,7 @@ class Routes:
             {"acks": acks, "timeout": timeout, "expected_offset": expected_offset, "redirect": redirect, "key": key},
             body=body,
             is_repeatable=False,
+            shapes=("error_code cluster_id topic_name", "offsets key_schema_id value_schema_id"),
         )
 
     @route
@@ -1493,6 +1687,7 @@ class Routes:
             {"timeout": timeout, "transaction_timeout": transaction_timeout},
             body=body,
             is_repeatable=False,
+            shapes=("successes duplicate is_readable",),
         )
 
     @route
@@ -1512,6 +1707,7 @@ class Routes:
             {"acks": acks, "timeout": timeout, "expected_offset": expected_offset, "redirect": redirect},
             body=body,
             is_repeatable=False,
+            shapes=("successes failures",),
         )
 
     @route
@@ -1535,6 +1731,7 @@ class Routes:
             {"acks": acks, "timeout": timeout, "expected_offset": expected_offset, "redirect": redirect},
             body=body,
             is_repeatable=False,
+            shapes=("offsets key_schema_id value_schema_id",),
         )
 
     @route
@@ -1557,6 +1754,7 @@ class Routes:
             {"acks": acks, "timeout": timeout, "expected_offset": expected_offset, "redirect": redirect},
             body=body,
             is_repeatable=False,
+            shapes=("offsets key_schema_id value_schema_id",),
         )
 
     @route
@@ -1579,6 +1777,7 @@ class Routes:
             body=body,
             content_type="application/octet-stream",
             is_repeatable=False,
+            shapes=("error_code cluster_id topic_name",),
         )
 
     @route
@@ -1597,6 +1796,7 @@ class Routes:
             f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/batches",
             {"topic_id": topic_id, "offset": offset, "last_crc": last_crc, "last_leader_epoch": last_leader_epoch},
             accept="application/vnd.kraft.archive",
+            shapes=(),
         )
 
     @route
@@ -1605,7 +1805,9 @@ class Routes:
 
         Allowed only while the health report asks for it. Folders unknown to the metadata are set aside.
         """
-        return build("POST /v3/clusters/-/quorum:recover", body=body, is_repeatable=False)
+        return build(
+            "POST /v3/clusters/-/quorum:recover", body=body, is_repeatable=False, shapes=("kind cluster_id dry_run",)
+        )
 
     @route
     def register_schema(
@@ -1615,7 +1817,9 @@ class Routes:
 
         If the subject already has the schema, nothing is added.
         """
-        return build(f"POST /subjects/{segment(subject)}/versions", {"format": format}, body=body)
+        return build(
+            f"POST /subjects/{segment(subject)}/versions", {"format": format}, body=body, shapes=("id guid schemaType",)
+        )
 
     @route
     def release_consumer_instance(
@@ -1636,6 +1840,7 @@ class Routes:
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/release",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
             is_repeatable=False,
+            shapes=(),
         )
 
     @route
@@ -1644,7 +1849,7 @@ class Routes:
 
         This switches off the automatic choice of voters. The request can be repeated.
         """
-        return build(f"DELETE /v3/clusters/-/quorum/voters/{segment(broker_id)}")
+        return build(f"DELETE /v3/clusters/-/quorum/voters/{segment(broker_id)}", shapes=("kind cluster_id voter_ids",))
 
     @route
     def reset_consumer_group_offsets(
@@ -1656,7 +1861,10 @@ class Routes:
         nearer end. Without `topics` and `partitions`, all committed offsets move.
         """
         return build(
-            f"POST /v3/clusters/-/consumer-groups/{segment(group)}/offsets:reset", body=body, is_repeatable=False
+            f"POST /v3/clusters/-/consumer-groups/{segment(group)}/offsets:reset",
+            body=body,
+            is_repeatable=False,
+            shapes=("kind metadata data",),
         )
 
     @route
@@ -1668,12 +1876,17 @@ class Routes:
         The body is the same as for consumer groups. Every record from the new offset on becomes a job again, and
         earlier records count as finished. A group that does not exist is created.
         """
-        return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/offsets:reset", body=body, is_repeatable=False)
+        return build(
+            f"POST /v3/clusters/-/share-groups/{segment(group)}/offsets:reset",
+            body=body,
+            is_repeatable=False,
+            shapes=("kind metadata data",),
+        )
 
     @route
     def restore_named_share_group(self, body: api_types.NamedShareGroupRestore) -> Call[None]:
         """Like `offsets:restore`, but the body names the share group, so the name may be very long."""
-        return build("POST /v3/clusters/-/share-groups:restore", body=body)
+        return build("POST /v3/clusters/-/share-groups:restore", body=body, shapes=())
 
     @route
     def restore_schedules(self, topic: str, body: bytes) -> Call[api_types.RestoredSchedules]:
@@ -1685,17 +1898,20 @@ class Routes:
             f"POST /v3/clusters/-/topics/{segment(topic)}/schedules:restore",
             body=body,
             content_type="application/octet-stream",
+            shapes=("restored_count",),
         )
 
     @route
     def restore_share_group_offsets(self, group: str, body: api_types.ShareGroupRestore) -> Call[None]:
         """Mark jobs as finished in a share group that has no workers, as `kraft restore` does."""
-        return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/offsets:restore", body=body)
+        return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/offsets:restore", body=body, shapes=())
 
     @route
     def restore_user(self, body: api_types.RestoredUser) -> Call[api_types.UserData]:
         """Create a user from the password verifiers in a backup."""
-        return build("POST /v3/clusters/-/users:restore", body=body, is_repeatable=False)
+        return build(
+            "POST /v3/clusters/-/users:restore", body=body, is_repeatable=False, shapes=("kind metadata cluster_id",)
+        )
 
     @route
     def resume_consumer_instance(
@@ -1717,6 +1933,7 @@ class Routes:
             {"incarnation": incarnation, "sequence": sequence, "received": received},
             body=body,
             is_repeatable=False,
+            shapes=("incarnation",),
         )
 
     @route
@@ -1726,7 +1943,10 @@ class Routes:
         Workers may keep running. If a letter's record is gone, the letter stays and the answer names it.
         """
         return build(
-            f"POST /v3/clusters/-/share-groups/{segment(group)}/dead-letters:retry", body=body, is_repeatable=False
+            f"POST /v3/clusters/-/share-groups/{segment(group)}/dead-letters:retry",
+            body=body,
+            is_repeatable=False,
+            shapes=("topic_name cleared_count kept",),
         )
 
     @route
@@ -1745,6 +1965,7 @@ class Routes:
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
             body=body,
+            shapes=(),
         )
 
     @route
@@ -1763,6 +1984,7 @@ class Routes:
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions/beginning",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
             body=body,
+            shapes=(),
         )
 
     @route
@@ -1782,6 +2004,7 @@ class Routes:
             {"incarnation": incarnation, "sequence": sequence, "received": received},
             body=body,
             is_repeatable=False,
+            shapes=(),
         )
 
     @route
@@ -1825,6 +2048,7 @@ class Routes:
             },
             accept="application/x-ndjson",
             wait_s=(timeout or 0) / 1000,
+            shapes=(),
         )
 
     @route
@@ -1867,6 +2091,7 @@ class Routes:
             },
             accept="application/x-ndjson",
             wait_s=(timeout or 0) / 1000,
+            shapes=(),
         )
 
     @route
@@ -1888,6 +2113,7 @@ class Routes:
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/subscription",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
             body=body,
+            shapes=(),
         )
 
     @route
@@ -1896,7 +2122,7 @@ class Routes:
 
         The last step of `kraft restore --take-over`. From then on this cluster writes and deletes there.
         """
-        return build("POST /v3/clusters/-/remote-storage:take-over", body=body)
+        return build("POST /v3/clusters/-/remote-storage:take-over", body=body, shapes=("kind checkpoint",))
 
     @route
     def transfer_schedules(self, body: api_types.ScheduleTransfer) -> Call[api_types.TransferredSchedules]:
@@ -1904,7 +2130,7 @@ class Routes:
 
         The schedules keep their times and records, and the address by which ACLs for one host judge them.
         """
-        return build("POST /v3/clusters/-/schedules:transfer", body=body)
+        return build("POST /v3/clusters/-/schedules:transfer", body=body, shapes=("transferred_count after",))
 
     @route
     def trim_partition(self, topic: str, partition: int, body: api_types.Trim) -> Call[api_types.TrimmedPartition]:
@@ -1916,6 +2142,7 @@ class Routes:
             f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/records:trim",
             body=body,
             is_repeatable=False,
+            shapes=("topic_name partition_id log_start_offset",),
         )
 
     @route
@@ -1932,6 +2159,7 @@ class Routes:
         return build(
             f"DELETE /consumers/{segment(group)}/instances/{segment(instance)}/subscription",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
+            shapes=(),
         )
 
     @route
@@ -1940,54 +2168,54 @@ class Routes:
 
         `on` is refused if you could not switch it off again, unless `force` is true.
         """
-        return build("PUT /v3/clusters/-/access-control", body=body)
+        return build("PUT /v3/clusters/-/access-control", body=body, shapes=("kind metadata cluster_id",))
 
     @route
     def update_broker_config(self, broker_id: int, config: str, body: api_types.ConfigValue) -> Call[None]:
         """Change a setting of a broker while it runs."""
-        return build(f"PUT /v3/clusters/-/brokers/{segment(broker_id)}/configs/{segment(config)}", body=body)
+        return build(f"PUT /v3/clusters/-/brokers/{segment(broker_id)}/configs/{segment(config)}", body=body, shapes=())
 
     @route
     def update_broker_configs(self, broker_id: int, body: api_types.AlteredConfigs) -> Call[None]:
         """Change several settings of a broker while it runs, all or none."""
-        return build(f"POST /v3/clusters/-/brokers/{segment(broker_id)}/configs:alter", body=body)
+        return build(f"POST /v3/clusters/-/brokers/{segment(broker_id)}/configs:alter", body=body, shapes=())
 
     @route
     def update_cluster_config(self, config: str, body: api_types.ConfigValue) -> Call[None]:
         """Change a setting of all brokers while they run."""
-        return build(f"PUT /v3/clusters/-/broker-configs/{segment(config)}", body=body)
+        return build(f"PUT /v3/clusters/-/broker-configs/{segment(config)}", body=body, shapes=())
 
     @route
     def update_cluster_configs(self, body: api_types.AlteredConfigs) -> Call[None]:
         """Change several settings of all brokers while they run, all or none."""
-        return build("POST /v3/clusters/-/broker-configs:alter", body=body)
+        return build("POST /v3/clusters/-/broker-configs:alter", body=body, shapes=())
 
     @route
     def update_global_config(self, body: api_types.LevelUpdate) -> Call[api_types.UpdatedLevel]:
         """Set the default compatibility level."""
-        return build("PUT /config", body=body)
+        return build("PUT /config", body=body, shapes=("", "compatibility", "normalize"))
 
     @route
     def update_global_mode(
         self, body: api_types.ModeUpdate, *, force: bool | None = None
     ) -> Call[api_types.CurrentMode]:
         """Set the default mode of subjects."""
-        return build("PUT /mode", {"force": force}, body=body)
+        return build("PUT /mode", {"force": force}, body=body, shapes=("mode",))
 
     @route
     def update_group_config(self, group: str, config: str, body: api_types.ConfigValue) -> Call[None]:
         """Change a setting of a group."""
-        return build(f"PUT /v3/clusters/-/groups/{segment(group)}/configs/{segment(config)}", body=body)
+        return build(f"PUT /v3/clusters/-/groups/{segment(group)}/configs/{segment(config)}", body=body, shapes=())
 
     @route
     def update_group_config_batch(self, group: str, body: api_types.AlteredConfigs) -> Call[None]:
         """Change several settings of a group, all or none."""
-        return build(f"POST /v3/clusters/-/groups/{segment(group)}/configs:alter", body=body)
+        return build(f"POST /v3/clusters/-/groups/{segment(group)}/configs:alter", body=body, shapes=())
 
     @route
     def update_keeping(self, body: api_types.NewKeeping) -> Call[api_types.KeepingData]:
         """Set how many voters the cluster maintains, and which replicas it moves by itself."""
-        return build("PUT /v3/clusters/-/keeping", body=body)
+        return build("PUT /v3/clusters/-/keeping", body=body, shapes=("kind cluster_id wanted_voters",))
 
     @route
     def update_metadata_version(self, body: api_types.NewMetadataVersion) -> Call[api_types.MetadataVersionData]:
@@ -1995,12 +2223,12 @@ class Routes:
 
         Nodes of older releases can't join the cluster from then on.
         """
-        return build("PUT /v3/clusters/-/metadata-version", body=body)
+        return build("PUT /v3/clusters/-/metadata-version", body=body, shapes=("kind metadata cluster_id",))
 
     @route
     def update_named_group_configs(self, body: api_types.NamedConfigChanges) -> Call[None]:
         """Like `configs:alter`, but the body names the group, so the name may be very long."""
-        return build("POST /v3/clusters/-/group-configs:alter", body=body)
+        return build("POST /v3/clusters/-/group-configs:alter", body=body, shapes=())
 
     @route
     def update_partition_count(self, topic: str, body: api_types.GrownTopic) -> Call[api_types.TopicData]:
@@ -2008,7 +2236,12 @@ class Routes:
 
         Records with a key may go to another partition from then on.
         """
-        return build(f"PATCH /v3/clusters/-/topics/{segment(topic)}", body=body, is_repeatable=False)
+        return build(
+            f"PATCH /v3/clusters/-/topics/{segment(topic)}",
+            body=body,
+            is_repeatable=False,
+            shapes=("kind metadata cluster_id",),
+        )
 
     @route
     def update_quotas(self, body: api_types.AlteredQuotas) -> Call[None]:
@@ -2016,7 +2249,7 @@ class Routes:
 
         Limits that the request does not name stay. `validate_only` only checks it.
         """
-        return build("POST /v3/clusters/-/quotas:alter", body=body)
+        return build("POST /v3/clusters/-/quotas:alter", body=body, shapes=())
 
     @route
     def update_reassignment(
@@ -2024,13 +2257,15 @@ class Routes:
     ) -> Call[api_types.ReassignmentData]:
         """Move a partition to other brokers, while clients write and read it."""
         return build(
-            f"PUT /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/reassignment", body=body
+            f"PUT /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/reassignment",
+            body=body,
+            shapes=("kind metadata cluster_id",),
         )
 
     @route
     def update_reassignments(self, body: api_types.Reassignments) -> Call[api_types.ReassignmentOutcomes]:
         """Move many partitions to other brokers, or cancel their moves."""
-        return build("POST /v3/clusters/-/partitions:reassign", body=body)
+        return build("POST /v3/clusters/-/partitions:reassign", body=body, shapes=("successes failures",))
 
     @route
     def update_replication_throttle(
@@ -2040,12 +2275,12 @@ class Routes:
 
         It does not slow down replicas that are in place, so a forgotten throttle does no harm.
         """
-        return build("PUT /v3/clusters/-/replication-throttle", body=body)
+        return build("PUT /v3/clusters/-/replication-throttle", body=body, shapes=("kind metadata cluster_id",))
 
     @route
     def update_subject_config(self, subject: str, body: api_types.LevelUpdate) -> Call[api_types.UpdatedLevel]:
         """Set a subject's compatibility level."""
-        return build(f"PUT /config/{segment(subject)}", body=body)
+        return build(f"PUT /config/{segment(subject)}", body=body, shapes=("", "compatibility", "normalize"))
 
     @route
     def update_subject_mode(
@@ -2055,19 +2290,19 @@ class Routes:
 
         IMPORT also needs `ALTER_CONFIGS` on the cluster.
         """
-        return build(f"PUT /mode/{segment(subject)}", {"force": force}, body=body)
+        return build(f"PUT /mode/{segment(subject)}", {"force": force}, body=body, shapes=("mode",))
 
     @route
     def update_topic_config(self, topic: str, config: str, body: api_types.ConfigValue) -> Call[None]:
         """Change a setting of a topic."""
-        return build(f"PUT /v3/clusters/-/topics/{segment(topic)}/configs/{segment(config)}", body=body)
+        return build(f"PUT /v3/clusters/-/topics/{segment(topic)}/configs/{segment(config)}", body=body, shapes=())
 
     @route
     def update_topic_config_batch(self, topic: str, body: api_types.AlteredConfigs) -> Call[None]:
         """Change several settings of a topic, all or none."""
-        return build(f"POST /v3/clusters/-/topics/{segment(topic)}/configs:alter", body=body)
+        return build(f"POST /v3/clusters/-/topics/{segment(topic)}/configs:alter", body=body, shapes=())
 
     @route
     def update_user_password(self, user: str, body: api_types.NewPassword) -> Call[None]:
         """Change a user's password."""
-        return build(f"PUT /v3/clusters/-/users/{segment(user)}/password", body=body)
+        return build(f"PUT /v3/clusters/-/users/{segment(user)}/password", body=body, shapes=())

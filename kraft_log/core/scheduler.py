@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from kraft_log.core.foreign_answers import check_receipts
 from kraft_log.core.lane import REQUEST_BYTES_MAX
 from kraft_log.core.rows import application_level
 from kraft_log.core.session import CALLS
@@ -48,6 +49,7 @@ async def schedule_many(
         except (Refused, Unavailable):
             doubtful_count = 0
             raise
+        check_receipts(answer["data"], len(entries))
         written_count, doubtful_count = written_count + len(answer["data"]), 0
         stored.extend(_stored(topic, sent[0], receipt) for sent, receipt in zip(entries, answer["data"], strict=True))
 

@@ -126,7 +126,10 @@ class Session:
         once: Options = {"timeout_s": timeout_s, "retry": False, "_token_keeper": self._token_keeper}
         try:
             brokers = await self._requester.ask(CALLS.list_brokers(), once)
-        except KraftError:
+        except KraftError as error:
+            if error.status == 200 and not self._requester.has_connected:  # another program must not get the records
+                self._nodes_read_s = -math.inf
+                raise
             # Try again after `TOPIC_AGE_S`, instead of a whole `NODES_AGE_S`.
             self._nodes_read_s = time.monotonic() - NODES_AGE_S + TOPIC_AGE_S
             return  # the caller's own request reports the failure if it lasts

@@ -9,6 +9,7 @@ import base64
 import contextlib
 import functools
 import inspect
+import logging
 import math
 import os
 import ssl
@@ -198,8 +199,13 @@ def _with_os_errors() -> Iterator[None]:
 
 def _read_file(config_file: File | None, environment: Mapping[str, str]) -> ClientProperties:
     path = config_file or environment.get("KRAFT_COMMAND_CONFIG")
+    flaws: list[str] = []
     with _with_os_errors():
-        file = read_client_properties(Path(path)) if path else ClientProperties()
+        file = read_client_properties(Path(path), flaws.append) if path else ClientProperties()
+    if flaws and file.bootstrap_servers is None and file.security_protocol is None:
+        raise ValueError(flaws[0])
+    for flaw in flaws:  # an application may share its file with other libraries, and must still start
+        logging.getLogger("kraft_log").warning("%s", flaw)
     if config_file and file == ClientProperties():
         raise ValueError(f"{path} has no bootstrap.servers: write it with kraft client-config --for python")
     return file
@@ -245,7 +251,14 @@ def _find_login(
         password_file=environment.get("KRAFT_PASSWORD_FILE"),
         token_file=environment.get("KRAFT_TOKEN_FILE"),
     )
-    login = choose_login(given, file, environment)
+    try:
+        login = choose_login(given, file, environment)
+    except ValueError as problem:
+        if file.user is not None:
+            raise
+        # The login may be only for the Kafka listener, as with Kerberos.
+        logging.getLogger("kraft_log").warning("%s; going on without this file's login", problem)
+        login = None
     if local and local[0].password_file and (login is None or login.user == ADMIN):
         own = login or given
         password_file = own.password_file or str(local[0].password_file)

@@ -51,6 +51,8 @@ class FakeCluster:
                 content = document if is_text else b"" if document is None else json.dumps(document).encode()
                 self.send_response(status)
                 self.send_header("Content-Length", str(len(content)))
+                if not is_text:  # by this type, the client takes a document that lacks fields for a node's answer
+                    self.send_header("Content-Type", "application/vnd.kraft.partial+json")
                 for name, value in headers:
                     self.send_header(name, str(value))
                 self.end_headers()

@@ -125,7 +125,7 @@ class FakeReplication:
                 voters = [{"node_id": i, "host": host, "port": port} for i, (host, port) in self.voters.items()]
                 return 200, {"node_id": 1, "leader_id": 1, "voters": voters}
             case ("GET", "/readyz"):
-                return (503 if self.unready else 200), {"reasons": self.unready}
+                return (503 if self.unready else 200), {"ready": not self.unready, "reasons": self.unready}
             case ("GET", "/health"):
                 return 200, self._health()
         return None

@@ -1,10 +1,13 @@
 """With the same files and environment, the command and the Python client go to the same servers with the same login."""
 
 import base64
+import os
 from pathlib import Path
 
 import pytest
 
+from cli.jobs.work import _function_environment
+from cli.terminal.invocation import Invocation
 from kraft_log import Client
 from kraft_log.core.blocking_runtime import run
 
@@ -47,9 +50,27 @@ def test_both_log_in_alike(kraft, cluster, write, monkeypatch, text, encoding, e
     assert {expected} == {*cluster.authorizations, run(settings.authorization(None))}
 
 
-@pytest.mark.parametrize("text", [OF_TOKENS, SASL, "sasl.username=alice"])
-def test_neither_becomes_anonymous_with_a_login_that_it_cannot_use(kraft, write, text):
+@pytest.mark.parametrize("text", [OF_TOKENS, SASL, "=====", "security.protocol=NONE", "security_protocol=protocol"])
+def test_the_client_warns_of_a_flaw_that_the_command_refuses(kraft, cluster, write, caplog, text):
     write(text)
+    assert [cluster.address] == [*map(str, Client()._settings.servers)]
+    assert caplog.messages[0].partition(";")[0] in kraft("topic", "list").err
+
+
+def test_a_workers_function_gets_the_path_and_the_token_file(away, monkeypatch):
+    Path("token").write_text("secret")
+    monkeypatch.setenv("KRAFT_USER", "alice")
+    invocation = Invocation(token_file="token", typed={"bootstrap_servers", "token_file"})
+    found = _function_environment(invocation, Client("https://127.0.0.1:1/kafka", token="other")._settings)
+    monkeypatch.setattr(Client, "_environment", {os.fsdecode(name): os.fsdecode(text) for name, text in found.items()})
+    monkeypatch.chdir(away.parent)
+    settings = Client()._settings
+    assert ["https://127.0.0.1:1/kafka"] == [*map(str, settings.servers)]
+    assert "Bearer secret" == run(settings.authorization(None))
+
+
+def test_neither_becomes_anonymous_for_lack_of_a_password(kraft, write):
+    write("sasl.username=alice")
     with pytest.raises(ValueError) as refused:
         Client()
     assert str(refused.value) in kraft("topic", "list").err

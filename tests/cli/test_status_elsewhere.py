@@ -71,7 +71,7 @@ def test_without_a_local_cluster_the_default_server_is_asked(kraft, cluster, rep
 
 @pytest.mark.parametrize("refused", ["/v3/clusters/-/quorum", "/readyz"])
 def test_a_user_who_may_not_see_the_health_learns_that_and_no_more(kraft, cluster, replication, refused):
-    answer = 403, {"message": "User:alice needs DESCRIBE on the cluster"}
+    answer = 403, {"error_code": 40301, "message": "User:alice needs DESCRIBE on the cluster"}
     cluster.rules.append(lambda _, path: answer if path == refused else None)
     assert (6, "", "kraft: User:alice needs DESCRIBE on the cluster\n") == kraft("status", "-b", cluster.address)
 

@@ -187,7 +187,7 @@ def test_after_a_timeout_no_other_connection_to_the_frozen_node_is_used(connect,
             if not swallowed:
                 together.wait(30)
             self.is_frozen = True
-            self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+            self.wfile.write(b'HTTP/1.1 200 OK\r\nContent-Length: 15\r\n\r\n{"status":"up"}')
 
     monkeypatch.setattr("kraft_log.core.settings.BaseClient._finds_nodes", False)
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Freezing) as server, ThreadPoolExecutor(4) as threads:

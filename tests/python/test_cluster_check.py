@@ -46,6 +46,7 @@ class Addresses(BlockingRuntime):
             for port in (1, 2, 3)
         ]
         headers = {"kraft-cluster": own} if "/" in own and own != expected else {}
+        headers["content-type"] = "application/vnd.kraft.partial+json"  # with this type, an answer may lack fields
         return Answer(200, headers, json.dumps({"data": data, "partitions_count": len(own)}).encode())
 
 

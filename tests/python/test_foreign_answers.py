@@ -1,15 +1,16 @@
 """What a proxy answers by itself is never taken for a node's word (P1). The answers and the clock are scripted."""
 
+import inspect
 from types import SimpleNamespace
 
 import pytest
 
-from kraft_log import Client, OutcomeUnknown, Refused, Unavailable
+from kraft_log import Client, OutcomeUnknown, Refused, ScheduledMessage, Unavailable
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import MSGPACK, Answer, Call
 from kraft_log.core.job_locks import HeldJob, JobLocks
 from kraft_log.core.runtime import no_answer
-from kraft_log.core.session import Session
+from kraft_log.core.session import CALLS, Session
 
 READ = Call("GET", "/")
 WRITE = Call("POST", "/", b"content", is_write=True, is_repeatable=False)
@@ -129,3 +130,34 @@ def test_the_log_shows_each_attempt_and_no_content(balancer, caplog):
         "INFO 127.0.0.1:1 answers again after 15.1 s",
         "DEBUG POST 127.0.0.1:1/t -> 200 after 0 ms",
     ] == [f"{record.levelname} {record.message}" for record in caplog.records]
+
+
+@pytest.mark.parametrize("body", [b'{"ok": true}', b'[{"ok": true}]', b"null", b'"ok"', b'{"kind":"%3000d"}' % 1])
+def test_no_route_takes_the_json_of_another_program(balancer, body):
+    for name in (name for name in dir(CALLS) if not name.startswith("_")):
+        method = getattr(CALLS, name)
+        needed = [one.name for one in inspect.signature(method).parameters.values() if one.default is one.empty]
+        call = method(**{one: {} if one == "body" else "x" for one in needed})
+        with pytest.raises(OutcomeUnknown if call.is_write else Refused, match="200 OK with application/json"):
+            pytest.fail(f"{name}: {balancer.request(call, DONE._replace(body=body))}")
+
+
+def test_a_node_that_is_not_ready_is_no_proxy(balancer):
+    with pytest.raises(Unavailable, match="not ready: it starts") as failure:
+        balancer.request(READ, Answer(503, {}, b'{"ready": false, "reasons": ["it starts"]}'), retry=False)
+    assert 503 == failure.value.status
+
+
+def test_a_read_with_a_long_attempt_outlasts_a_frozen_node(balancer):
+    assert balancer.request(READ, FROZEN, DONE, attempt_s=30) is DONE
+
+
+@pytest.mark.parametrize("body", [b'{"data": null}', b'{"data": []}', b'{"data": [{"id": 1}]}'])
+def test_other_data_is_no_receipt_of_a_schedule(monkeypatch, body):
+    async def exchange(*_):
+        return DONE._replace(body=body)
+
+    monkeypatch.setattr(BlockingRuntime, "exchange", exchange)
+    monkeypatch.setattr(Client, "_finds_nodes", False)
+    with Client("127.0.0.1:1") as kraft, pytest.raises(OutcomeUnknown, match="lacks the receipts"):
+        kraft.schedule_many("t", [ScheduledMessage("a", delay_s=1)])

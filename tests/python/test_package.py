@@ -157,7 +157,7 @@ class CountedWrites(AsyncRuntime):
             self.sizes.append(len(msgspec.msgpack.decode(attempt.call.body)["records"]))
         await asyncio.sleep(0)
         fields = {"data": [], "partitions_count": 1, "producer_id": 1, "producer_epoch": 0, "offsets": [{"offset": 0}]}
-        return Answer(200, {}, json.dumps(fields).encode())
+        return Answer(200, {"content-type": "application/vnd.kraft.partial+json"}, json.dumps(fields).encode())
 
 
 async def test_senders_that_have_missed_a_request_share_the_next_ones_with_the_others():

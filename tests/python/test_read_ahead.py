@@ -60,7 +60,7 @@ class Handler(BaseHTTPRequestHandler):
     def reply(self, document, *, status=200, is_packed=False):
         body = (msgspec.msgpack if is_packed else msgspec.json).encode(document)
         self.send_response(status)
-        self.send_header("Content-Type", "application/msgpack" if is_packed else "application/json")
+        self.send_header("Content-Type", "application/msgpack" if is_packed else "application/vnd.kraft.partial+json")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)

@@ -5,12 +5,12 @@ A file that can't be used raises ValueError, with a message that reveals none of
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from kraft_log.core.access.properties import parse_properties, read_text, unescaped
+from kraft_log.core.access.properties import parse_properties, read_text, refuse, unescaped
 
 _PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 _MECHANISMS: Final = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
@@ -31,9 +31,9 @@ _SYNONYMS: Final = {
     "ssl.cafile": "ssl.ca.location",
 }
 _NEEDED: Final = re.compile(r"\W*(bootstrap[._-]?servers?|security[._-]?protocol)\W*", re.IGNORECASE)
-"""Matches `bootstrap.servers` and `security.protocol` and their misspellings, which are refused.
+"""Matches `bootstrap.servers` and `security.protocol` and their misspellings, which are flaws.
 
-If a misspelled key were ignored, a client would go to another cluster, or would connect without encryption.
+If a misspelled key went unnoticed, a client would go to another cluster, or would connect without encryption.
 """
 _LISTENER_NAME: Final = re.compile(r"(?<![^,])(?!https?:)([\w-]+)://")
 
@@ -61,13 +61,16 @@ class ClientProperties:
         return (self.security_protocol or "").endswith("SSL")
 
 
-def read_client_properties(path: Path) -> ClientProperties:
-    found = read_properties(path)
+def read_client_properties(path: Path, on_flaw: Callable[[str], None] = refuse) -> ClientProperties:
+    """Read the file. `on_flaw` is called with each mistake after which the rest can still be read."""
+    found = read_properties(path, on_flaw)
     addresses = ",".join(found.get("bootstrap.servers", "").replace(",", " ").split())
-    protocol = security_protocol_in(path, found, addresses=addresses)
+    protocol = security_protocol_in(path, found, addresses=addresses, on_flaw=on_flaw)
     user, password = login_in(found)
     is_incomplete = user is None or password is None
     wants_login = user is not None or (protocol or "").startswith("SASL")
+    if found.get("ssl.ca.location") and _truststore_problem(path, found):  # a file for both Java and librdkafka
+        del found["ssl.truststore.location"]
     location = found.get("ssl.truststore.location")
     if not location and found.get("ssl.ca.location") != "probe":  # librdkafka's word for those of the system
         location = found.get("ssl.ca.location")
@@ -86,7 +89,7 @@ def read_client_properties(path: Path) -> ClientProperties:
     )
 
 
-def read_properties(path: Path) -> dict[str, str]:
+def read_properties(path: Path, on_flaw: Callable[[str], None] = refuse) -> dict[str, str]:
     """Return all settings of a client's file. Where the libraries' names differ, a setting has that of librdkafka."""
     text = read_text(path)
     written = {key: value.strip() for key, value in _OF_LIBRDKAFKA.findall(text)}
@@ -97,20 +100,22 @@ def read_properties(path: Path) -> dict[str, str]:
             raise ValueError(f"{path}: {key}: expected one text in double quotes") from None
     for other_syntax in (_OF_LIBRDKAFKA, _OF_PYTHON, _BRACKETS):
         text = other_syntax.sub("", text)
-    written |= {one.key: one.value for one in parse_properties(text, path)}
+    written |= {one.key: one.value for one in parse_properties(text, path, on_flaw)}
     found = {_SYNONYMS.get(key, key): value for key, value in written.items()}
     for key in found:
         meant = "bootstrap.servers" if "bootstrap" in key.lower() else "security.protocol"
         if _NEEDED.fullmatch(key) and meant not in found:
-            raise ValueError(f"{path}: {key}: expected {meant}, as in kraft client-config --for java or librdkafka")
+            on_flaw(f"{path}: {key}: expected {meant}, as in kraft client-config --for java or librdkafka")
     return found
 
 
-def security_protocol_in(path: Path, found: Mapping[str, str], *, addresses: str = "") -> str | None:
+def security_protocol_in(
+    path: Path, found: Mapping[str, str], *, addresses: str = "", on_flaw: Callable[[str], None] = refuse
+) -> str | None:
     """Return `security.protocol`, or else what addresses like `SSL://host:9093` imply, or else None."""
     if protocol := found.get("security.protocol", "").upper():
         if protocol not in _PROTOCOLS:
-            raise ValueError(f"{path}: security.protocol={protocol}: expected one of {', '.join(_PROTOCOLS)}")
+            on_flaw(f"{path}: security.protocol={protocol}: expected one of {', '.join(_PROTOCOLS)}")
         return protocol
     if any(name.upper().endswith("SSL") for name in _LISTENER_NAME.findall(addresses)):
         return "SASL_SSL" if "sasl.mechanism" in found else "SSL"

@@ -1,7 +1,7 @@
 """Reads the syntax of Java's properties files. Nodes use it too, so that a line means the same in every file."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -41,15 +41,20 @@ def read_text(path: Path) -> str:
         raise ValueError(f"{path}, {error}") from None
 
 
-def parse_properties(text: str, path: Path) -> Iterator[Property]:
+def refuse(problem: str) -> None:
+    raise ValueError(problem)
+
+
+def parse_properties(text: str, path: Path, on_flaw: Callable[[str], None] = refuse) -> Iterator[Property]:
     """Parse properties as Java does: `key=value`, `key: value` or `key value`, with escapes in both.
 
-    Values lose the white space around them, as in Kafka. Raises ValueError.
+    Values lose the white space around them, as in Kafka. A malformed line is skipped unless `on_flaw` raises.
     """
     for number, statement in _statements(text):
         match = _ASSIGNMENT.fullmatch(statement)
         if match is None or not (match["separator"] or _KEY_ALONE.fullmatch(unescaped(statement))):
-            raise ValueError(f"{path}, line {number}: expected key=value")
+            on_flaw(f"{path}, line {number}: expected key=value")
+            continue
         written = match["value"].strip()
         written = written[:-1] if is_continued(written) else written  # it escaped a space
         yield Property(unescaped(match["key"]), unescaped(written).strip(), number, written)

@@ -3,7 +3,7 @@
 The caller first merges its arguments or options with the environment. What they name goes before the client's file,
 and the file goes before the cluster on this machine. Bad settings raise ValueError, which never shows a secret.
 
-Invariant: a file that asks for a login never leads to anonymous requests.
+Invariant: a file that asks for a login never leads to anonymous requests without a warning.
 """
 
 from __future__ import annotations
