@@ -63,11 +63,11 @@ class LogInMemory:
         for key in (self.safe_key, self.high_watermark_key):
             self.purgatory.advance(key, self.high_watermark)
 
-    def fetch_now(self, offset: int, *, max_bytes: int) -> SimpleNamespace:
+    def fetch_now(self, offset: int, *, max_bytes: int, cached_only: bool) -> SimpleNamespace:
         for buffer in self.batches:
             batches = list(iterate_batches(buffer))
             if batches[-1].next_offset > offset:
-                return SimpleNamespace(slice=LogSlice(bytes(buffer), offset, batches[-1].next_offset))
+                return SimpleNamespace(slice=LogSlice(bytes(buffer), offset, batches[-1].next_offset), loading=None)
         raise AssertionError(offset)
 
     def note_uncommitted(self, last_offset: int, *, waited_ms: float) -> None:
