@@ -17,6 +17,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kraft_log.core.calls import Answer
+from kraft_log.core.clock import monotonic
 from kraft_log.core.retries import NoAnswerError
 from kraft_log.core.runtime import Attempt, no_answer
 
@@ -177,7 +178,7 @@ class BlockingRuntime:
         return answer
 
     def _ask(self, connection: http.client.HTTPConnection, attempt: Attempt, *, is_sent: bool) -> Answer:
-        call, deadline_s = attempt.call, time.monotonic() + attempt.answer_s
+        call, deadline_s = attempt.call, monotonic() + attempt.answer_s
         connection.sock.settimeout(attempt.answer_s)
         if not is_sent:
             # A node that refuses a body before its end closes the connection, and its answer says why.
@@ -185,7 +186,7 @@ class BlockingRuntime:
                 connection.request(call.method, attempt.target, body=call.body, headers=attempt.headers)
         if call.wait_s and self._on_long_poll is not None:
             self._on_long_poll(connection.sock, attempt.answer_s)
-            connection.sock.settimeout(max(0.05, deadline_s - time.monotonic()))
+            connection.sock.settimeout(max(0.05, deadline_s - monotonic()))
         with connection.getresponse() as response:  # it owns the socket if the node closes the connection after it
             body = _read_stream(response, deadline_s) if call.accept == _STREAM else response.read()
         return Answer(response.status, {name.lower(): text for name, text in response.getheaders()}, body)
@@ -278,7 +279,7 @@ def _read_stream(response: http.client.HTTPResponse, deadline_s: float) -> bytes
     """
     pieces = []
     while piece := response.read1():
-        if time.monotonic() > deadline_s:
+        if monotonic() > deadline_s:
             raise TimeoutError
         pieces.append(piece)
     return b"".join(pieces)

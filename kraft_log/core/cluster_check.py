@@ -16,10 +16,10 @@ from __future__ import annotations
 import contextlib
 import math
 import threading
-import time
 from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
 from urllib.parse import quote, unquote
 
+from kraft_log.core.clock import monotonic
 from kraft_log.core.error_codes import OTHER_CLUSTER
 from kraft_log.core.retries import NoAnswerError, NotANodeError
 from kraft_log.core.runtime import Address
@@ -84,7 +84,7 @@ class ClusterCheck(Generic[S]):
         for place in map(_place, servers):
             if place not in self._given:
                 self._confirmed_s.setdefault(place, -math.inf)
-                self._next_look_s = min(self._next_look_s, time.monotonic() + CONFIRMED_S)
+                self._next_look_s = min(self._next_look_s, monotonic() + CONFIRMED_S)
 
     def keep_port(self, server: S, port: int) -> None:
         """Use this port from now on for a given address that had none, unless another request has found its port."""
@@ -103,7 +103,7 @@ class ClusterCheck(Generic[S]):
 
     async def admit(self, server: S, ask: Question[S], *, timeout_s: float, last_silence_s: float) -> None:
         """Raise NoAnswerError unless a request may be sent to this server."""
-        now_s, place = time.monotonic(), _place(server)
+        now_s, place = monotonic(), _place(server)
         if now_s >= self._next_look_s:
             await self._look_at_given(ask)
         if self._is_confirmed(place, now_s, last_silence_s):
@@ -118,7 +118,7 @@ class ClusterCheck(Generic[S]):
 
     def admits_at_once(self, server: S, *, last_silence_s: float) -> bool:
         """Whether `admit` would allow a request to this server without asking any address."""
-        now_s = time.monotonic()
+        now_s = monotonic()
         return now_s < self._next_look_s and self._is_confirmed(_place(server), now_s, last_silence_s)
 
     def _is_confirmed(self, place: _Place, now_s: float, last_silence_s: float) -> bool:
@@ -151,7 +151,7 @@ class ClusterCheck(Generic[S]):
 
     async def _look_at_given(self, ask: Question[S]) -> None:
         """Ask one of the given addresses for its cluster, because the requests may all go to learned addresses."""
-        self._next_look_s = time.monotonic() + CONFIRMED_S
+        self._next_look_s = monotonic() + CONFIRMED_S
         servers, former = [*self._given.values()], self.identity
         server = servers[self._looks_count % len(servers)]
         self._looks_count += 1

@@ -13,12 +13,12 @@ from __future__ import annotations
 import contextlib
 import math
 import os
-import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Unpack
 
 import msgspec
 
 from kraft_log.core.calls import MSGPACK
+from kraft_log.core.clock import monotonic
 from kraft_log.core.error_codes import CONSUMER_CONFIG, INSTANCE_EXISTS, INSTANCE_NOT_FOUND, OLD_REQUEST
 from kraft_log.core.reader import partitions_in
 from kraft_log.core.retries import PAUSE_S
@@ -131,7 +131,7 @@ class Instance:
 
     async def join(self, is_wanted: Callable[[], bool]) -> None:
         """Create an instance and subscribe it, unless there is one or `is_wanted` returns False."""
-        deadline_s = time.monotonic() + self._cluster.timeout_s
+        deadline_s = monotonic() + self._cluster.timeout_s
         releases = numbers = True
         while self.name is None and is_wanted():
             name = f"{self._reading.name_prefix}-{os.getpid()}-{os.urandom(4).hex()}"
@@ -140,18 +140,18 @@ class Instance:
                 settings = self._settings(name, releases=releases, numbers=numbers)
                 creation = CALLS.create_consumer_instance(self._group, settings)
                 creation = creation._replace(is_write=False, is_repeatable=True)
-                created = (await self._deliver(creation, deadline_s - time.monotonic())).document()
+                created = (await self._deliver(creation, deadline_s - monotonic())).document()
                 self._incarnation = created.get("incarnation")
                 self.name, self.can_release, self.has_partitions = name, releases, False
                 subscription = CALLS.subscribe_consumer_instance(self._group, name, {"topics": [*self._reading.topics]})
-                await self._send(subscription._replace(is_write=False), deadline_s - time.monotonic())
+                await self._send(subscription._replace(is_write=False), deadline_s - monotonic())
             except KraftError as error:
                 await self.delete()
                 if error.code == CONSUMER_CONFIG and numbers:
                     numbers = False
                 elif error.code == CONSUMER_CONFIG and releases:
                     releases = False
-                elif error.code not in (INSTANCE_EXISTS, INSTANCE_NOT_FOUND) or time.monotonic() > deadline_s:
+                elif error.code not in (INSTANCE_EXISTS, INSTANCE_NOT_FOUND) or monotonic() > deadline_s:
                     raise
 
     def _settings(self, name: str, *, releases: bool, numbers: bool) -> NewInstance:
@@ -190,7 +190,7 @@ class Instance:
 
     async def poll(self, wait_s: float, max_records: int | None) -> list[Record]:
         """Return the next records, or an empty list after `wait_s`."""
-        reading, sent_s = self._reading, time.monotonic()
+        reading, sent_s = self._reading, monotonic()
         call = CALLS.poll_consumer_instance(
             *self._path,
             timeout=math.ceil(wait_s * 1000),
@@ -213,7 +213,7 @@ class Instance:
 
     async def ask_for_rebalance(self, timeout_s: float | None = None) -> bool:
         """Return whether a rebalance waits for the instance. Like every request, it keeps the instance alive."""
-        sent_s = time.monotonic()
+        sent_s = monotonic()
         assignment = (await self._send(CALLS.get_consumer_instance_assignment(*self._path), timeout_s)).document()
         self.confirmed_s, self.has_partitions = sent_s, bool(assignment["partitions"])
         return bool(assignment.get("must_release"))
@@ -250,7 +250,7 @@ class Instance:
     async def probe(self) -> None:
         """Ask whether any node answers, to distinguish a request that waits for a coordinator from a silent cluster."""
         await self._cluster.request(CALLS.list_clusters(), patient=False, retry=False, timeout_s=PROBE_S)
-        self.silent_since_s = time.monotonic()
+        self.silent_since_s = monotonic()
 
     @property
     def _path(self) -> tuple[str, str]:
@@ -264,15 +264,15 @@ class Instance:
         if not self.is_numbered:
             return await self._deliver(call, timeout_s, retry=retry)
         # The wait that a poll asks for does not count against its timeout.
-        deadline_s = time.monotonic() + call.wait_s + (self._cluster.timeout_s if timeout_s is None else timeout_s)
+        deadline_s = monotonic() + call.wait_s + (self._cluster.timeout_s if timeout_s is None else timeout_s)
         numbered, is_in_doubt = call._replace(number=self._number, is_repeatable=True), False
         try:
             while True:
                 try:
-                    answer = await self._deliver(numbered, deadline_s - time.monotonic(), retry=retry)
+                    answer = await self._deliver(numbered, deadline_s - monotonic(), retry=retry)
                 except KraftError as error:
                     # A number is used up if another copy of the request has succeeded, and that answer was lost.
-                    is_lost, left_s = error.code == OLD_REQUEST, deadline_s - time.monotonic()
+                    is_lost, left_s = error.code == OLD_REQUEST, deadline_s - monotonic()
                     is_in_doubt |= is_lost or isinstance(error, OutcomeUnknown)
                     if not is_lost and not (may_resume and await self.resume(error, left_s)):
                         raise
@@ -297,12 +297,12 @@ class Instance:
 
         The requester could do that too, but it would not give up when the application stops its consumer.
         """
-        cluster, now_s = self._cluster, time.monotonic()
+        cluster, now_s = self._cluster, monotonic()
         deadline_s = now_s + (cluster.timeout_s if timeout_s is None else timeout_s)
         self.silent_since_s = min(self.silent_since_s, now_s + call.wait_s)
         doubt: KraftError | None = None
         while True:
-            left_s = deadline_s - time.monotonic()
+            left_s = deadline_s - monotonic()
             try:
                 answer = await cluster.request(
                     call, patient=False, retry=retry, attempt_s=cluster.attempt_s, timeout_s=left_s
@@ -319,7 +319,7 @@ class Instance:
                 # A deletion never gives up early, because the group would wait for the instance's timeout.
                 is_patient = self.is_patient or call.method == "DELETE"
                 until_s = deadline_s if is_patient else min(deadline_s, self.silent_since_s + HURRIED_RETRIES_S)
-                if not may_repeat or time.monotonic() + pause_s > until_s:
+                if not may_repeat or monotonic() + pause_s > until_s:
                     if doubt is None or doubt is error:
                         raise
                     raise doubt from doubt.__cause__

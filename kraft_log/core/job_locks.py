@@ -10,12 +10,12 @@ from __future__ import annotations
 import contextlib
 import math
 import threading
-import time
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 from msgspec import Struct
 
+from kraft_log.core.clock import monotonic
 from kraft_log.core.error_codes import RETRIABLE
 from kraft_log.core.foreign_answers import is_from_node
 from kraft_log.core.handlers import ACCEPT, GIVE_BACK, Verdict, job_name, log
@@ -94,7 +94,7 @@ class JobLocks:
         """`start_jobs` is called before each request, with the jobs that have neither been started nor a verdict."""
         self.slot_freed = session.runtime.signal()
         """A signal that is set when the worker may have a free slot again."""
-        self.answered_s = time.monotonic()
+        self.answered_s = monotonic()
         """The time at which a node last answered this worker."""
         self.can_give_back = True
         """False once the cluster has refused the verdict `give_back`, which needs metadata version 6."""
@@ -128,7 +128,7 @@ class JobLocks:
 
     def settle(self, held: HeldJob, verdict: Verdict) -> None:
         """Have the verdict sent. The job's lock is renewed until then."""
-        held.verdict_due_s = time.monotonic() + (ACCEPT_WAIT_S if verdict is ACCEPT else 0.0)
+        held.verdict_due_s = monotonic() + (ACCEPT_WAIT_S if verdict is ACCEPT else 0.0)
         held.verdict = verdict
         if not self.expects_jobs or held.verdict_due_s < self._asleep_until_s or not held.job.has_lock:
             self.wake()
@@ -148,7 +148,7 @@ class JobLocks:
         while True:
             self._asleep_until_s = math.inf
             self._has_news.clear()
-            is_closed, jobs, now_s = self._is_closed, self.held_jobs(), time.monotonic()
+            is_closed, jobs, now_s = self._is_closed, self.held_jobs(), monotonic()
             if is_closed and not jobs:
                 break
             waiting = [held for held in jobs if held.started_s is None and held.verdict is None]
@@ -167,14 +167,14 @@ class JobLocks:
                     self._retry_apart(held.job.topic, held.job.partition)
             usual = [held for held in jobs if held.job.has_lock and not held.is_troubled]
             due_s = self._due_s(usual)
-            if due_s <= time.monotonic():
+            if due_s <= monotonic():
                 await self._acknowledge(usual)
             else:
                 # After a start the sleep is short, so that the end of a short job need not wake this loop.
                 due_s = min(due_s, now_s + ACCEPT_WAIT_S) if waiting and self.expects_jobs else due_s
                 has_troubles = len(usual) < len(jobs) and any(held.is_troubled for held in jobs)
                 self._asleep_until_s = min(due_s, give_up_s, now_s + (PAUSE_S if has_troubles else SLOW_ANSWER_S))
-                await self._has_news.wait(self._asleep_until_s - time.monotonic())
+                await self._has_news.wait(self._asleep_until_s - monotonic())
         for retries in self._retries.values():
             await retries.result()
 
@@ -208,7 +208,7 @@ class JobLocks:
 
     async def _acknowledge(self, jobs: list[HeldJob]) -> None:
         """Send the next request for these jobs once, and note its outcome for each job that it names."""
-        began_s = time.monotonic()
+        began_s = monotonic()
         request, named = _next_request(jobs, began_s, can_give_back=self.can_give_back)
         if not named:
             return
@@ -224,7 +224,7 @@ class JobLocks:
         except Exception as error:  # noqa: BLE001 - the worker raises it, unless it may pass
             self._on_failed_request(error, request, named)
             return
-        self.answered_s, renewed, settled = time.monotonic(), set(request["renew"]), []
+        self.answered_s, renewed, settled = monotonic(), set(request["renew"]), []
         for held in named:
             failure = failures.get(held.receipt)
             if failure is None and held.receipt in renewed:
@@ -245,7 +245,7 @@ class JobLocks:
             return
         is_final = isinstance(error, Refused) or not isinstance(error, KraftError)
         if isinstance(error, KraftError) and is_from_node(error):
-            self.answered_s = time.monotonic()
+            self.answered_s = monotonic()
             self._session.change_node(error)
         if is_final:
             self._on_failure(error)
@@ -253,7 +253,7 @@ class JobLocks:
         extra_s = SLOW_ANSWER_S if getattr(error.__cause__, "is_sent", True) else 0.0
         for held in jobs:
             held.is_troubled = True
-            if is_final or time.monotonic() > self.answered_s + held.lock_s + extra_s:
+            if is_final or monotonic() > self.answered_s + held.lock_s + extra_s:
                 self._lose(held, str(error))
 
     def _adapt_to_older_cluster(self, request: AcknowledgeRequest) -> bool:
@@ -265,10 +265,10 @@ class JobLocks:
                     held.verdict = None  # giving it back would now cost it a delivery, so the worker may rather run it
             return True
         if "is_ordinary_failure" in request:
-            self.sends_hints_from_s = time.monotonic() + OLD_NODE_S
+            self.sends_hints_from_s = monotonic() + OLD_NODE_S
             return True
         if "reason" in request:  # a node of release 0.2.0 knows no reason
-            self._sends_reasons_from_s = time.monotonic() + OLD_NODE_S
+            self._sends_reasons_from_s = monotonic() + OLD_NODE_S
             return True
         return False
 

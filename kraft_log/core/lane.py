@@ -9,7 +9,6 @@ import base64
 import functools
 import math
 import threading
-import time
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
@@ -17,6 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from kraft_log.core.calls import MSGPACK
+from kraft_log.core.clock import monotonic
 from kraft_log.core.error_codes import PAYLOAD
 from kraft_log.core.foreign_answers import unconfirmed_write
 from kraft_log.core.session import CALLS
@@ -116,7 +116,7 @@ class Lane:
             # The sender is started first, so that nothing is queued if no thread can be started.
             if self.stalls_s == math.inf:
                 self._session.runtime.spawn(self._send_all())
-                self.stalls_s = time.monotonic() + STALLED_S
+                self.stalls_s = monotonic() + STALLED_S
             self._waiting.append(parcel)
             self._last = parcel
             self.waiting_bytes += parcel.size
@@ -147,7 +147,7 @@ class Lane:
     def _take(self) -> list[Parcel]:
         """Remove and return the parcels for the next request. If there are none, mark the lane as idle."""
         parcels: list[Parcel] = []
-        size, count, now_s = 0, 0, time.monotonic()
+        size, count, now_s = 0, 0, monotonic()
         # A request has the deadline of its oldest parcel. A parcel with little time left fails unsent, because its
         # timeout would leave the outcome unknown for all parcels in the request.
         too_late_s = now_s + min(STALLED_S, self._session.timeout_s / 4)
@@ -180,7 +180,7 @@ class Lane:
         )
         try:
             answer = await self._session.ask(
-                call._replace(is_write=False), timeout_s=parcels[0].deadline_s - time.monotonic()
+                call._replace(is_write=False), timeout_s=parcels[0].deadline_s - monotonic()
             )
         except KraftError as error:
             for parcel in parcels:

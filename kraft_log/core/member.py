@@ -14,9 +14,9 @@ from __future__ import annotations
 import contextlib
 import math
 import os
-import time
 from typing import TYPE_CHECKING, Final, Protocol
 
+from kraft_log.core.clock import monotonic
 from kraft_log.core.error_codes import DAMAGED, INSTANCE_NOT_FOUND, MUST_RELEASE, NOT_ASSIGNED, OFFSET_MOVED
 from kraft_log.core.held_records import HeldRecords
 from kraft_log.core.instance import Instance
@@ -166,7 +166,7 @@ class Member:
             self.warn_of_unconfirmed()
             self._held.finish()
         self._left.set()
-        leaving, began_s = Background(self.runtime, self._leave()), time.monotonic()
+        leaving, began_s = Background(self.runtime, self._leave()), monotonic()
         probe: Background[None] | None = None
         await leaving.ended.wait(LOOK_S)
         while not leaving.ended.is_set() and not self._has_waited_enough(began_s):
@@ -185,7 +185,7 @@ class Member:
 
     def _has_waited_enough(self, began_s: float) -> bool:
         """Whether `exit` should return, and leave the commit and the deletion of the instance to the background."""
-        now_s = time.monotonic()
+        now_s = monotonic()
         if not self._is_hurried or now_s < began_s + HURRY_S:
             return False
         # A slow commit is worth a longer wait, because the next member would process its records again.
@@ -212,7 +212,7 @@ class Member:
         self._check_entered()
         if self._holder is not None:
             self._put_back_abandoned()
-        held, now_s = self._held, time.monotonic()
+        held, now_s = self._held, monotonic()
         held.finish()
         # Nearly every call finds its records waiting, and is spared the cost of the loop below.
         is_usual = not (self.is_stopped or held.must_release) and self._is_confirmed(now_s)
@@ -231,13 +231,13 @@ class Member:
                 break
             has_stepped = True
             await self._await_step(min(deadline_s, filled_s), may_wait=now_s < deadline_s or awaits_answer)
-            now_s = time.monotonic()
+            now_s = monotonic()
         return ()
 
     async def _await_step(self, until_s: float, *, may_wait: bool) -> None:
         """Start the background work for the next records unless it runs, wait briefly, and raise its error."""
         step = self._step = self._step or Background(self.runtime, self._refill(until_s))
-        left_s = until_s - time.monotonic()
+        left_s = until_s - monotonic()
         await step.ended.wait(min(LOOK_S, left_s) if left_s > 0 else LOOK_S if may_wait else 0)
         if step.ended.is_set() and not self.is_stopped:
             self._step = None
@@ -386,12 +386,12 @@ class Member:
 
         If the instance is gone or its positions are uncertain, it goes on with a new one, until the client's timeout.
         """
-        deadline_s = time.monotonic() + self._cluster.timeout_s
+        deadline_s = monotonic() + self._cluster.timeout_s
         while not self.is_stopped:
             async with self._requests:
                 await self._commit(self._held.ranges_due())
                 await self._release_if_due()
-                if time.monotonic() > self._positions_committed_s + HEARTBEAT_S:
+                if monotonic() > self._positions_committed_s + HEARTBEAT_S:
                     await self._commit_positions()
                 await self._join()
                 if self.is_stopped:
@@ -402,7 +402,7 @@ class Member:
                     if error.code != INSTANCE_NOT_FOUND and not isinstance(error, OutcomeUnknown):
                         raise
                     await self._replace_instance(error)
-                    if time.monotonic() > deadline_s:
+                    if monotonic() > deadline_s:
                         raise Unavailable(str(error), error.status, error.details) from error
                 except Exception:
                     # The answer could not be parsed, or the command line has ended the wait, so its records are lost.
@@ -414,7 +414,7 @@ class Member:
 
     async def _poll(self, until_s: float) -> None:
         """Poll for more records, or only ask the coordinator whether the polled records may still be handed out."""
-        held, now_s = self._held, time.monotonic()
+        held, now_s = self._held, monotonic()
         if held.polled and not self._is_confirmed(now_s):
             held.must_release = await self._instance.ask_for_rebalance()
             return
@@ -467,7 +467,7 @@ class Member:
         instance = self._instance
         try:
             self._put_back_abandoned(only_if_ended=True)
-            if instance.name is not None and time.monotonic() > instance.confirmed_s + HEARTBEAT_S / 2:
+            if instance.name is not None and monotonic() > instance.confirmed_s + HEARTBEAT_S / 2:
                 self._held.must_release = await instance.ask_for_rebalance(timeout_s)
             await self._commit(self._held.ranges_due(), timeout_s)
             await self._release_if_due()
@@ -506,7 +506,7 @@ class Member:
         instance = self._instance
         is_allowed = self._auto_commit and not self._has_used_batches
         if is_allowed and instance.name is not None and instance.has_partitions and self._held.is_empty:
-            self._positions_committed_s = time.monotonic()
+            self._positions_committed_s = monotonic()
             await self._send_once(instance.commit_positions(), may_fail=True)
 
     async def _release_if_due(self) -> None:

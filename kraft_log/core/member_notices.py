@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import math
-import time
 from typing import TYPE_CHECKING, Final
+
+from kraft_log.core.clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -60,9 +61,9 @@ class Notices:
     def warn_of_unconfirmed(self, records: Sequence[Record]) -> None:
         """Say that these records count as finished, although the application may have failed to process them."""
         self._unconfirmed_count += 1
-        if self._unconfirmed_count > REPEATS_MAX and time.monotonic() < self._unconfirmed_s + REPEAT_PAUSE_S:
+        if self._unconfirmed_count > REPEATS_MAX and monotonic() < self._unconfirmed_s + REPEAT_PAUSE_S:
             return
-        self._unconfirmed_s = time.monotonic()
+        self._unconfirmed_s = monotonic()
         self.warn(
             f"committing {_name(records)}, although the loop was left there, by `break` or by an exception that was"
             " caught inside the `with` block. To confirm such a record, call `commit()` on the consumer before `break`,"

@@ -9,11 +9,11 @@ from __future__ import annotations
 import os
 import struct
 import threading
-import time
 from collections import defaultdict
 from collections.abc import AsyncIterable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
+from kraft_log.core.clock import monotonic
 from kraft_log.core.lane import (
     REQUEST_BYTES_MAX,
     REQUEST_RECORDS_MAX,
@@ -96,10 +96,10 @@ class Producer:
     async def send(self, name: str, message: Message, *, schema: bool) -> Receipt:
         """Write one message to the topic `name`, and wait for its outcome. This implements `Client.send`."""
         row, partition = to_row(message, schema=schema)
-        topic, size, now_s, session = self._topic(name), row.size, time.monotonic(), self._session
+        topic, size, now_s, session = self._topic(name), row.size, monotonic(), self._session
         parcel = Parcel([row], size, now_s + session.timeout_s, schema, session.runtime.signal())
         if topic.waiters_count or (count := session.known_size(name, now_s)) is None:
-            count, now_s = await self._size(topic, size), time.monotonic()
+            count, now_s = await self._size(topic, size), monotonic()
         if partition is not None:
             lane = topic.lane(partition)
         else:
@@ -148,9 +148,9 @@ class Producer:
         `named` has the partition of each row that names its own, by the row's index. Returns the parcel of each
         partition, with the indexes of its rows. A failed write is not raised, but is in its parcel's `error`.
         """
-        deadline_s = time.monotonic() + self._session.timeout_s
+        deadline_s = monotonic() + self._session.timeout_s
         count = await self._size(topic, size)
-        now_s = time.monotonic()
+        now_s = monotonic()
         keyless = topic.any_lane(count, now_s).partition
         indexes: defaultdict[int, list[int]] = defaultdict(list)
         for index, row in enumerate(rows):
@@ -193,10 +193,10 @@ class Producer:
         lock around the look-up, each would be sent alone.
         """
         session = self._session
-        if (count := session.known_size(topic.name, time.monotonic())) is not None and not topic.waiters_count:
+        if (count := session.known_size(topic.name, monotonic())) is not None and not topic.waiters_count:
             return count
         look_up = None if topic.look_up is None or topic.look_up.ended.is_set() else topic.look_up
-        is_stalled = look_up is not None and time.monotonic() > topic.look_up_began_s + STALLED_S
+        is_stalled = look_up is not None and monotonic() > topic.look_up_began_s + STALLED_S
         if is_stalled and self._waiting_bytes() > WAITING_BYTES_MAX:
             raise _too_much_waits()
         topic.count_waiters(1, records_bytes)
@@ -206,7 +206,7 @@ class Producer:
                 await session.runtime.sleep(0)  # the earlier sends have been woken, and go first
                 return count
             if look_up is None:
-                topic.look_up_began_s = time.monotonic()
+                topic.look_up_began_s = monotonic()
                 look_up = topic.look_up = Background(session.runtime, _look_up_size(session, topic.name))
             return await look_up.result()
         except KraftError as error:
@@ -259,7 +259,7 @@ class _Run:
                 self._named[len(self._rows)] = partition
         else:
             row = Row(to_document(message) if self._schema else to_bytes(message))
-        now_s = time.monotonic()
+        now_s = monotonic()
         self._due_s = self._due_s or now_s + GATHERING_S
         self._rows.append(row)
         self._size += row.size

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import contextlib
 import math
-import time
 from collections import deque
 from collections.abc import Mapping
 from itertools import chain
@@ -21,6 +20,7 @@ import msgspec
 from msgspec import Raw, Struct
 
 from kraft_log.core.calls import JSON, MSGPACK
+from kraft_log.core.clock import monotonic
 from kraft_log.core.error_codes import OFFSET_OUT_OF_RANGE, RETRIABLE
 from kraft_log.core.retries import PAUSE_S
 from kraft_log.core.session import CALLS, TOPIC_AGE_S
@@ -379,7 +379,7 @@ class Reader:
         return not self._failing_since_s
 
     def _note_failure(self, partition: int, message: str) -> None:
-        now_s = time.monotonic()
+        now_s = monotonic()
         if now_s > self._failing_since_s.setdefault(partition, now_s) + self._session.timeout_s:
             raise Unavailable(message)
         # This node may be cut off from the partition's leader, while another node reaches it.

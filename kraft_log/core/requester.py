@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from kraft_log.core.access.addresses import PUBLIC_PORT
 from kraft_log.core.calls import JSON
+from kraft_log.core.clock import monotonic
 from kraft_log.core.cluster_check import HEADER, NO_CLUSTER, UNKNOWN, is_misdirected
 from kraft_log.core.foreign_answers import is_proxy_failure, is_success, node_error, summary
 from kraft_log.core.retries import Attempts, Next, NoAnswerError, ProxyFailureError
@@ -92,7 +92,7 @@ class Requester(Generic[S]):
             self._changes_count = self.cluster.changes_count
             self.servers = [*filter(self.cluster.knows, self.servers)] or self.servers
         count = len(self.servers)
-        attempts = Attempts(call, options, servers_count=count, timeout_s=self.timeout_s, now_s=time.monotonic())
+        attempts = Attempts(call, options, servers_count=count, timeout_s=self.timeout_s, now_s=monotonic())
         server = preferred or self.servers[0]
         while True:
             try:
@@ -110,7 +110,7 @@ class Requester(Generic[S]):
                 if is_success(call, answer):
                     self.has_connected = True
                     return answer
-                following = attempts.on_refusal(answer, time.monotonic())
+                following = attempts.on_refusal(answer, monotonic())
             if following.changes_node:
                 self.put_last(server)
                 server = self.servers[0]
@@ -119,7 +119,7 @@ class Requester(Generic[S]):
 
     def _on_silence(self, server: S, silence: NoAnswerError, attempts: Attempts) -> Next:
         """Note that a server has given no answer, and return how to go on. Raises KraftError."""
-        self._silent_s[server.host, server.port] = now_s = time.monotonic()
+        self._silent_s[server.host, server.port] = now_s = monotonic()
         if str(server) not in self._lost_s:
             self._lost_s[str(server)] = now_s
             _log.info("%s does not answer: %s", server, _logged_reason(silence))
@@ -142,7 +142,7 @@ class Requester(Generic[S]):
         The public port often belongs to another service, which must not get the login. So the question has none.
         """
         # A firewall may drop the connection to the usual port, which must leave time for the other port.
-        limit_s, tls = attempts.connect_s(time.monotonic()), self._credentials.tls_context(server)
+        limit_s, tls = attempts.connect_s(monotonic()), self._credentials.tls_context(server)
         question = Attempt(server, tls, Routes().list_clusters(), {HEADER: NO_CLUSTER}, limit_s / 2, limit_s)
         try:
             await self._send(question)
@@ -175,9 +175,7 @@ class Requester(Generic[S]):
         server, identity = preferred or self.servers[0], self.cluster.identity
         if server.guesses_port or not self.cluster.admits_at_once(server, last_silence_s=self.last_silence_s(server)):
             return None
-        attempts = Attempts(
-            call, options, servers_count=len(self.servers), timeout_s=self.timeout_s, now_s=time.monotonic()
-        )
+        attempts = Attempts(call, options, servers_count=len(self.servers), timeout_s=self.timeout_s, now_s=monotonic())
         try:
             attempt = await self._attempt(server, call, {}, attempts, identity)
         except Exception:  # noqa: BLE001 - of the application's token function, which `request` calls again
@@ -190,7 +188,7 @@ class Requester(Generic[S]):
 
         A failure does not count as an attempt, because it may be long over when the application asks for the answer.
         """
-        began_s = time.monotonic()
+        began_s = monotonic()
         try:
             answer = await early.sent.receive(attempts.answer_s(began_s))
         except NoAnswerError as silence:
@@ -208,7 +206,7 @@ class Requester(Generic[S]):
 
     def was_silent_lately(self, server: S) -> bool:
         """Whether an attempt at this server has ended without an answer within the last `AVOIDED_S`."""
-        return time.monotonic() < self.last_silence_s(server) + AVOIDED_S
+        return monotonic() < self.last_silence_s(server) + AVOIDED_S
 
     def last_silence_s(self, server: S) -> float:
         """Return the monotonic time at which an attempt at this server last got no answer, or minus infinity."""
@@ -231,7 +229,7 @@ class Requester(Generic[S]):
                 silence.is_sent = False  # the caller's request has not left
                 raise
 
-        cluster, timeout_s = self.cluster, attempts.connect_s(time.monotonic())
+        cluster, timeout_s = self.cluster, attempts.connect_s(monotonic())
         await cluster.admit(server, ask, timeout_s=timeout_s, last_silence_s=self.last_silence_s(server))
         # A second try goes to the cluster that the client has followed to.
         for _ in range(2):
@@ -242,14 +240,14 @@ class Requester(Generic[S]):
             if not is_misdirected(answer):
                 cluster.note_answer(server, answer)
                 if self._lost_s and (lost_s := self._lost_s.pop(str(server), None)) is not None:
-                    _log.info("%s answers again after %.1f s", server, time.monotonic() - lost_s)
+                    _log.info("%s answers again after %.1f s", server, monotonic() - lost_s)
                 return answer
             await cluster.on_misdirected(server, ask, timeout_s=timeout_s, expected=expected)
         raise cluster.not_a_node(server)
 
     async def _send(self, attempt: Attempt) -> Answer:
         """Make one attempt and return its answer. Raises NoAnswerError, also if a proxy reports a failure (P1)."""
-        began_s = time.monotonic()
+        began_s = monotonic()
         try:
             answer = await self.runtime.exchange(attempt)
         except NoAnswerError as silence:
@@ -280,7 +278,7 @@ class Requester(Generic[S]):
             headers["Authorization"] = authorization
         headers.update(options.get("headers", {}))
         tls = self._credentials.tls_context(server) if server.scheme == "https" else None
-        now_s = time.monotonic()
+        now_s = monotonic()
         return Attempt(server, tls, call, headers, attempts.connect_s(now_s), attempts.answer_s(now_s))
 
 
@@ -293,7 +291,7 @@ def _log_attempt(server: Address, call: Call[Any], result: Answer | NoAnswerErro
         outcome = f"{result.status} with error_code {error['error_code']}"
     else:
         outcome = str(result.status)
-    path, milliseconds = call.target.partition("?")[0], (time.monotonic() - began_s) * 1000
+    path, milliseconds = call.target.partition("?")[0], (monotonic() - began_s) * 1000
     _log.debug("%s %s%s -> %s after %.0f ms", call.method, server, path, outcome, milliseconds)
 
 

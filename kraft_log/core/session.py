@@ -9,12 +9,12 @@ import logging
 import math
 import os
 import socket
-import time
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
 from kraft_log.core.access.addresses import Server
 from kraft_log.core.access.local_cluster import LOOPBACK_HOSTS
 from kraft_log.core.access.tokens import LastToken
+from kraft_log.core.clock import monotonic
 from kraft_log.core.cluster_check import ClusterCheck
 from kraft_log.core.requester import Requester
 from kraft_log.core.retries import WRITE_ATTEMPT_S
@@ -62,10 +62,10 @@ class Session:
 
     async def _prepare(self, options: Options) -> Options:
         """Refresh the list of nodes if that is due, and return the options with the remaining time as timeout."""
-        began_s = time.monotonic()
+        began_s = monotonic()
         options["_token_keeper"] = self._token_keeper
         await self._find_nodes(options)
-        left_s = options.get("timeout_s", self.timeout_s) - (time.monotonic() - began_s)
+        left_s = options.get("timeout_s", self.timeout_s) - (monotonic() - began_s)
         # A cluster that has answered before is worth waiting for. A wrong address should fail at once.
         if self._requester.has_connected or self.timeout_s == math.inf:
             return {"patient": True, **options, "timeout_s": left_s}
@@ -118,7 +118,7 @@ class Session:
 
     async def _find_nodes(self, options: Options) -> None:
         """Ask the cluster for its nodes if the list is older than `NODES_AGE_S`, and add the usable ones as servers."""
-        now_s = time.monotonic()
+        now_s = monotonic()
         if now_s < self._nodes_read_s + NODES_AGE_S or not self._settings.finds_nodes:
             return
         self._nodes_read_s = now_s
@@ -131,7 +131,7 @@ class Session:
                 self._nodes_read_s = -math.inf
                 raise
             # Try again after `TOPIC_AGE_S`, instead of a whole `NODES_AGE_S`.
-            self._nodes_read_s = time.monotonic() - NODES_AGE_S + TOPIC_AGE_S
+            self._nodes_read_s = monotonic() - NODES_AGE_S + TOPIC_AGE_S
             return  # the caller's own request reports the failure if it lasts
         try:
             listeners = {row["broker_id"]: (row["http"]["host"], row["http"]["port"]) for row in brokers["data"]}
@@ -163,9 +163,9 @@ class Session:
 
     async def size(self, topic: str, **options: Unpack[Options]) -> int:
         """Return the topic's number of partitions, which may be cached. Raises Refused for a missing topic."""
-        if (count := self.known_size(topic, time.monotonic())) is None:
+        if (count := self.known_size(topic, monotonic())) is None:
             count = (await self.ask(CALLS.get_topic(topic), **options))["partitions_count"]
-            self._sizes[topic] = count, time.monotonic()
+            self._sizes[topic] = count, monotonic()
         return count
 
     async def before_write(self, topic: str, preparation: Awaitable[T]) -> T:

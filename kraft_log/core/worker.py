@@ -15,7 +15,6 @@ from __future__ import annotations
 import json
 import math
 import re
-import time
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 from urllib.parse import quote, quote_plus
@@ -23,6 +22,7 @@ from urllib.parse import quote, quote_plus
 import msgspec
 from msgspec import Struct
 
+from kraft_log.core.clock import monotonic
 from kraft_log.core.handlers import (
     ACCEPT,
     GIVE_BACK,
@@ -242,7 +242,7 @@ class Worker:
     async def _watch(self, working: Background[None]) -> None:
         """Wait until the work has ended, and meanwhile interrupt each job that reaches the time limit."""
         while not working.ended.is_set():
-            now_s, wait_s = time.monotonic(), min(WATCH_S, max(self._time_limit_s, PAUSE_S))
+            now_s, wait_s = monotonic(), min(WATCH_S, max(self._time_limit_s, PAUSE_S))
             for held in self._locks.held_jobs() if self._time_limit_s < math.inf else ():
                 if held.started_s is None or held.interrupt is None or held.verdict is not None or held.job.is_overdue:
                     continue
@@ -274,12 +274,12 @@ class Worker:
             if not jobs:
                 must_be_alone = False
                 lone_job.end()
-            if must_be_alone or free_count <= 0 or time.monotonic() < lone_job.due_s:
+            if must_be_alone or free_count <= 0 or monotonic() < lone_job.due_s:
                 await locks.slot_freed.wait(WATCH_S)
                 continue
             # The first request may create the group. It does not wait, so that advice on the settings comes at once.
             acquired = await self._acquire(free_count, is_busy=bool(jobs), waits=not (is_ahead or self._advises))
-            records, now_s = [] if acquired is None else acquired.records, time.monotonic()
+            records, now_s = [] if acquired is None else acquired.records, monotonic()
             if acquired is not None:
                 must_be_alone = acquired.must_run_alone and any(record.is_last_delivery for record in records)
                 lone_job.on_answer(jobs, len(records), free_count, now_s, is_withheld=acquired.last_delivery_waits)
@@ -307,7 +307,7 @@ class Worker:
         locks, short_s = self._locks, 2 * self._request_s
         if not locks.expects_jobs or self._last_run_s > short_s:
             return
-        since_s = time.monotonic() - short_s
+        since_s = monotonic() - short_s
         young = [held for held in locks.held_jobs() if held.renewal_due_s and (held.started_s or math.inf) > since_s]
         while True:
             locks.slot_freed.clear()
@@ -327,21 +327,21 @@ class Worker:
         order = self._order
         wait_ms = 0 if not waits else DRAIN_WAIT_MS if order.drain else order.wait_ms
         request: AcquireRequest = {"topics": self._topics, "max_records": count, "timeout": wait_ms, "is_busy": is_busy}
-        if time.monotonic() >= self._locks.sends_hints_from_s:
+        if monotonic() >= self._locks.sends_hints_from_s:
             request["renews_first"] = True
         call = CALLS.acquire_share_group_records(order.group, request, format="schema" if order.schema else None)
-        expected_s = time.monotonic() + wait_ms / 1000
+        expected_s = monotonic() + wait_ms / 1000
         try:
             # A frozen node must not use up the whole timeout, because the next request may reach another node.
             timeout_s = min(SLOW_ANSWER_S, self._session.timeout_s / 3)
             answer = await self._session.request(call, retry=False, patient=False, timeout_s=timeout_s)
         except KraftError as error:
             if error.status == 400 and "renews_first" in request:
-                self._locks.sends_hints_from_s = time.monotonic() + OLD_NODE_S
+                self._locks.sends_hints_from_s = monotonic() + OLD_NODE_S
             else:
                 await self._wait_out(error, expected_s)
             return None
-        self._locks.answered_s, self._failing_since_s, self._has_reported_absence = time.monotonic(), math.inf, False
+        self._locks.answered_s, self._failing_since_s, self._has_reported_absence = monotonic(), math.inf, False
         if not waits:
             self._request_s = self._locks.answered_s - expected_s
         return _decode_acquired(answer.body)
@@ -357,11 +357,11 @@ class Worker:
             raise error
         # A quota only slows the worker down. The cluster is answering, so this does not count towards the timeout.
         if error.retry_after_s is not None:
-            end_s = time.monotonic() + min(error.retry_after_s, SLOW_ANSWER_S)
-            while (left_s := end_s - time.monotonic()) > 0 and not self.must_stop():
+            end_s = monotonic() + min(error.retry_after_s, SLOW_ANSWER_S)
+            while (left_s := end_s - monotonic()) > 0 and not self.must_stop():
                 await self._session.runtime.sleep(min(left_s, WATCH_S))
             return
-        self._failing_since_s = min(self._failing_since_s, expected_s, now_s := time.monotonic())
+        self._failing_since_s = min(self._failing_since_s, expected_s, now_s := monotonic())
         if now_s > self._failing_since_s + self._session.timeout_s:
             raise Unavailable(str(error), error.status, error.details) from error
         if now_s > self._failing_since_s + QUIET_S and not self._has_reported_absence:
@@ -372,7 +372,7 @@ class Worker:
 
     async def _is_drained(self) -> bool:
         """Whether the group has no unfinished job in any of the worker's topics, not even at other workers."""
-        began_s = time.monotonic()
+        began_s = monotonic()
         try:
             group = await self._session.ask(CALLS.get_share_group(self._order.group), retry=False, patient=False)
         except KraftError as error:
@@ -421,7 +421,7 @@ class Worker:
             self._handler.flush()
 
     def _start(self, held: HeldJob) -> None:
-        held.started_s = time.monotonic()
+        held.started_s = monotonic()
         try:
             held.interrupt = self._handler.start(held.job, partial(self._on_end, held))
         except RuntimeError as error:  # no thread can be started; without a verdict the lock would be renewed for ever
@@ -436,7 +436,7 @@ class Worker:
         assert held.started_s is not None
         if verdict.stops_worker:
             self._fail(UnusableHandlerError(verdict.reason))
-        run_s = time.monotonic() - held.started_s
+        run_s = monotonic() - held.started_s
         if run_s >= self._time_limit_s and not (self._order.accept_late and verdict.name == "accept"):
             self._mark_overdue(held.job)  # `_watch` misses a job that has blocked the event loop
             verdict = Verdict("release", self._overdue_reason)

@@ -14,9 +14,9 @@ Invariants:
 from __future__ import annotations
 
 import os
-import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, TypeVar, Unpack
 
+from kraft_log.core.clock import monotonic
 from kraft_log.core.error_codes import FENCED_PRODUCER, OUT_OF_ORDER_SEQUENCE, WRITTEN_BEFORE
 from kraft_log.core.foreign_answers import TOO_LARGE, is_from_node
 from kraft_log.core.session import CALLS
@@ -89,7 +89,7 @@ class Identities:
                     {} if spent is None else {"producer_id": spent[0], "producer_epoch": spent[1]}
                 )
                 # An id that is lost on the way has written nothing, so this call leaves no record in doubt.
-                answer = await self._sender.ask(call._replace(is_write=False), timeout_s=deadline_s - time.monotonic())
+                answer = await self._sender.ask(call._replace(is_write=False), timeout_s=deadline_s - monotonic())
                 self._newest = Identity(answer["producer_id"], answer["producer_epoch"])
             return self._newest
 
@@ -131,7 +131,7 @@ class Sequencer:
             self._identity, self._sequence = await self._identity_after(self._identity, deadline_s), 0
         # The epoch counts as spent from here on, so that every way out without a success leaves it spent.
         sequence, self._sequence = self._sequence, None
-        attempt_s, left_s = self._sender.attempt_s, deadline_s - time.monotonic()
+        attempt_s, left_s = self._sender.attempt_s, deadline_s - monotonic()
         # The node gives up a little before the client does, so that its answer says what has become of the records.
         call, headers = build(Stamp(*self._identity, sequence), max(1, int(min(attempt_s, left_s) * 900)))
         try:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import base64
 import os
-import time
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from kraft_log.core.clock import monotonic
 from kraft_log.core.rows import check_topic, to_row
 from kraft_log.core.session import CALLS
 from kraft_log.errors import KraftError, Refused
@@ -99,13 +99,13 @@ class Writers:
             {"atomic": True, "entries": []}, timeout=max(1, int(session.attempt_s * 900))
         )
         call = call._replace(body=msgspec.json.encode(request), is_repeatable=True)
-        deadline_s = time.monotonic() + (timeout_s or session.timeout_s)
+        deadline_s = monotonic() + (timeout_s or session.timeout_s)
         while True:
             try:
-                answer = await session.ask(call, attempt_s=session.attempt_s, timeout_s=deadline_s - time.monotonic())
+                answer = await session.ask(call, attempt_s=session.attempt_s, timeout_s=deadline_s - monotonic())
                 break
             except KraftError as error:
-                left_s = deadline_s - time.monotonic()
+                left_s = deadline_s - monotonic()
                 if recover is not None and left_s > 0 and await recover(error, left_s):
                     continue
                 # After any other error the batch may still be under way, so its writer gets no further one.

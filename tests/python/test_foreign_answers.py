@@ -52,8 +52,7 @@ class Balancer(BlockingRuntime):
 @pytest.fixture
 def balancer(monkeypatch):
     balancer = Balancer()
-    for module in ("requester", "session", "job_locks"):
-        monkeypatch.setattr(f"kraft_log.core.{module}.time", SimpleNamespace(monotonic=lambda: balancer.now_s))
+    monkeypatch.setattr("kraft_log.core.clock.time", SimpleNamespace(monotonic=lambda: balancer.now_s))
     return balancer
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from kraft_log.core.access.saved_text import decode_text
+from kraft_log.core.clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -49,7 +50,7 @@ class LastToken:
 
     async def renew(self, fetch: Callable[[], Awaitable[str]]) -> str:
         """Return a token from `fetch`. If that raises, return the last token while it is valid, and else raise too."""
-        began_s = time.monotonic()
+        began_s = monotonic()
         if began_s < self._retry_s and self._token and not has_expired(self._token):
             return self._token
         try:
@@ -62,7 +63,7 @@ class LastToken:
 
                 text = "the token function has raised %s: going on with the last token until it expires"
                 logging.getLogger("kraft_log").warning(text, type(error).__name__)
-            now_s = time.monotonic()
+            now_s = monotonic()
             self._retry_s = now_s + max(RETRY_S, SLOW_FAILURE_FACTOR * (now_s - began_s))
         else:
             self._retry_s = -math.inf
