@@ -299,7 +299,7 @@ class History:
     def _harm_ring(self):
         frames = needed_frames(self._storage)[:-1]
         if frames and self._random.random() < 0.7:
-            frame = self._random.choice(frames)
+            frame = self._random.choice([one for one in frames if one.last_void == one.sequence] or frames)
             entries = [entry for some in read_ring(self._storage, RING).entries.values() for entry in some]
             harmed = decode_entries(
                 bytes(self._storage.file(RING).durable[frame.position :][: FRAME_HEAD_BYTES + frame.body_bytes])

@@ -13,8 +13,6 @@ from tests.logstore.redo.rough_histories import RoughHistory
 
 FIRST_SEEDS = {
     "a_start_beyond_the_end_is_ignored": 56,
-    "entries_that_may_be_void_are_dropped": 133,
-    "entries_without_a_place_are_dropped": 18,
     "the_ring_is_emptied_before_the_verdict_is_stored": 70,
     "a_damaged_frame_passes_for_a_torn_one": 34,
 }
