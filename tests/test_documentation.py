@@ -299,11 +299,11 @@ def test_every_page_is_in_the_index():
     assert [] == [name for name in names if f"({name})" not in text]
 
 
-def test_only_the_page_about_upgrades_says_which_metadata_version_a_feature_needs():
+def test_only_the_pages_about_upgrades_say_which_metadata_version_a_feature_needs():
     """A new cluster has the latest version, so the other pages would burden most readers with the past."""
     pages = [page for page in (ROOT / "README.md", *PAGES) if page.parent.name != "internals"]
     naming = {page.name for page in pages if re.search(r"(?i)metadata\s+version\s+(?:below\s+)?\d", page.read_text())}
-    assert {"upgrade.md"} == naming
+    assert {"upgrade.md", "earlier-releases.md"} == naming
 
 
 def test_the_table_of_conditions_says_what_is_declared():
