@@ -21,7 +21,6 @@ from api.certificate_renewal import CertificateRenewal
 from api.connection_count import ConnectionCount
 from api.exit_messages import StartError, full_disk_message
 from api.garbage_collection import GarbageCollection
-from api.http_imports import import_http_api
 from api.kafka.context import KafkaContext
 from api.kafka.listener import KafkaListener
 from api.kafka.registry import SERVED
@@ -297,7 +296,6 @@ class _Process:
         ]
 
     def _new_http_listeners(self) -> "list[HttpListener]":
-        import_http_api()
         from api.http.app import create_app  # noqa: PLC0415 - see `ServedNode.start`
         from api.http.listener import HttpListener  # noqa: PLC0415 - the same
 

@@ -39,10 +39,9 @@ def prepare() -> "ForkNode":
 def _import_all() -> None:
     import_node()
     gc.disable()
-    from api.http_imports import import_http_api  # noqa: PLC0415 - only importable now
-
-    import_http_api()
-    import api.faults.parent_process  # noqa: F401, PLC0415 - uses the HTTP API
+    import api.faults.parent_process  # noqa: PLC0415 - only importable now
+    import api.http.app  # noqa: PLC0415 - as above
+    import api.http.listener  # noqa: F401, PLC0415 - as above
 
     gc.freeze()
     gc.enable()

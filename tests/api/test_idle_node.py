@@ -2,7 +2,6 @@
 
 import asyncio
 import itertools
-import os
 import subprocess
 import sys
 import threading
@@ -46,8 +45,7 @@ threading.Thread(target=report, daemon=True).start()
 run_node(sys.argv[2:])
 """
 UNUSED = (
-    *("cramjam", "frozenlist._frozenlist", "cryptography", "jwt", "obstore", "re2", "avro", "fastavro", "google.*"),
-    *("bz2", "lzma", "importlib.metadata", "html", "idna", "urllib.request"),
+    *("cramjam", "cryptography.x509", "jwt", "obstore", "re2", "avro", "fastavro", "google.*"),
     *("api.http.atomic.atomic_*", "api.http.consumers.consumer_*"),
     *("api.http.route_tables.records", "api.http.streams.stream", "api.http.openapi.*", "api.http.console.*"),
     *("api.http.shares.*", "api.http.copying.*", "api.kafka.groups.*", "api.kafka.shares.*", "api.kafka.admin.*.*"),
@@ -76,18 +74,6 @@ def test_an_idle_node_imports_no_feature_that_it_does_not_use(tmp_path):
     assert [] == [name for name in modules if any(fnmatch(name, pattern) for pattern in UNUSED)], (
         "import these where the feature is first used; `python -X importtime` shows what imports them"
     )
-
-
-def test_aiohttp_gets_the_modules_that_were_left_out_when_it_needs_them():
-    code = (
-        "from api.http_imports import import_http_api; import_http_api();"
-        "from aiohttp import helpers, web_urldispatcher; import yarl;"
-        "print(yarl.URL('http://b\\xfccher.example').raw_host, web_urldispatcher.html_escape('<'),"
-        "helpers.getproxies()['http'], web_urldispatcher.html.unescape('&gt;'))"
-    )
-    environment = os.environ | {"http_proxy": "http://127.0.0.1:1"}
-    printed = subprocess.check_output([sys.executable, "-c", code], cwd=PROJECT, env=environment, text=True, timeout=60)
-    assert ["xn--bcher-kva.example", "&lt;", "http://127.0.0.1:1", ">"] == printed.split()
 
 
 def test_a_backup_does_not_import_the_code_of_logs():

@@ -102,16 +102,6 @@ def test_a_process_that_imports_the_packages_itself_runs_the_sources():
     assert not [finder for finder in sys.meta_path if type(finder).__module__ == compiled_modules.__name__]
 
 
-def test_a_node_imports_cryptography_only_when_it_needs_it():
-    """It takes 6 MiB, and the Raft library would import it."""
-    code = (
-        "import sys; from kraft_bundle.node_imports import import_node; import_node(); print(*sys.modules);"
-        "import cryptography.x509"
-    )
-    ended = subprocess.run([sys.executable, "-P", "-c", code], capture_output=True, text=True, check=True, timeout=60)
-    assert {"pysyncobj"} == {"pysyncobj", "cryptography", "greenlet", "rich"} & set(ended.stdout.split())
-
-
 @pytest.mark.parametrize("module", MODULES)
 def test_a_compiled_class_shares_no_memory_with_the_fields_of_its_bases(module):
     """mypyc places its fields after those of the built-in base: a class between them that has any crashes the node."""

@@ -130,7 +130,7 @@ class RegistryOverHttp:
         The request is a GET, or a POST if it has a `body`, as the look-up of a schema in a subject does.
         """
         if self._session is None:
-            # aiohttp's default TLS context trusts no authority in this process (`api/http_imports.py`).
+            # aiohttp's default TLS context reads the authorities only once, so it would miss their renewal.
             is_encrypted = self._url.lower().startswith("https:")
             tls = RenewedContext("schema registry", public_client_context) if is_encrypted else True
             connector = aiohttp.TCPConnector(limit=CONNECTIONS_MAX, ssl=tls)
