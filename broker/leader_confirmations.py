@@ -28,7 +28,7 @@ from broker.node_context import NodeContext
 from broker.replication.replica_context import Leadership
 from kraft.errors import OutcomeUnknown
 from metadata.image import SAFEGUARDS_METADATA_VERSION
-from metadata.requests import AlterAclsRequest
+from metadata.requests import BARRIER
 from wire.errors import ErrorCode, RefusedError
 
 REPLICAS_WAIT_S: Final = 0.25
@@ -107,13 +107,13 @@ class LeaderConfirmations:
         return {leadership for leadership, count in missing_counts.items() if not count}
 
     async def _pass_barrier(self) -> bool:
-        """Pass an empty change through the quorum, and return whether this broker has applied it in time.
+        """Pass a barrier through the quorum, and return whether this broker has applied it in time.
 
         If so, this broker's image has every change that was committed before this call.
         """
         deadline_s = self._node.loop.time() + BARRIER_WAIT_S
         try:
-            answer = await self._link.ask(AlterAclsRequest(), timeout_s=BARRIER_WAIT_S)
+            answer = await self._link.ask(BARRIER, timeout_s=BARRIER_WAIT_S)
             await self._node.quorum.wait_applied(answer.index, timeout_s=max(0.1, deadline_s - self._node.loop.time()))
         except (RefusedError, OutcomeUnknownError, OutcomeUnknown, TimeoutError):
             return False

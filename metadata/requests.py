@@ -5,7 +5,7 @@ only: `metadata.deciding.decisions` validates the values. Unknown fields are ski
 older controller.
 """
 
-from typing import Annotated, ClassVar, Literal, TypeAlias
+from typing import Annotated, ClassVar, Final, Literal, TypeAlias
 from uuid import UUID
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -374,6 +374,14 @@ class AlterAclsRequest(_Request, frozen=True, kw_only=True):
     METADATA_VERSION: ClassVar[int] = ACCESS_METADATA_VERSION
     added: Annotated[tuple[Acl, ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)] = ()
     removed: Annotated[tuple[Acl, ...], Meta(max_length=bounds.MAX_ACLS_PER_COMMAND)] = ()
+
+
+BARRIER: Final = AlterAclsRequest()
+"""A request that changes nothing, but passes through the quorum's log like a change.
+
+A node that has applied it has every change in its image that was committed before the node sent it. The barrier is an
+empty change of ACLs and has no type of its own, because the controllers of earlier releases must understand it.
+"""
 
 
 class AlterClientQuotasRequest(_Request, frozen=True, kw_only=True):

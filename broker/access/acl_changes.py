@@ -14,7 +14,7 @@ from metadata.access.acl_set import AclSet
 from metadata.access.acls import Acl
 from metadata.answers import AdminAnswer
 from metadata.bounds import MAX_ACLS_PER_COMMAND, MAX_COMMAND_BYTES
-from metadata.requests import AdminRequest, AlterAclsRequest
+from metadata.requests import BARRIER, AdminRequest, AlterAclsRequest
 from wire.errors import ErrorCode, RefusedError
 
 Ask = Callable[[AdminRequest], Awaitable[AdminAnswer]]
@@ -42,8 +42,8 @@ async def remove_acls(ask: Ask, current: Callable[[], AclSet], filters: Iterable
 
     `current` returns the ACLs in this node's image. Raises RefusedError or OutcomeUnknownError.
     """
-    # An empty change brings this node's image up to date, so the filters see every ACL that any node has acknowledged.
-    await ask(AlterAclsRequest())
+    # The barrier brings this node's image up to date, so the filters see every ACL that any node has acknowledged.
+    await ask(BARRIER)
     acls = current()
     found, matches_left = list[list[Acl]](), len(acls) + REPEATED_MATCHES_MAX
     for one in filters:

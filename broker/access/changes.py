@@ -13,6 +13,7 @@ from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from metadata.access.acls import ANY_NAME, Acl, PatternType
 from metadata.requests import (
+    BARRIER,
     AdminRequest,
     AlterAclsRequest,
     AlterBrokerConfigsRequest,
@@ -77,7 +78,7 @@ def change_of(request: AdminRequest) -> Fields | None:
 
     Returns None for a request that is not logged, because it changes nothing or only brokers send it.
     """
-    describe = None if request == AlterAclsRequest() else _CHANGES.get(type(request))
+    describe = None if request == BARRIER else _CHANGES.get(type(request))
     if describe is None or getattr(request, "validate_only", False) or getattr(request, "internal", False):
         return None
     return describe(request)

@@ -21,7 +21,7 @@ from broker.schedules.views import merge_summaries
 from broker.schemas.client import SchemaClient
 from broker.steps import Pace
 from metadata.image import PROGRESS_METADATA_VERSION, Broker, Topic
-from metadata.requests import AlterAclsRequest
+from metadata.requests import BARRIER
 from metadata.topic_names import SCHEDULE_SHARDS, check_not_internal
 from metadata.versions import check_version
 from runtime.background.backoff import Backoff
@@ -135,8 +135,7 @@ class ScheduleClient:
         """Return whether the cluster has ever had a schedule, even if another node has only just stored the first."""
         if self._host.topic is None:
             try:
-                # This empty request changes nothing, but returns only when this node's image is current.
-                await self._node.admin(AlterAclsRequest(), timeout_s=RETRY_S)
+                await self._node.admin(BARRIER, timeout_s=RETRY_S)
             except OutcomeUnknownError as unknown:
                 raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, unknown.message) from None
         return self._host.topic is not None

@@ -22,7 +22,7 @@ from broker.transactions.participant import Participant
 from broker.transactions.search import TransactionSearch
 from broker.transactions.transaction import State
 from logstore.log_answers import OpenTransaction
-from metadata.requests import AlterAclsRequest
+from metadata.requests import BARRIER
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker
 
@@ -102,10 +102,9 @@ class Orphans:
 
     async def _check_has_no_owner(self, asked: AbortOrphan) -> None:
         """Raise RefusedError unless all coordinators answer, and none will write a marker for the transaction."""
-        # An empty change passes through the quorum's log and brings this broker's image up to date. So the search that
-        # follows asks no former coordinator.
+        # The barrier brings this broker's image up to date, so the search that follows asks no former coordinator.
         try:
-            await self._node.admin(AlterAclsRequest(), timeout_s=BARRIER_WAIT_S)
+            await self._node.admin(BARRIER, timeout_s=BARRIER_WAIT_S)
         except (RefusedError, OutcomeUnknownError):
             raise _in_doubt_error("the metadata quorum does not confirm the coordinators") from None
         found = await self._search.unfinished_of([asked.producer_id])

@@ -21,7 +21,7 @@ from broker.groups.all_offsets import collect_all_offsets
 from broker.steps import collect, keep
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import OPERATIONS_METADATA_VERSION
-from metadata.requests import AlterAclsRequest
+from metadata.requests import BARRIER
 from metadata.versions import check_version
 from wire.errors import RefusedError
 
@@ -71,12 +71,11 @@ async def _read_state(request: web.Request) -> Checkpoint:
     node = context.node
     check_version(node.image, OPERATIONS_METADATA_VERSION, "a backup")
     try:
-        # This empty request changes nothing, but returns only when this node's image is current.
-        await context.admin(AlterAclsRequest())
+        await context.admin(BARRIER)
         before = node.image
         offsets = await collect_all_offsets(before, node.calls)
         # Catch up again, because before its commit a group may have written results to a newly created topic (R5).
-        await context.admin(AlterAclsRequest())
+        await context.admin(BARRIER)
     except (RefusedError, OutcomeUnknownError) as error:
         raise ApiError(503, RETRIABLE, error.message) from None
     image, control = node.image, node.authorizer.control

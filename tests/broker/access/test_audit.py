@@ -13,6 +13,7 @@ from metadata import requests
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
 from metadata.requests import (
+    BARRIER,
     AlterAclsRequest,
     AlterConfigsRequest,
     ConfigChange,
@@ -157,7 +158,7 @@ def test_values_of_settings_stay_out_of_the_log():
 def test_what_changes_nothing_is_not_logged():
     assert [] == change(CreateTopicRequest(name="t", validate_only=True))
     assert [] == change(CreateTopicRequest(name="__consumer_offsets", internal=True))
-    assert [] == change(AlterAclsRequest())
+    assert [] == change(BARRIER)
 
 
 def test_what_the_node_does_by_itself_is_no_administration():
