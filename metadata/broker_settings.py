@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from metadata import topic_configs
 from metadata.image import FIRST_METADATA_VERSION, OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
 from metadata.integers import MAX_INT32, MAX_INT64
-from metadata.topic_configs import TOPIC_CONFIGS, WITHOUT_BROKER_KEY, ConfigType, TopicConfig
+from metadata.topic_configs import TOPIC_CONFIGS, ConfigType, TopicConfig
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
@@ -27,9 +27,6 @@ CLUSTER_WIDE: Final = -1
 """The broker id under which `Image.broker_configs` has the settings that hold for every broker."""
 
 OF_ELECTIONS: Final = frozenset({"min.insync.replicas", "unclean.leader.election.enable", "flush.messages"})
-OF_REPLICAS: Final = frozenset({"leader.replication.throttled.replicas", "follower.replication.throttled.replicas"})
-OF_TOPICS_ONLY: Final = frozenset({"remote.log.copy.disable", "remote.log.delete.on.disable", "remote.storage.enable"})
-NOT_BROKER_WIDE: Final = OF_REPLICAS | OF_TOPICS_ONLY | WITHOUT_BROKER_KEY
 THREADS: Final = "One event loop serves all clients."
 NO_STORE_TUNING: Final = "Uploads and downloads have no such pool, cache, limit or timeout."
 NO_LOGINS: Final = "There is no Kerberos, and brokers know each other by their certificates."
@@ -121,7 +118,9 @@ def _of_keeping(name: str, kind: ConfigType, default: str, documentation: str, *
 
 
 def _topic_default(config: TopicConfig) -> DynamicSetting:
-    version = OPERATIONS_METADATA_VERSION if config.name in OF_ELECTIONS else FIRST_METADATA_VERSION
+    version = config.metadata_version
+    if config.name in OF_ELECTIONS:
+        version = max(version, OPERATIONS_METADATA_VERSION)
     return DynamicSetting(
         replace(config, name=config.broker_key), config.name, is_of_one_broker=False, metadata_version=version
     )
@@ -129,7 +128,7 @@ def _topic_default(config: TopicConfig) -> DynamicSetting:
 
 # fmt: off
 _ALL: Final = (
-    *(_topic_default(config) for config in TOPIC_CONFIGS.values() if config.name not in NOT_BROKER_WIDE),
+    *(_topic_default(config) for config in TOPIC_CONFIGS.values() if config.has_broker_default),
     _limit("log.cleaner.backoff.ms", 15_000, (10, MAX_INT64), "How often the cleaner looks for work."),
     _limit("log.cleaner.dedupe.buffer.size", 128 << 20, (1024, MAX_INT64),
            "Memory for the keys of one compaction, which takes 24 bytes for each key and leaves a quarter free. Keys "

@@ -22,10 +22,6 @@ TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
 KEY_VALIDATION: Final = "confluent.key.schema.validation"
 VALUE_VALIDATION: Final = "confluent.value.schema.validation"
 PAYLOAD_VALIDATION: Final = "schema.validation.payload"
-WITHOUT_BROKER_KEY: Final = frozenset(
-    {MIRROR_SOURCE, TAKES_DEAD_LETTERS, KEY_VALIDATION, VALUE_VALIDATION, PAYLOAD_VALIDATION}
-)
-"""The settings that only a topic itself can have, without a broker-wide default. They need metadata version 4."""
 
 
 class ConfigType(StrEnum):
@@ -74,6 +70,13 @@ class TopicConfig:
     """Whether the value is a text of whole numbers with commas. Unlike the items of a list, the numbers may repeat."""
     has_effect: bool = True
     """False for settings that brokers accept and ignore."""
+    has_broker_default: bool = True
+    """Whether nodes have this topic setting too, as `broker_key`, which is then the default for all topics."""
+    metadata_version: int = 1
+    """The metadata version from which a topic or a group may have the setting, because older nodes would ignore it.
+
+    `metadata/image.py` explains the numbers. It imports this module, so their names can't be used here.
+    """
 
     @property
     def allowed(self) -> str:
@@ -161,6 +164,11 @@ def _flag(name: str, broker_key: str, documentation: str) -> TopicConfig:
     )
 
 
+def _topic_flag(name: str, documentation: str, *, metadata_version: int) -> TopicConfig:
+    """Declare a flag that only a topic itself can have."""
+    return replace(_flag(name, name, documentation), has_broker_default=False, metadata_version=metadata_version)
+
+
 def _throttled(side: str) -> TopicConfig:
     name = f"{side}.replication.throttled.replicas"
     return TopicConfig(
@@ -168,6 +176,7 @@ def _throttled(side: str) -> TopicConfig:
         type=ConfigType.LIST,
         default="",
         broker_key=name,
+        has_broker_default=False,
         items=r"[0-9]{1,10}:[0-9]{1,10}",
         documentation="Kafka's tools set it for reassignments: brokers throttle all replicas that are being added.",
     )
@@ -187,11 +196,14 @@ _CONFIGS: Final = (
             "none with `producer` and `uncompressed`. The batches of Kafka producers are stored as they come."),
     _number("compression.zstd.level", "3", "compression.zstd.level", (-131072, 22),
             "The zstd level of batches that the broker builds from HTTP requests, up to 22."),
-    _flag(KEY_VALIDATION, KEY_VALIDATION, "Refuse keys that do not name a schema of the subject `TOPIC-key`."),
-    _flag(VALUE_VALIDATION, VALUE_VALIDATION, "Refuse values that do not name a schema of the subject `TOPIC-value`."),
+    _topic_flag(KEY_VALIDATION, "Refuse keys that do not name a schema of the subject `TOPIC-key`.",
+                metadata_version=4),
+    _topic_flag(VALUE_VALIDATION, "Refuse values that do not name a schema of the subject `TOPIC-value`.",
+                metadata_version=4),
     _number("delete.retention.ms", _DAY_MS, "log.cleaner.delete.retention.ms", (0, MAX_INT64),
             "How long a compacted log keeps the markers of deleted keys (records with a null value)."),
-    _flag(TAKES_DEAD_LETTERS, TAKES_DEAD_LETTERS, "Allow share groups to write their dead letters to this topic."),
+    _topic_flag(TAKES_DEAD_LETTERS, "Allow share groups to write their dead letters to this topic.",
+                metadata_version=4),
     _ignored(_number("file.delete.delay.ms", "60000", "log.segment.delete.delay.ms", (0, MAX_INT64),
                      "Brokers remove files of deleted segments at once.")),
     _number("flush.messages", "1", "log.flush.interval.messages", (1, MAX_INT64),
@@ -232,22 +244,28 @@ _CONFIGS: Final = (
             "How many in-sync replicas must store a write with `acks=all`, or all replicas if the topic has fewer. "
             "`kraft up -n 3` sets 2."),
     TopicConfig(name=MIRROR_SOURCE, type=ConfigType.STRING, default="", broker_key=MIRROR_SOURCE,
+                has_broker_default=False, metadata_version=4,
                 documentation="The source of which this topic is a copy; only a new topic can get this setting. The "
                 "topic is read-only until `kraft mirror promote` or `kraft restore` deletes the setting."),
     _ignored(_flag("preallocate", "log.preallocate", "Segment files grow as records come.")),
-    _flag("remote.log.copy.disable", "remote.log.copy.disable",
-          "Copy no more records to the store. The records that are already there stay readable."),
-    _flag("remote.log.delete.on.disable", "remote.log.delete.on.disable",
-          "Allow `remote.storage.enable=false`, which deletes the topic's records in the store."),
-    _flag("remote.storage.enable", "remote.storage.enable",
-          "Copy the records to the cluster's store. A new topic gets the value of `log.remote.storage.enable`."),
+    _topic_flag("remote.log.copy.disable",
+                "Copy no more records to the store. The records that are already there stay readable.",
+                metadata_version=1),
+    _topic_flag("remote.log.delete.on.disable",
+                "Allow `remote.storage.enable=false`, which deletes the topic's records in the store.",
+                metadata_version=1),
+    # Every release accepts `false`. `metadata/deciding/stored_topics.py` checks the version that `true` needs.
+    _topic_flag("remote.storage.enable",
+                "Copy the records to the cluster's store. A new topic gets the value of `log.remote.storage.enable`.",
+                metadata_version=1),
     _number("retention.bytes", "-1", "log.retention.bytes", (-1, MAX_INT64),
             "Drop the oldest segments when a partition is larger than this. -1 means no limit."),
     _number("retention.ms", _WEEK_MS, "log.retention.ms", (-1, MAX_INT64),
             "Drop segments whose newest record is older than this; -1 means no limit. If that record's timestamp is "
             "too far in the future (`message.timestamp.after.max.ms`), the time of the segment's file counts instead."),
-    _flag(PAYLOAD_VALIDATION, PAYLOAD_VALIDATION,
-          "If keys or values must name a schema, also check that their content fits that schema."),
+    _topic_flag(PAYLOAD_VALIDATION,
+                "If keys or values must name a schema, also check that their content fits that schema.",
+                metadata_version=4),
     _number("segment.bytes", str(1 << 30), "log.segment.bytes", (14, MAX_INT32),
             "Start a new segment file at this size."),
     _number("segment.index.bytes", str(10 << 20), "log.index.size.max.bytes", (12, MAX_INT32),

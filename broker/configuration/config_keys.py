@@ -29,12 +29,11 @@ from metadata.broker_settings import (
     DISK_PERCENT_MAX,
     DYNAMIC_SETTINGS,
     LOST_AFTER,
-    OF_TOPICS_ONLY,
     REPLICA_MOVES,
     WANTED_VOTERS,
 )
 from metadata.integers import MAX_INT32, MAX_INT64
-from metadata.topic_configs import TOPIC_CONFIGS, WITHOUT_BROKER_KEY, TopicConfig, canonical
+from metadata.topic_configs import TOPIC_CONFIGS, TopicConfig, canonical
 
 # fmt: off
 _COMBINED: Final = (  # `config_rules.py` combines them into fields
@@ -168,8 +167,6 @@ _COARSE: Final = {  # keys with another unit than the topic's setting
 
 def _topic_default_keys(config: TopicConfig) -> Iterator[Key]:
     """Yield the broker's keys that set the default of this topic setting, such as `log.retention.hours` and `.ms`."""
-    if config.name in WITHOUT_BROKER_KEY:
-        return
     for name, factor in _COARSE.get(config.name, {}).items():
         parse = Integer(config.minimum, MAX_INT32, factor)
         yield Key(name, parse, config.documentation, topic_key=config.name)
@@ -183,7 +180,7 @@ def _topic_value(config: TopicConfig, text: str) -> str:
     return value
 
 
-_WITH_DEFAULTS: Final = [one for one in TOPIC_CONFIGS.values() if one.has_effect and one.name not in OF_TOPICS_ONLY]
+_WITH_DEFAULTS: Final = [one for one in TOPIC_CONFIGS.values() if one.has_effect and one.has_broker_default]
 
 
 def _keeping_key(name: str, default_text: str = "") -> Key:
@@ -265,7 +262,9 @@ zookeeper.max.in.flight.requests zookeeper.session.timeout.ms zookeeper.set.acl
 KAFKA_ONLY_KEYS: Final = {
     *_KAFKA_NAMES.split(),
     *DYNAMIC_SETTINGS,
-    *(one.broker_key for one in TOPIC_CONFIGS.values() if one.name not in WITHOUT_BROKER_KEY),
+    # These are settings of topics only, but released nodes start with them in their files.
+    *("follower.replication.throttled.replicas", "leader.replication.throttled.replicas"),
+    *("remote.log.copy.disable", "remote.log.delete.on.disable", "remote.storage.enable"),
 } - KEYS.keys()
 KAFKA_ONLY_PREFIXES: Final = ("listener.name.", "ssl.", "sasl.", "confluent.", "group.", "share.", "remote.log.")
 

@@ -17,10 +17,10 @@ from metadata.commands import AlterBrokerConfigs, AlterGroupConfigs, AlterTopicC
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.named_partitions import find_topic_by_name
 from metadata.deciding.stored_topics import check_new_configs
-from metadata.image import OPERATIONS_METADATA_VERSION, Image, Topic
+from metadata.image import Image, Topic
 from metadata.remote.topic_rules import STORAGE_ENABLE
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, AlterGroupConfigsRequest, ConfigChange
-from metadata.topic_configs import MIN_IN_SYNC, MIRROR_SOURCE, WITHOUT_BROKER_KEY, ConfigType
+from metadata.topic_configs import MIN_IN_SYNC, MIRROR_SOURCE, ConfigType
 from metadata.topic_names import is_schedule_log
 from metadata.versions import check_command, check_setting
 from wire.errors import ErrorCode, RefusedError
@@ -140,14 +140,15 @@ def alter_group_configs(request: AlterGroupConfigsRequest, image: Image) -> Alte
         group_id=request.group_id, set_configs=changes.to_set, deleted_configs=changes.to_delete
     )
     check_command(image, command)
+    for name in changes.to_set:
+        check_setting(image, name, group_configs.find_config(name).metadata_version)
     return Done(index=image.applied_index) if request.validate_only or changes.after(configs) == configs else command
 
 
 def check_topic_settings(image: Image, names: Collection[str]) -> None:
     """Raise RefusedError if one of these topic settings needs a higher metadata version than the cluster has."""
-    for name in sorted(WITHOUT_BROKER_KEY):
-        if name in names:
-            check_setting(image, name, OPERATIONS_METADATA_VERSION)
+    for name in sorted(names):
+        check_setting(image, name, topic_configs.find_config(name).metadata_version)
 
 
 def topic_config_changes(changes: Sequence[ConfigChange], in_force: Callable[[str], str]) -> ConfigChanges:

@@ -1,8 +1,12 @@
 """Topic settings: Kafka's names and bounds; a wrong one is refused with the key and what it may be."""
 
+from dataclasses import replace
+
 import pytest
 
 from metadata import topic_configs
+from metadata.deciding.config_changes import check_topic_settings
+from metadata.image import LATEST_METADATA_VERSION, Image
 from metadata.topic_configs import TOPIC_CONFIGS, ConfigSource, validate
 from wire.errors import ErrorCode, RefusedError
 
@@ -54,7 +58,16 @@ def test_every_topic_setting_of_kafka_is_taken():
         message.timestamp.type min.cleanable.dirty.ratio min.compaction.lag.ms min.insync.replicas preallocate
         remote.log.copy.disable remote.log.delete.on.disable remote.storage.enable retention.bytes retention.ms
         segment.bytes segment.index.bytes segment.jitter.ms segment.ms unclean.leader.election.enable"""
-    assert set(kafkas.split()) == set(TOPIC_CONFIGS) - topic_configs.WITHOUT_BROKER_KEY
+    assert set(kafkas.split()) == {name for name, config in TOPIC_CONFIGS.items() if config.metadata_version == 1}
+
+
+def test_a_setting_is_refused_until_the_cluster_has_the_version_that_it_declares(monkeypatch):
+    new = replace(TOPIC_CONFIGS["retention.ms"], name="new.ms", metadata_version=LATEST_METADATA_VERSION)
+    monkeypatch.setitem(TOPIC_CONFIGS, new.name, new)
+    check_topic_settings(Image.empty("cluster", cluster_metadata_version=LATEST_METADATA_VERSION), TOPIC_CONFIGS)
+    with pytest.raises(RefusedError, match=r"new\.ms") as refused:
+        check_topic_settings(Image.empty("cluster", cluster_metadata_version=LATEST_METADATA_VERSION - 1), [new.name])
+    assert ErrorCode.UNSUPPORTED_VERSION == refused.value.code
 
 
 def test_a_setting_without_effect_says_so():

@@ -7,7 +7,6 @@ import pytest
 from broker.configuration.config import ConfigError, Listener, load_config
 from broker.configuration.config_keys import KEYS
 from logstore.log_config import LogConfig
-from metadata.broker_settings import OF_TOPICS_ONLY, WITHOUT_BROKER_KEY
 from metadata.image import Image
 from metadata.keeping import keeping_settings
 from metadata.topic_configs import TOPIC_CONFIGS
@@ -140,7 +139,7 @@ def test_every_topic_setting_has_a_key_for_the_broker():
     for name, key in KEYS.items():
         by_topic_key.setdefault(key.topic_key, []).append(name)
     for name, config in TOPIC_CONFIGS.items():
-        if config.has_effect and name not in OF_TOPICS_ONLY | WITHOUT_BROKER_KEY:
+        if config.has_effect and config.has_broker_default:
             assert config.broker_key in by_topic_key.get(name, []), name
 
 
