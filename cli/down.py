@@ -1,6 +1,5 @@
 """`kraft down`: stop nodes, and kill those that do not stop in time."""
 
-import importlib
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -69,8 +68,9 @@ def down(data_directory: str, node_ids: tuple[int, ...], throttle: str | None, *
 def _remove(
     invocation: Invocation, cluster: LocalCluster, nodes: Sequence[LocalNode], throttle_text: str | None
 ) -> None:
-    leaving = importlib.import_module("cli.membership.leaving")  # slow to import
-    partition_move = importlib.import_module("cli.partitions.partition_move")
+    from cli.membership import leaving  # noqa: PLC0415 - slow to import
+    from cli.partitions import partition_move  # noqa: PLC0415 - slow to import
+
     throttle = None if throttle_text is None else partition_move.parse_throttle(throttle_text)
     leaving.remove_nodes(invocation, cluster, nodes, stop_timeout_s=TIMEOUT_S, throttle=throttle)
     named = nodes_text(_ids(nodes), verb=False)

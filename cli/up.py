@@ -3,13 +3,11 @@
 Slow modules are imported late, so that an existing cluster starts fast.
 """
 
-import importlib
 import os
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 import click
@@ -165,7 +163,9 @@ def up(
         )
         return
     if hosts:
-        importlib.import_module("cli.local.secure_settings").check_hosts(hosts)
+        from cli.local import secure_settings  # noqa: PLC0415 - slow to import
+
+        secure_settings.check_hosts(hosts)
     directory = Path(data_directory)
     options = _Options(
         count, uses_cores, settings, any_port, fresh, added, int(voters) if voters else None, node_ids, secure, hosts
@@ -196,8 +196,9 @@ def _run_ephemeral(invocation: Invocation, nodes: int, settings: Sequence[str]) 
     if any(source(name) is typed for name in others):
         raise click.UsageError("--ephemeral chooses ports and folder itself: it goes with -n and --set only.")
     fork_node = installation().prepare_forks()
-    command = importlib.import_module("cli.ephemeral.command")
-    command.run(invocation, nodes, settings, fork_node, timeout_s=invocation.timeout_s or TIMEOUT_S)
+    from cli.ephemeral import command as ephemeral  # noqa: PLC0415 - slow to import
+
+    ephemeral.run(invocation, nodes, settings, fork_node, timeout_s=invocation.timeout_s or TIMEOUT_S)
 
 
 def _up(invocation: Invocation, directory: Path, options: _Options, status_line: StatusLine) -> None:
@@ -217,7 +218,9 @@ def _up(invocation: Invocation, directory: Path, options: _Options, status_line:
         _check_nodes(cluster, options.nodes, directory)
         cluster = _with_security(invocation, cluster, options)
         if options.any_port and cluster.may_change_ports and not _running_ids(cluster):
-            cluster = _formation().with_free_ports(cluster)
+            from cli.local import formation  # noqa: PLC0415 - slow to import
+
+            cluster = formation.with_free_ports(cluster)
         overrides = _overrides(invocation, cluster, options)
     wanted = nodes_of(cluster, options.node_ids)
     down = [node for node in wanted if node_process.running_pid(node) is None]
@@ -253,7 +256,9 @@ def _grow(
     status_line: StatusLine,
 ) -> tuple[LocalCluster, list[int] | None]:
     """Carry out `--add` and `--voters`. Return the changed cluster, and its voters' ids if `--voters` was given."""
-    growth = importlib.import_module("cli.membership.growth")
+    from cli.local import given_settings  # noqa: PLC0415 - slow to import
+    from cli.membership import growth  # noqa: PLC0415 - slow to import
+
     chosen, timeout_s = chosen_access(invocation), invocation.timeout_s or TIMEOUT_S
     if options.voters is not None:
         growth.check_voters_can_change(cluster, chosen, timeout_s=timeout_s)
@@ -261,7 +266,7 @@ def _grow(
         cluster = growth.grow(
             cluster,
             options.added,
-            _formation().with_absolute_paths(options.settings),
+            given_settings.with_absolute_paths(options.settings),
             environment,
             any_port=options.any_port,
             timeout_s=timeout_s,
@@ -276,22 +281,23 @@ def _grow(
 
 
 def _delete(cluster: LocalCluster, options: _Options) -> None:
+    from cli.local import formation  # noqa: PLC0415 - slow to import
+
     _refuse_running(cluster)
-    _formation().check_new_settings(options.settings, _environment(), is_secure=options.secure)  # before data is lost
+    formation.check_new_settings(options.settings, _environment(), is_secure=options.secure)  # before data is lost
     delete_cluster(cluster, keep_folder=True)
 
 
 def _form(invocation: Invocation, directory: Path, options: _Options) -> LocalCluster:
-    formation = _formation()
+    from cli.local import formation  # noqa: PLC0415 - slow to import
+
     require_empty(directory)
     _notice(invocation, formation.check_new_settings(options.settings, _environment(), is_secure=options.secure))
     if options.hosts and not options.secure:
         raise click.UsageError("--host needs --secure: other machines reach secure clusters only.")
     hosts = options.hosts if options.secure else None
     nodes = _cores() if options.uses_cores else options.nodes or 1
-    cluster: LocalCluster = formation.plan(
-        directory, nodes, any_port=options.any_port, hosts=hosts, voters_max=options.voters
-    )
+    cluster = formation.plan(directory, nodes, any_port=options.any_port, hosts=hosts, voters_max=options.voters)
     check_ports(cluster.nodes, advice=OTHER_PORTS)
     formation.form(cluster, _new_settings(options.settings, uses_cores=options.uses_cores))
     return cluster
@@ -299,12 +305,17 @@ def _form(invocation: Invocation, directory: Path, options: _Options) -> LocalCl
 
 def _new_settings(settings: Sequence[str], *, uses_cores: bool) -> Sequence[str]:
     """Return the settings of a new cluster: `ONE_REPLICA` for `-n auto`, followed by those of `--set`, which win."""
-    return (*_formation().ONE_REPLICA, *settings) if uses_cores else settings
+    if not uses_cores:
+        return settings
+    from cli.local import formation  # noqa: PLC0415 - slow to import
+
+    return (*formation.ONE_REPLICA, *settings)
 
 
 def _cores() -> int:
-    cores: int = importlib.import_module("runtime.system.limits").usable_cores()
-    return min(cores, NODES_MAX)
+    from runtime.system import limits  # noqa: PLC0415 - slow to import
+
+    return min(limits.usable_cores(), NODES_MAX)
 
 
 def _with_security(invocation: Invocation, cluster: LocalCluster, options: _Options) -> LocalCluster:
@@ -320,11 +331,11 @@ def _with_security(invocation: Invocation, cluster: LocalCluster, options: _Opti
                 ExitCode.CONFLICT,
             )
         return cluster
-    upkeep = importlib.import_module("cli.local.secure_upkeep")
-    refreshed, messages = upkeep.refresh(cluster, options.hosts, may_restart=not options.node_ids)
+    from cli.local import secure_upkeep  # noqa: PLC0415 - slow to import
+
+    refreshed, messages = secure_upkeep.refresh(cluster, options.hosts, may_restart=not options.node_ids)
     for message in messages:
         invocation.notice(f"kraft: {message}")
-    assert isinstance(refreshed, LocalCluster), "refresh returns one"
     return refreshed
 
 
@@ -347,20 +358,22 @@ def _overrides(invocation: Invocation, cluster: LocalCluster, options: _Options)
     when this function completes an interrupted formation.
     """
     if not all((node.directory / "metadata").exists() for node in cluster.nodes):
-        formation = _formation()
+        from cli.local import formation  # noqa: PLC0415 - slow to import
+
         if not formation.is_formed(cluster):
             formation.form(cluster, _new_settings(options.settings, uses_cores=options.uses_cores))
             return ()
     if not options.settings:
         return ()
-    given = importlib.import_module("cli.local.given_settings")
-    _notice(invocation, _formation().check_local_settings(options.settings, _environment()))
+    from cli.local import formation, given_settings  # noqa: PLC0415 - slow to import
+
+    _notice(invocation, formation.check_local_settings(options.settings, _environment()))
     if options.added is not None:
-        given.check_not_overridden(options.settings, _environment())
-        _notice(invocation, given.notices_for_existing_cluster(options.settings, ()))
+        given_settings.check_not_overridden(options.settings, _environment())
+        _notice(invocation, given_settings.notices_for_existing_cluster(options.settings, ()))
         return ()
-    settings: list[str] = given.with_absolute_paths(options.settings)
-    _notice(invocation, given.notices_for_existing_cluster(settings, nodes_of(cluster, options.node_ids)))
+    settings = given_settings.with_absolute_paths(options.settings)
+    _notice(invocation, given_settings.notices_for_existing_cluster(settings, nodes_of(cluster, options.node_ids)))
     files = f"{display_path(cluster.directory)}/node-*/server.properties"
     _notice(invocation, [f"--set applies to this start only; to keep a setting, write it to {files}"])
     return settings
@@ -384,11 +397,7 @@ def _running_ids(cluster: LocalCluster) -> list[int]:
 def _environment() -> dict[str, str]:
     """Return the environment for the nodes, without variables for settings that must differ between the nodes."""
     if any(name.startswith("KAFKA_") for name in os.environ):
-        environment: dict[str, str] = _formation().node_environment()
-        return environment
+        from cli.local import formation  # noqa: PLC0415 - slow to import
+
+        return formation.node_environment()
     return dict(os.environ)
-
-
-def _formation() -> ModuleType:
-    """Import the module late, since it loads the parser of configurations."""
-    return importlib.import_module("cli.local.formation")

@@ -14,7 +14,7 @@ This package imports no other package of Kraft. Each name is imported at its fir
 client that it uses.
 """
 
-from importlib import import_module
+from importlib import import_module  # noqa: TID251 - the checkers see the same imports below
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ import os
 import socket
 import sys
 from dataclasses import replace
-from importlib import import_module
+from importlib import import_module  # noqa: TID251 - for the user's modules
 from traceback import format_exception
 
 import django

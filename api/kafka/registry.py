@@ -305,3 +305,6 @@ SERVED_TO_LOG_IN: Final[Mapping[int, ServedApi]] = MappingProxyType(
 """The APIs for a new connection above a quota or a limit on connections. Only a broker's login lets it go on."""
 SERVED_TO_FOLLOWERS: Final[Mapping[int, ServedApi]] = MappingProxyType({ApiKey.FETCH: SERVED[ApiKey.FETCH]})
 """The APIs that a follower may use on a SASL listener without a login, while the cluster has no secret for logins."""
+
+HANDLER_PATHS: Final = tuple(api.handle for api in _APIS.values() if isinstance(api.handle, str))
+"""The handlers that are imported at their first request. `scripts/named_imports.py` has their types checked."""

@@ -322,7 +322,7 @@ def _load(name: str) -> Any:
     """Import the function that `module:function` names. Return it, or else an `Unusable`."""
     module_name, _, path = name.partition(":")
     try:
-        function: Any = importlib.import_module(module_name)
+        function: Any = importlib.import_module(module_name)  # noqa: TID251 - the user's module
     except (Exception, SystemExit) as error:  # noqa: BLE001 - shown to the user
         if isinstance(error, ModuleNotFoundError) and f"{module_name}.".startswith(f"{error.name}."):
             return Unusable(f"there is no module {error.name} in {Path.cwd()} or {sys.prefix}", is_missing=True)

@@ -62,21 +62,20 @@ def shims(*, name: str | None, arguments: tuple[str, ...]) -> None:
     known = name.removesuffix(".sh")
     if known not in SHIMS:
         raise Failure(f"there is no shim {name}, only {', '.join(SHIMS)}", ExitCode.USAGE)
-    run_shim(known, list(arguments))
+    run_shim(click.get_current_context().find_root().command, known, list(arguments))
 
 
-def run_shim(name: str, arguments: list[str]) -> None:
-    """Run the Kafka tool `name`: translate its arguments into a `kraft` command, and run that command.
+def run_shim(root: click.Command, name: str, arguments: list[str]) -> None:
+    """Run the Kafka tool `name`: translate its arguments into a `kraft` command, and let `root` run that command.
 
     A shim that has done all the work itself returns None instead of a command.
     """
     module, _, attribute = SHIMS[name].partition(":")
-    shim: click.Command = getattr(importlib.import_module(module), attribute)
+    shim: click.Command = getattr(importlib.import_module(module), attribute)  # noqa: TID251 - see scripts/named_imports.py
     with shim.make_context(name, arguments) as context:
         translated: list[str] | None = shim.invoke(context)
     if translated is None:
         return
-    root: click.Group = importlib.import_module("cli.main").root
     with root.make_context("kraft", translated) as context:
         try:
             root.invoke(context)

@@ -36,7 +36,7 @@ class LazyGroup(click.Group):
         if cmd_name not in self.lazy:
             return None
         module, _, attribute = self.lazy[cmd_name][0].partition(":")
-        found = getattr(importlib.import_module(module), attribute)
+        found = getattr(importlib.import_module(module), attribute)  # noqa: TID251 - see scripts/named_imports.py
         assert isinstance(found, click.Command), f"{module}:{attribute} is a click command"
         return found
 

@@ -63,7 +63,7 @@ def built_in(name: str, compiler: Compiler) -> File | None:
     if name not in BUILT_IN_FILES:
         return None
     try:
-        module = importlib.import_module(name.replace(".proto", "_pb2").replace("/", "."))
+        module = importlib.import_module(name.replace(".proto", "_pb2").replace("/", "."))  # noqa: TID251 - a library's module
     except ImportError:
         return None
     return FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)

@@ -83,9 +83,8 @@ def test_a_backup_does_not_import_the_code_of_logs():
 
 
 def test_each_handler_that_is_imported_late_exists():
-    paths = [api.handle for api in registry._APIS.values() if isinstance(api.handle, str)]
-    assert paths
-    assert all(callable(import_handler(path)) for path in paths)
+    assert registry.HANDLER_PATHS
+    assert all(callable(import_handler(path)) for path in registry.HANDLER_PATHS)
 
 
 def test_the_registry_serves_each_call_that_its_coordinator_answers():

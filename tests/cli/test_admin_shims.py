@@ -8,6 +8,7 @@ import pytest
 
 from api.http.settings import HttpSettings
 from cli.kafka_tools.shims import run_shim
+from cli.main import root
 from cli.terminal.failure import Failure
 from metadata.access.scram import is_password
 from tests.clusters import RealCluster
@@ -27,7 +28,7 @@ def run(node, capsys):
     async def run_tool(line: str, server: str = node.url("")) -> list[str]:
         name, *arguments = line.split()
         capsys.readouterr()
-        await asyncio.to_thread(run_shim, name, [*arguments, "--bootstrap-server", server])
+        await asyncio.to_thread(run_shim, root, name, [*arguments, "--bootstrap-server", server])
         return [one for one in capsys.readouterr().out.splitlines() if "[info" not in one]
 
     return run_tool
@@ -96,4 +97,6 @@ async def test_quotas_belong_to_the_entities_in_their_order(run):
 )
 def test_what_kafka_configs_cannot_do_is_refused_before_any_request(away, options):
     with pytest.raises(click.UsageError):
-        run_shim("kafka-configs", [*options.split(), "--bootstrap-server", f"http://127.0.0.1:{free_ports(1)[0]}"])
+        run_shim(
+            root, "kafka-configs", [*options.split(), "--bootstrap-server", f"http://127.0.0.1:{free_ports(1)[0]}"]
+        )

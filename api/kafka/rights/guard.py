@@ -4,7 +4,7 @@ While access control is off, the check costs a request only one comparison.
 """
 
 import asyncio
-from importlib import import_module
+from importlib import import_module  # noqa: TID251 - see scripts/named_imports.py
 from typing import Any
 
 from api.kafka.context import Caller
