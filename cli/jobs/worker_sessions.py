@@ -92,9 +92,4 @@ class WorkerSession(Session):
         super().__init__(access.settings, runtime, program="kraft work")
         self.stop_waiting = runtime.long_polls.stop_waiting
         # The worker may begin while the given servers are down, so it starts with the nodes that the command has found.
-        # Their keys would be broker ids, which only a session that writes or reads partitions uses.
-        self._nodes = dict(enumerate(access.advertised))
-        self._requester.cluster.identity = access.identity
-        if access.cluster_id is not None:
-            self._requester.cluster.learn(access.cluster_id, access.advertised)
-        self._requester.servers = [*access.settings.servers, *access.advertised]
+        self.adopt_nodes(access.advertised, cluster_id=access.cluster_id, identity=access.identity)

@@ -60,6 +60,18 @@ class Session:
         self._leaders: dict[tuple[str, int], int] = {}
         self._sizes: dict[str, tuple[int, float]] = {}
 
+    def adopt_nodes(self, advertised: Sequence[Server], *, cluster_id: str | None, identity: str) -> None:
+        """Begin with the nodes that another client of the same cluster has found, and its `ClusterCheck.identity`.
+
+        The nodes get arbitrary broker ids until the session asks for the nodes itself. That does no harm, because the
+        ids only find a partition's leader, and any other node passes a request on.
+        """
+        self._nodes = dict(enumerate(advertised))
+        self._requester.cluster.identity = identity
+        if cluster_id is not None:
+            self._requester.cluster.learn(cluster_id, advertised)
+        self._requester.servers = [*self._settings.servers, *advertised]
+
     async def _prepare(self, options: Options) -> Options:
         """Refresh the list of nodes if that is due, and return the options with the remaining time as timeout."""
         began_s = monotonic()
