@@ -8,11 +8,11 @@ import sys
 
 import click
 
-from broker.release import VERSION
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.installation import KEY, Installation, installation
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import open_missing, outlet
+from kraft_log.core.release import VERSION
 
 COMMANDS = {
     "up": ("cli.up:up", "Start a cluster on this machine, or restart stopped nodes."),
@@ -57,12 +57,10 @@ Exit codes: 1 failure, 2 usage, 3 not found, 4 exists already, 5 unavailable, 6 
 
 
 def _print_version(context: click.Context, _: click.Parameter, is_wanted: bool) -> None:  # noqa: FBT001 - click's
-    """Print the version, and whether nodes run compiled modules. Only this option pays for the slow import."""
+    """Print the version, and whether nodes run compiled modules."""
     if not is_wanted or context.resilient_parsing:
         return
-    from importlib.metadata import version  # noqa: PLC0415 - see above
-
-    click.echo(f"kraft {version('kraft-log')} ({installation().compiled_state()})")
+    click.echo(f"kraft {VERSION} ({installation().compiled_state()})")
     context.exit()
 
 
@@ -88,24 +86,7 @@ def main(installed: Installation) -> None:
     """Run the command line and leave the process with its exit code."""
     if "_KRAFT_COMPLETE" in os.environ:
         root.main(prog_name="kraft")  # a shell asks for completions; click answers and exits
-    if problem := _client_problem():
-        sys.exit(f"kraft: {problem}. Run `pip uninstall kraft-log kraft-log-client`, and install Kraft again.")
     sys.exit(run(sys.argv[1:], installed))
-
-
-def _client_problem() -> str:
-    """Say what is wrong with the package `kraft_log`, which every command uses, or return "" if nothing is.
-
-    The distribution `kraft-log-client` has that package too. pip overwrites or removes it without a warning when the
-    other distribution is installed or uninstalled in the same environment.
-    """
-    try:
-        from kraft_log.core import release as client  # noqa: PLC0415 - it may be missing
-    except ImportError:
-        return "the package kraft_log of this release is missing"
-    if client.VERSION != VERSION:
-        return f"the package kraft_log is from release {client.VERSION}, and the rest of Kraft from release {VERSION}"
-    return ""
 
 
 def run(arguments: list[str], installed: Installation | None = None) -> int:

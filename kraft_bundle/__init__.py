@@ -7,6 +7,9 @@ them beside it. See docs/internals/decisions/0002-one-application-in-a-wheel.md.
 import os
 import sys
 
+RELEASE_FILE = "build/release"
+"""The file below `packages_folder()` in which a wheel records its version. A checkout does not have it."""
+
 
 def packages_folder() -> str:
     """The folder of `api`, `broker`, `cli` ...: this package in a wheel, the top of the checkout otherwise."""

@@ -8,7 +8,7 @@ loaded already, since every `kraft --help` runs it.
 import os
 import sys
 
-from kraft_bundle import packages_folder, put_packages_first
+from kraft_bundle import RELEASE_FILE, packages_folder, put_packages_first
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 def main() -> None:
     """Entry point of the console script."""
     put_packages_first()
+    if problem := _client_problem():
+        sys.exit(f"kraft: {problem}. Run `pip uninstall kraft-log kraft-log-client`, and install Kraft again.")
     from cli.main import main as command_line  # noqa: PLC0415 - only importable once the path is set
     from cli.terminal.installation import Installation  # noqa: PLC0415 - as above
 
@@ -45,6 +47,26 @@ def run_and_exit(program: "Callable[[], None]") -> None:
             sys.stderr.flush()
         finally:
             os._exit(code if isinstance(code, int) else 1)
+
+
+def _client_problem() -> str:
+    """Say what is wrong with the package `kraft_log`, which every command uses, or return "" if nothing is.
+
+    The distribution `kraft-log-client` has that package too. pip overwrites or removes it without a warning when the
+    other distribution is installed or uninstalled in the same environment.
+    """
+    try:
+        from kraft_log.core.release import VERSION  # noqa: PLC0415 - it may be missing
+    except ImportError:
+        return "the package kraft_log of this release is missing"
+    try:
+        with open(f"{packages_folder()}/{RELEASE_FILE}", encoding="ascii") as file:  # noqa: PTH123 - pathlib is slow
+            built = file.read()
+    except FileNotFoundError:
+        return ""
+    if built != VERSION:
+        return f"the package kraft_log is from release {VERSION}, and the rest of Kraft from release {built}"
+    return ""
 
 
 def _compiled_state() -> str:

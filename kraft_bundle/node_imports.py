@@ -21,6 +21,9 @@ def import_node() -> None:
     gc.disable()  # little of what an import creates can be collected
     import api.server  # noqa: F401, PLC0415 - only importable once the path is set
 
+    # A node must report the version that it runs. An upgrade replaces the files before it restarts the node.
+    import kraft_log.core.release  # noqa: F401, PLC0415 - as above
+
     gc.freeze()
     gc.enable()
 

@@ -17,11 +17,15 @@ client that it uses.
 from importlib import import_module  # noqa: TID251 - the checkers see the same imports below
 from typing import TYPE_CHECKING
 
+from kraft_log.core import release as _release
+
 if TYPE_CHECKING:
     from kraft_log.async_client import AsyncBatch, AsyncClient, AsyncConsumer
     from kraft_log.client import Batch, Client, Consumer
     from kraft_log.errors import KraftError, OutcomeUnknown, Progress, Refused, Reject, Retry, Unavailable
     from kraft_log.records import Job, Message, Receipt, Record, Schedule, ScheduledMessage
+
+__version__ = _release.VERSION
 
 __all__ = [
     "AsyncBatch",

@@ -14,6 +14,7 @@ from hatchling.builders.wheel import WheelBuilderConfig
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from kraft_bundle import RELEASE_FILE
 from scripts import compilation
 
 PACKAGES = ("api", "archive", "broker", "cli", "kraft", "logstore", "metadata", "runtime", "schemas", "wire")
@@ -38,6 +39,9 @@ class PackagesInBundle(BuildHookInterface[WheelBuilderConfig]):
         if not compilation.compile_modules(compiled):
             build_data.update(pure_python=False, infer_tag=True)
         build_data["force_include"][str(compiled)] = "kraft_bundle/build/compiled"
+        release = Path(self._workshop.name, "release")
+        release.write_text(self.metadata.version, encoding="ascii")
+        build_data["force_include"][str(release)] = f"kraft_bundle/{RELEASE_FILE}"
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:  # noqa: ARG002 - hatchling's
         if version != "editable":

@@ -1,3 +1,3 @@
-"""The release of the client. The `kraft` command compares it with its own, because the client is also shipped alone."""
+"""The version of Kraft. Both distributions, the nodes and the `kraft` command take it from here."""
 
 VERSION = "0.5.0"

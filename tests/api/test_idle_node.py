@@ -71,6 +71,7 @@ def test_an_idle_node_imports_no_feature_that_it_does_not_use(tmp_path):
     )
     assert ["200", "200"] == ran.stdout.split()[:2], ran.stderr
     modules = ran.stdout.split()[2:]
+    assert "kraft_log.core.release" in modules, "a later import could read the version of an upgrade"
     assert [] == [name for name in modules if any(fnmatch(name, pattern) for pattern in UNUSED)], (
         "import these where the feature is first used; `python -X importtime` shows what imports them"
     )

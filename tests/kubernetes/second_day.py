@@ -4,7 +4,7 @@ import json
 import shutil
 from pathlib import Path
 
-from broker.release import VERSION
+from kraft_log.core.release import VERSION
 from tests.kubernetes.control_plane import CHART, ControlPlane
 from tests.kubernetes.kubelet import ASSIGNED_USER, IMAGE
 from tests.kubernetes.release import Release, note

@@ -11,7 +11,7 @@ import yaml  # comes with openapi-spec-validator
 from broker.configuration.config import load_config
 from broker.configuration.config_file import read_config_file
 from broker.configuration.from_kafka.container_settings import container_settings
-from broker.release import VERSION
+from kraft_log.core.release import VERSION
 from tests.kubernetes.control_plane import CHART
 from tests.kubernetes.second_day import parent_chart
 

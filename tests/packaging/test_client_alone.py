@@ -4,15 +4,15 @@ import importlib.metadata
 import shutil
 import subprocess
 import sys
-import tomllib
 import zipfile
 from pathlib import Path
 
 import pytest
+from hatchling.builders.wheel import WheelBuilder
 from packaging.requirements import Requirement
 
-from broker.release import VERSION
-from kraft_log.core import release
+import kraft_log
+from kraft_log.core.release import VERSION
 from tests.manual.newcomer import NAMESPACES, PYTHON_VARIABLE
 from tests.packaging.wheels import PROJECT, build_wheel, copy_checkout, environment_with_dependencies, install, run
 
@@ -59,9 +59,12 @@ def failure_of(*command, cwd):
     return ended.stderr
 
 
-def test_both_distributions_have_the_version_of_the_release():
-    whole = tomllib.loads((PROJECT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    assert VERSION == whole["version"] == release.VERSION
+@pytest.mark.parametrize("folder", [".", "kraft_log"])
+def test_both_distributions_have_the_version_of_the_release_a_readme_and_valid_classifiers(folder):
+    metadata = WheelBuilder(str(PROJECT / folder)).metadata
+    assert kraft_log.__version__ == metadata.version
+    assert "Kraft" in metadata.core.readme
+    assert "Typing :: Typed" in metadata.core.classifiers
 
 
 @pytest.mark.long
@@ -73,7 +76,7 @@ def test_the_wheel_fits_everywhere_and_has_the_package_alone_also_from_the_sourc
 
     assert f"kraft_log_client-{VERSION}-py3-none-any.whl" == wheel.name
     sources = {str(file.relative_to(checkout)) for file in (checkout / "kraft_log").rglob("*.*")}
-    assert sources - {"kraft_log/pyproject.toml"} == files(wheel)
+    assert sources - {"kraft_log/pyproject.toml", "kraft_log/README.md"} == files(wheel)
     run(sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", tmp_path, cwd=checkout / "kraft_log")
     assert files(wheel) == files(build_wheel(next(tmp_path.glob("*.tar.gz")), tmp_path / "from_archive"))
 

@@ -15,7 +15,7 @@ from api.http.routing.context import context_of
 from api.http.routing.other_brokers import ask_others
 from api.http.routing.paths import check_cluster
 from api.http.routing.resources import Links
-from broker.release import VERSION
+from kraft_log.core.release import VERSION
 
 PATH: Final = "/brokers/-/versions"
 

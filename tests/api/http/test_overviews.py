@@ -1,11 +1,9 @@
 """Overviews of brokers and topics, asked at any of three real nodes."""
 
-import tomllib
-from pathlib import Path
-
 import pytest
 import pytest_asyncio
 
+import kraft_log
 from tests.api.http.real_groups import C, group_cluster
 from tests.broker.traffic_clock import MINUTE_SPANS, HandHistory
 
@@ -93,9 +91,8 @@ async def test_any_node_knows_how_full_the_disks_are(api):
 
 
 async def test_any_node_knows_the_release_of_each_broker(api):
-    released = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]["version"]
     brokers = (await api("GET", f"{C}/brokers/-/versions", node=2)).body["data"]
-    assert dict.fromkeys((1, 2, 3), released) == {one["broker_id"]: one["version"] for one in brokers}
+    assert dict.fromkeys((1, 2, 3), kraft_log.__version__) == {one["broker_id"]: one["version"] for one in brokers}
 
 
 async def test_settings_say_whether_they_have_an_effect(api):
