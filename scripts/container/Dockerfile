@@ -9,9 +9,12 @@ RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-de
 WORKDIR /source
 # Every package comes from a lock file, with its hash. `python3 -m scripts.container.lock` writes both files.
 COPY scripts/container/requirements.txt scripts/container/build-requirements.txt ./
-RUN pip install --no-cache-dir --require-hashes -r requirements.txt -r build-requirements.txt \
+# pysyncobj has no wheel. It is built with the locked tools, because an isolated build would download the newest ones.
+RUN pip install --no-cache-dir --require-hashes --only-binary :all: -r build-requirements.txt \
+    && pip wheel --no-cache-dir --require-hashes --no-build-isolation --wheel-dir locked -r requirements.txt \
+    && pip install --no-index locked/*.whl \
     && python -m venv --without-pip /opt/kraft \
-    && pip --python /opt/kraft/bin/python install --no-cache-dir --require-hashes -r requirements.txt
+    && pip --python /opt/kraft/bin/python install --no-index locked/*.whl
 COPY pyproject.toml README.md LICENSE ./
 COPY scripts/hatch_build.py scripts/compilation.py scripts/constructors.py scripts/
 COPY api api

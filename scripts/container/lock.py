@@ -26,7 +26,7 @@ def image_python() -> str:
 
 
 def build_tools() -> list[str]:
-    """Return what the build of the wheel needs besides the dependencies of Kraft."""
+    """Return what the build of the wheel needs besides Kraft's dependencies. Its setuptools builds pysyncobj too."""
     settings = tomllib.loads((PROJECT / "pyproject.toml").read_text())
     compilers = [one for one in compilation.requirements() if one not in settings["project"]["dependencies"]]
     return [*settings["build-system"]["requires"], *compilers]

@@ -50,7 +50,8 @@ def test_the_steps_of_the_build_install_just_the_locked_versions(python, tmp_pat
                 shutil.copytree(path, source / target, dirs_exist_ok=True, ignore=shutil.ignore_patterns("__pycache__"))
             else:
                 shutil.copy(path, source / target)
-    listed = run(python, "-m", "pip", "--python", tmp_path / "opt/kraft/bin/python", "freeze", cwd=tmp_path)
+    image = tmp_path / "opt/kraft"
+    listed = run(python, "-m", "pip", "--python", image / "bin/python", "list", "--format=freeze", cwd=tmp_path)
     installed = {line.lower().replace("_", "-") for line in listed.splitlines() if not line.startswith("kraft")}
     locked = re.findall(r"^\S+==\S+", (PROJECT / RUN_LOCK).read_text(), re.MULTILINE)
     assert installed
