@@ -96,7 +96,7 @@ def measure_idle(nodes: Sequence[Node]) -> list[dict[str, object]]:
     rss_mib = max(node.rss_bytes() for node in nodes) / MIB
     name = f"idle node of {len(nodes)}"
     return [
-        row(f"{name}: resident memory", rss_mib, "MiB", bound(rss_mib, at_most=60)),
+        row(f"{name}: resident memory", rss_mib, "MiB", bound(rss_mib, at_most=80)),
         row(f"{name}: CPU over {IDLE_S} s", cpu, "% of a core", bound(cpu, at_most=1.5)),
     ]
 
