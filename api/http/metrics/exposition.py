@@ -8,6 +8,7 @@ from math import inf
 from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
+from api.http.metrics.declarations import METRICS
 from broker.metrics import BOUNDS_S
 
 if TYPE_CHECKING:
@@ -34,13 +35,6 @@ class Format(Enum):
     OPEN_METRICS = "application/openmetrics-text; version=1.0.0; charset=utf-8"
 
 
-class Kind(Enum):
-    COUNTER = "counter"
-    """A value that never falls while the process runs. Its name ends in `_total`."""
-    GAUGE = "gauge"
-    HISTOGRAM = "histogram"
-
-
 class LoopTurns:
     """Lets the loop run other work between slices of a long task."""
 
@@ -58,14 +52,12 @@ class LoopTurns:
 class Family:
     """One metric with all its series, which are stored as formatted lines of text."""
 
-    __slots__ = ("_kind", "_meaning", "_name", "_pieces")
+    __slots__ = ("_metric", "_name", "_pieces")
 
-    def __init__(self, name: str, kind: Kind, meaning: str) -> None:
-        """Create a metric without series. `meaning` is its HELP text, which must be one line without a backslash."""
-        assert name.endswith(TOTAL) == (kind is Kind.COUNTER), name
+    def __init__(self, name: str) -> None:
+        """Begin the metric of this name in `declarations.py`, without any series."""
         self._name = name
-        self._kind = kind
-        self._meaning = meaning
+        self._metric = METRICS[name]
         self._pieces: list[str] = []
         """The formatted series. Each piece has one line, or up to some dozens."""
 
@@ -96,7 +88,7 @@ class Family:
         if not self._pieces:
             return
         name = self._name.removesuffix(TOTAL) if form is Format.OPEN_METRICS else self._name
-        yield f"# HELP {name} {self._meaning}\n# TYPE {name} {self._kind.value}\n"
+        yield f"# HELP {name} {self._metric.meaning}\n# TYPE {name} {self._metric.kind.value}\n"
         for start in range(0, len(self._pieces), PIECES_AT_ONCE):
             yield "".join(self._pieces[start : start + PIECES_AT_ONCE])
 
@@ -110,18 +102,6 @@ def add_rows(families: Sequence[Family], labels: Sequence[str], rows: Iterable[S
     if labels:
         for family, values in zip(families, zip(*rows, strict=True), strict=True):
             family.add_column(labels, values)
-
-
-def counter(name: str, meaning: str) -> Family:
-    return Family(name, Kind.COUNTER, meaning)
-
-
-def gauge(name: str, meaning: str) -> Family:
-    return Family(name, Kind.GAUGE, meaning)
-
-
-def histogram(name: str, meaning: str, durations: Histogram) -> Family:
-    return Family(name, Kind.HISTOGRAM, meaning).add_histogram(durations)
 
 
 def labels_of(**labels: str) -> str:

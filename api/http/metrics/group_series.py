@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from aiohttp import web
 
 from api.http.groups.group_lags import states_of
-from api.http.metrics.exposition import Family, LoopTurns, counter, gauge, labels_of
+from api.http.metrics.exposition import Family, LoopTurns, labels_of
 from api.http.metrics.partition_series import named_topics
 from wire.errors import RefusedError
 
@@ -76,8 +76,8 @@ class GroupSeries:
         if self._gathering is None or self._gathering.done():
             # An empty context, so that the task does not inherit the identity of the client that scrapes.
             self._gathering = self._context.tasks.start(self._gather(), "consumer lags", context=TaskContext())
-        offsets = gauge("kafka_consumergroup_current_offset", "The group's committed offset.")
-        lags = gauge("kafka_consumergroup_lag", "Committed records after the group's offset.")
+        offsets = Family("kafka_consumergroup_current_offset")
+        lags = Family("kafka_consumergroup_lag")
         found, sums = self._found, dict[str, int]()
         for start in range(0, len(found), AT_ONCE):
             for shard, labels, offset, lag in found[start : start + AT_ONCE]:
@@ -95,15 +95,15 @@ class GroupSeries:
         return [offsets, lags, await self._expired(turns), *await self._states(turns)]
 
     async def _expired(self, turns: LoopTurns) -> Family:
-        expired = counter("kraft_consumer_group_expired_records_total", "Offsets removed before the group's commit.")
+        expired = Family("kraft_consumer_group_expired_records_total")
         for group_id, topic, count in self._context.node.coordinators.overtaken_groups.expired_counts():
             expired.add(count, labels_of(consumergroup=group_id, topic=topic))
             await turns.pause_if_due()
         return expired
 
     async def _states(self, turns: LoopTurns) -> list[Family]:
-        counts = gauge("kraft_groups", "Groups that this node coordinates, by type and state.")
-        members = gauge("kafka_consumergroup_members", "Members of a group that has any.")
+        counts = Family("kraft_groups")
+        members = Family("kafka_consumergroup_members")
         states, with_members = Counter[tuple[str, str]](), 0
         for shard in self._context.node.groups.serving_shards():
             for group in list(shard.groups.values()):

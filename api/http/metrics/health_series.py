@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from api.http.metrics.exposition import Family, LoopTurns, gauge, labels_of
+from api.http.metrics.exposition import Family, LoopTurns, labels_of
 from broker.health.conditions import FOUND_BY_COMMAND, Condition
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ async def health_families(node: Node, turns: LoopTurns) -> list[Family]:
     present = {finding.condition for finding in health.findings}
     if health.healthy and node.reporter.pending_reasons():
         present.add(Condition.NOT_KNOWN_YET)
-    family = gauge("kraft_health_condition", "1 while this node's health has a reason or notice of the condition.")
+    family = Family("kraft_health_condition")
     for condition in Condition:
         if condition not in FOUND_BY_COMMAND:
             family.add(int(condition in present), labels_of(condition=condition.label, severity=condition.severity))

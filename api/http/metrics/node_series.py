@@ -7,7 +7,7 @@ import resource
 import time
 from typing import TYPE_CHECKING, Final
 
-from api.http.metrics.exposition import Family, LoopTurns, counter, gauge, histogram, labels_of
+from api.http.metrics.exposition import Family, LoopTurns, labels_of
 from runtime.system.limits import open_files_count, resident_bytes
 
 if TYPE_CHECKING:
@@ -25,11 +25,7 @@ async def controller_families(node: Node, turns: LoopTurns) -> list[Family]:
     A node that is not the active controller reports its gauges as 0, as in Kafka.
     """
     is_controller, image, leaderless = node.quorum.is_leader, node.image, 0
-    families = [
-        gauge(
-            "kafka_controller_kafkacontroller_activecontrollercount", "1 on the active controller, 0 on other nodes."
-        ).add(int(is_controller))
-    ]
+    families = [Family("kafka_controller_kafkacontroller_activecontrollercount").add(int(is_controller))]
     if is_controller:
         families += _broker_families([broker for broker in image.brokers.values() if not broker.fenced])
         for topic in image.topics.values():
@@ -39,23 +35,18 @@ async def controller_families(node: Node, turns: LoopTurns) -> list[Family]:
                 await turns.pause_if_due()
     return [
         *families,
-        gauge("kafka_controller_kafkacontroller_offlinepartitionscount", "Partitions without a leader.").add(
-            leaderless
-        ),
-        counter(
-            "kafka_controller_controllerstats_uncleanleaderelections_total",
-            "Elections of a leader that may lack records, decided by this node.",
-        ).add(node.counts.unclean_elections),
+        Family("kafka_controller_kafkacontroller_offlinepartitionscount").add(leaderless),
+        Family("kafka_controller_controllerstats_uncleanleaderelections_total").add(node.counts.unclean_elections),
     ]
 
 
 def _broker_families(in_service: list[Broker]) -> list[Family]:
-    info = gauge("kafka_broker_info", "1 for each broker in service, with the address for its followers.")
+    info = Family("kafka_broker_info")
     for broker in in_service:
         endpoint = broker.listeners.get(broker.replication_listener or "")
         address = "" if endpoint is None else f"{endpoint.host}:{endpoint.port}"
         info.add(1, labels_of(id=str(broker.broker_id), address=address))
-    return [gauge("kafka_brokers", "Brokers in service.").add(len(in_service)), info]
+    return [Family("kafka_brokers").add(len(in_service)), info]
 
 
 async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]:
@@ -63,16 +54,16 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
     node = context.node
     open_files, memory_bytes = await asyncio.to_thread(_process_state)
     free, total = (
-        gauge("kraft_log_directory_free_bytes", "Space that is left for records."),
-        gauge("kraft_log_directory_size_bytes", "Size of the file system."),
+        Family("kraft_log_directory_free_bytes"),
+        Family("kraft_log_directory_size_bytes"),
     )
-    set_aside = gauge("kraft_log_directory_set_aside_bytes", "Records that only an operator deletes.")
-    slow = gauge("kraft_log_directory_slow", "1 from 10 s of syncs over 0.5 s until the disk counts as well again.")
+    set_aside = Family("kraft_log_directory_set_aside_bytes")
+    slow = Family("kraft_log_directory_slow")
     redo_used, redo_size = (
-        gauge("kraft_redo_log_used_bytes", "The part of the redo log that waits for the syncs of partition files."),
-        gauge("kraft_redo_log_size_bytes", "Size of the redo log, or 0 while the log directory uses none."),
+        Family("kraft_redo_log_used_bytes"),
+        Family("kraft_redo_log_size_bytes"),
     )
-    unmet = gauge("kraft_setting_not_enforced", "1 for each setting that forbids what this node allows.")
+    unmet = Family("kraft_setting_not_enforced")
     for key in sorted({text.split()[0].partition("=")[0] for text in node.config.unmet_prohibitions}):
         unmet.add(1, labels_of(setting=key))
     for directory in node.directory_states():
@@ -91,29 +82,23 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
         slow,
         redo_used,
         redo_size,
-        histogram("kraft_log_sync_seconds", "How long syncs and writes of the redo log took.", node.counts.log_syncs),
-        histogram("kraft_event_loop_delay_seconds", "How late the event loop ran a timer.", loop_delay.delays),
-        gauge("kraft_kafka_held_bytes", "Memory for Kafka requests and answers under way.").add(
-            node.counts.request_bytes()
-        ),
-        gauge("kraft_http_held_bytes", "Memory for HTTP requests and answers under way.").add(
-            context.in_flight.held_bytes
-        ),
-        gauge("kraft_requests_wait_seconds", "How long the oldest Kafka request has waited to be handled.").add(
-            max(0.0, node.reporter.requests_wait_ms() / 1000)
-        ),
+        Family("kraft_log_sync_seconds").add_histogram(node.counts.log_syncs),
+        Family("kraft_event_loop_delay_seconds").add_histogram(loop_delay.delays),
+        Family("kraft_kafka_held_bytes").add(node.counts.request_bytes()),
+        Family("kraft_http_held_bytes").add(context.in_flight.held_bytes),
+        Family("kraft_requests_wait_seconds").add(max(0.0, node.reporter.requests_wait_ms() / 1000)),
         unmet,
         *_time_families(node),
-        gauge("process_open_fds", "Open files and connections.").add(open_files),
-        gauge("process_max_fds", "How many the process may have.").add(resource.getrlimit(resource.RLIMIT_NOFILE)[0]),
-        gauge("process_resident_memory_bytes", "Memory in use.").add(memory_bytes),
-        counter("process_cpu_seconds_total", "User and system time.").add(time.process_time()),
+        Family("process_open_fds").add(open_files),
+        Family("process_max_fds").add(resource.getrlimit(resource.RLIMIT_NOFILE)[0]),
+        Family("process_resident_memory_bytes").add(memory_bytes),
+        Family("process_cpu_seconds_total").add(time.process_time()),
     ]
 
 
 def _time_families(node: Node) -> list[Family]:
-    start = gauge("kraft_node_start_time_seconds", "When the node started, in seconds since 1970.")
-    expiry = gauge("kraft_certificate_expiry_time_seconds", "When the certificate in use or its authority expires.")
+    start = Family("kraft_node_start_time_seconds")
+    expiry = Family("kraft_certificate_expiry_time_seconds")
     for link, end_s in node.counts.certificate_ends_s.items():
         expiry.add(end_s, labels_of(link=link))
     return [start.add(node.started_ms // 1000, labels_of(node_id=str(node.broker_id))), expiry]

@@ -11,7 +11,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
-from api.http.metrics.exposition import Family, LoopTurns, add_rows, counter, gauge, labels_of
+from api.http.metrics.exposition import Family, LoopTurns, add_rows, labels_of
 from metadata.topic_configs import min_in_sync_replicas
 
 if TYPE_CHECKING:
@@ -24,28 +24,28 @@ if TYPE_CHECKING:
 
 TOPICS_MAX: Final = 1_000
 TRAFFIC: Final = {
-    "messages_in": ("messagesin", "Records written."),
-    "bytes_in": ("bytesin", "Bytes of record batches written."),
-    "bytes_out": ("bytesout", "Bytes of record batches read for consumers and searches."),
-    "produces": ("totalproducerequests", "Writes to partitions."),
-    "fetches": ("totalfetchrequests", "Reads of partitions, also by followers."),
-    "failed_produces": ("failedproducerequests", "Writes that failed by a fault of the broker."),
-    "failed_fetches": ("failedfetchrequests", "Reads that failed by a fault of the broker."),
+    "messages_in": "kafka_server_brokertopicmetrics_messagesin_total",
+    "bytes_in": "kafka_server_brokertopicmetrics_bytesin_total",
+    "bytes_out": "kafka_server_brokertopicmetrics_bytesout_total",
+    "produces": "kafka_server_brokertopicmetrics_totalproducerequests_total",
+    "fetches": "kafka_server_brokertopicmetrics_totalfetchrequests_total",
+    "failed_produces": "kafka_server_brokertopicmetrics_failedproducerequests_total",
+    "failed_fetches": "kafka_server_brokertopicmetrics_failedfetchrequests_total",
 }
-"""For each attribute of `TopicCounts`: the part of the metric's name that stands for it, and the metric's HELP text."""
-PARTITION_GAUGES: Final = {
-    "kafka_topic_partition_current_offset": "The offset after the last committed record.",
-    "kafka_topic_partition_oldest_offset": "The offset of the first record.",
-    "kafka_log_log_size": "Bytes on the leader's disk.",
-    "kafka_cluster_partition_replicascount": "Replicas.",
-    "kafka_topic_partition_replicas": "Replicas.",
-    "kafka_topic_partition_in_sync_replica": "Replicas in sync.",
-    "kafka_topic_partition_under_replicated_partition": "1 if a replica is not in sync.",
-    "kafka_topic_partition_leader_is_preferred": "1 if the leader is the first replica.",
-    "kafka_cluster_partition_atminisr": "1 if just as many replicas are in sync as acks=all needs.",
-    "kafka_cluster_partition_underminisr": "1 if fewer replicas are in sync than acks=all needs.",
-}
-"""The name and HELP text of each gauge of a partition. The order must match the row that `_Walk.add` builds."""
+"""The metric for each attribute of `TopicCounts`."""
+PARTITION_GAUGES: Final = (
+    "kafka_topic_partition_current_offset",
+    "kafka_topic_partition_oldest_offset",
+    "kafka_log_log_size",
+    "kafka_cluster_partition_replicascount",
+    "kafka_topic_partition_replicas",
+    "kafka_topic_partition_in_sync_replica",
+    "kafka_topic_partition_under_replicated_partition",
+    "kafka_topic_partition_leader_is_preferred",
+    "kafka_cluster_partition_atminisr",
+    "kafka_cluster_partition_underminisr",
+)
+"""The gauges of a partition. The order must match the row that `_Walk.add` builds."""
 AT_ONCE: Final = 25
 _counts_of: Final = attrgetter(*TRAFFIC)
 
@@ -104,9 +104,9 @@ class _Walk:
         self._purgatory = node.purgatory
         self._named = named_topics(node.image)
         self._topics: dict[UUID, _LedTopic] = {}
-        self._partitions = gauge("kafka_topic_partitions", "Partitions of the topic.")
+        self._partitions = Family("kafka_topic_partitions")
         self._unnamed_partitions = 0
-        self._gauges = [gauge(name, meaning) for name, meaning in PARTITION_GAUGES.items()]
+        self._gauges = [Family(name) for name in PARTITION_GAUGES]
         self._labels: list[str] = []
         self._rows: list[tuple[int | None, ...]] = []
 
@@ -173,9 +173,8 @@ async def _traffic(node: Node, led_topics: set[str], turns: LoopTurns) -> list[F
     """Return this broker's traffic counters: the totals, and series for the topics that it leads or has led."""
     by_topic = node.counts.by_topic(node.image.topic_ids)
     families = []
-    for attribute, (name, meaning) in TRAFFIC.items():
-        family = counter(f"kafka_server_brokertopicmetrics_{name}_total", f"{meaning} Without a topic: of all topics.")
-        families.append(family.add(node.counts.total(attribute)))
+    for attribute, name in TRAFFIC.items():
+        families.append(Family(name).add(node.counts.total(attribute)))
         await turns.pause_if_due()
     named = list(named_topics(node.image))
     for start in range(0, len(named), AT_ONCE):
@@ -191,28 +190,19 @@ async def _traffic(node: Node, led_topics: set[str], turns: LoopTurns) -> list[F
 
 def _replica_counts(node: Node, walk: _Walk, replicas_count: int) -> list[Family]:
     offline = sum(len(directory.logs) for directory in node.directory_states() if directory.is_offline)
-    gauges = {
-        "partitioncount": (replicas_count, "Replicas on this broker."),
-        "leadercount": (walk.led, "Partitions that this broker leads."),
-        "underreplicatedpartitions": (walk.under_replicated, "Partitions led here with a replica that is not in sync."),
-        "underminisrpartitioncount": (walk.under_minimum, "Partitions led here that refuse writes with acks=all."),
-        "offlinereplicacount": (offline, "Replicas in log directories that have failed."),
+    values = {
+        "kafka_server_replicamanager_partitioncount": replicas_count,
+        "kafka_server_replicamanager_leadercount": walk.led,
+        "kafka_server_replicamanager_underreplicatedpartitions": walk.under_replicated,
+        "kafka_server_replicamanager_underminisrpartitioncount": walk.under_minimum,
+        "kafka_server_replicamanager_offlinereplicacount": offline,
+        "kafka_server_replicamanager_isrshrinks_total": node.counts.in_sync_shrinks,
+        "kafka_server_replicamanager_isrexpands_total": node.counts.in_sync_expands,
     }
-    counters = {
-        "isrshrinks": (node.counts.in_sync_shrinks, "How often replicas of partitions led here fell out of sync."),
-        "isrexpands": (node.counts.in_sync_expands, "How often they came back in sync."),
-    }
-    prefix = "kafka_server_replicamanager"
-    waiting = gauge(
-        "kafka_server_delayedoperationpurgatory_purgatorysize",
-        "Writes that wait for replicas (Produce), and Kafka fetches that wait for records (Fetch).",
-    )
+    waiting = Family("kafka_server_delayedoperationpurgatory_purgatorysize")
     waiting.add(walk.waiting_writes, labels_of(delayedOperation="Produce"))
     return [
         waiting.add(node.counts.waiting_fetches(), labels_of(delayedOperation="Fetch")),
-        *(gauge(f"{prefix}_{name}", meaning).add(value) for name, (value, meaning) in gauges.items()),
-        *(counter(f"{prefix}_{name}_total", meaning).add(value) for name, (value, meaning) in counters.items()),
-        counter("kraft_replica_dropouts_total", "Replicas that fell out of sync, without those that moved away.").add(
-            node.counts.replica_dropouts
-        ),
+        *(Family(name).add(value) for name, value in values.items()),
+        Family("kraft_replica_dropouts_total").add(node.counts.replica_dropouts),
     ]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from api.http.metrics.exposition import Family, gauge, histogram, labels_of
+from api.http.metrics.exposition import Family, labels_of
 
 if TYPE_CHECKING:
     from broker.node import Node
@@ -14,28 +14,18 @@ if TYPE_CHECKING:
 def quorum_families(node: Node) -> list[Family]:
     status = node.quorum.status()
     gauges = {
-        "kafka_server_raftmetrics_current_leader": (
-            -1 if status.leader_id is None else status.leader_id,
-            "Node id of the quorum's leader, or -1.",
-        ),
-        "kafka_server_raftmetrics_current_epoch": (status.term, "Term of the metadata quorum."),
-        "kafka_server_raftmetrics_high_watermark": (status.commit_index, "Last committed entry of the metadata log."),
-        "kafka_server_raftmetrics_log_end_offset": (status.log_end_index, "Last entry of this node's metadata log."),
-        "kraft_quorum_term": (node.quorum.term, "Term of the metadata quorum; it grows with each election."),
-        "kraft_quorum_applied_index": (
-            node.image.applied_index,
-            "Last entry of the metadata log that this node has applied.",
-        ),
+        "kafka_server_raftmetrics_current_leader": -1 if status.leader_id is None else status.leader_id,
+        "kafka_server_raftmetrics_current_epoch": status.term,
+        "kafka_server_raftmetrics_high_watermark": status.commit_index,
+        "kafka_server_raftmetrics_log_end_offset": status.log_end_index,
+        "kraft_quorum_term": node.quorum.term,
+        "kraft_quorum_applied_index": node.image.applied_index,
     }
-    state = gauge("kafka_server_raftmetrics_current_state", "1, with this node's part in the quorum as the label.")
+    state = Family("kafka_server_raftmetrics_current_state")
     return [
         state.add(1, labels_of(current_state=_part_in_quorum(node, status))),
-        *(gauge(name, meaning).add(value) for name, (value, meaning) in gauges.items()),
-        histogram(
-            "kraft_quorum_commit_seconds",
-            "How long changes of metadata took until a majority had them on disk; on the active controller.",
-            node.counts.metadata_commits,
-        ),
+        *(Family(name).add(value) for name, value in gauges.items()),
+        Family("kraft_quorum_commit_seconds").add_histogram(node.counts.metadata_commits),
     ]
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from api.http.metrics.exposition import Family, LoopTurns, counter, gauge, labels_of
+from api.http.metrics.exposition import Family, LoopTurns, labels_of
 from broker.metrics import FOLLOWERS, RequestTimes
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
@@ -18,24 +18,21 @@ QUANTILES: Final = (0.5, 0.95, 0.99, 0.999)
 
 
 async def request_families(node: Node, turns: LoopTurns) -> list[Family]:
-    calls = counter("kafka_network_requestmetrics_requests_total", "Answered requests.")
-    times = gauge(
-        "kafka_network_requestmetrics_totaltimems",
-        "Milliseconds until the answer, with waits for replicas or records; of the last 1,000 requests.",
-    )
+    calls = Family("kafka_network_requestmetrics_requests_total")
+    times = Family("kafka_network_requestmetrics_totaltimems")
     for name, counts in _by_name(node.counts.requests).items():
         calls.add(counts.count, labels_of(request=name))
         for quantile, took_s in zip(QUANTILES, counts.quantiles_s(QUANTILES), strict=True):
             times.add(1000 * took_s, labels_of(request=name, quantile=str(quantile)))
         await turns.pause_if_due()
-    errors = counter("kafka_network_requestmetrics_errors_total", "Errors in answers, one for each partition.")
+    errors = Family("kafka_network_requestmetrics_errors_total")
     for (key, code), occurred in sorted(node.counts.errors.items()):
         errors.add(occurred, labels_of(request=API[key].name, error=ErrorCode(code).name))
-    connections = gauge("kafka_server_socket_server_metrics_connection_count", "Open Kafka connections.")
+    connections = Family("kafka_server_socket_server_metrics_connection_count")
     for listener, count in node.counts.connections.items():
         connections.add(count(), labels_of(listener=listener))
-    over_http = counter("kraft_http_requests_total", "HTTP requests of clients.").add(node.counts.http_requests)
-    webhooks = counter("kraft_webhooks_refused_total", "Requests to a webhook's URL that got an error.")
+    over_http = Family("kraft_http_requests_total").add(node.counts.http_requests)
+    webhooks = Family("kraft_webhooks_refused_total")
     for (topic, status), total in node.counts.refused_webhooks.totals().items():
         webhooks.add(total, labels_of(topic=topic, status=str(status)))
     return [calls, times, errors, connections, over_http, webhooks]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from api.http.metrics.exposition import Family, counter, gauge
+from api.http.metrics.exposition import Family
 
 if TYPE_CHECKING:
     from broker.node import Node
@@ -13,16 +13,16 @@ if TYPE_CHECKING:
 def schema_families(node: Node) -> list[Family]:
     client, host = node.schemas, node.coordinators.schema_host
     ended_count = sum(worker.ended_count for worker in (client.converter, client.validator, host.worker))
-    subjects = gauge("kraft_schema_subjects", "Subjects of the registry, soft-deleted ones too.")
-    versions = gauge("kraft_schema_versions", "Versions of all subjects, soft-deleted ones too.")
-    stored = gauge("kraft_schema_stored_bytes", "What counts against the registry's limit of bytes.")
+    subjects = Family("kraft_schema_subjects")
+    versions = Family("kraft_schema_versions")
+    stored = Family("kraft_schema_stored_bytes")
     if (registry := host.registry) is not None:
         subjects.add(registry.subjects_count)
         versions.add(registry.versions_count)
         stored.add(registry.size_bytes)
-    refused = counter("kraft_schema_registrations_refused_total", "Invalid or incompatible schemas sent to this node.")
-    invalid = counter("kraft_schema_invalid_records_total", "Records that a topic's validation has refused here.")
-    ended = counter("kraft_schema_jobs_stopped_total", "Schemas and payloads that took too much time or memory.")
+    refused = Family("kraft_schema_registrations_refused_total")
+    invalid = Family("kraft_schema_invalid_records_total")
+    ended = Family("kraft_schema_jobs_stopped_total")
     return [
         *(subjects, versions, stored),
         refused.add(client.counts["refused_registrations"]),

@@ -10,7 +10,7 @@ from itertools import groupby, islice
 from typing import TYPE_CHECKING, Final
 
 from api.http.groups.queue_counts import counts_of
-from api.http.metrics.exposition import Family, Kind, LoopTurns, gauge, labels_of
+from api.http.metrics.exposition import Family, LoopTurns, labels_of
 
 if TYPE_CHECKING:
     from broker.node import Node
@@ -19,13 +19,11 @@ SERIES_MAX: Final = 1_000
 
 
 async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
-    lag = gauge("kraft_share_group_lag", "Records that the share group has not finished.")
-    jobs = gauge("kraft_share_group_jobs", "The same by state: waiting, acquired, delayed or dying.")
-    age = gauge("kraft_share_group_oldest_job_age_seconds", "The age of the first unfinished record; 0 without one.")
-    lost = Family(
-        "kraft_share_group_failed_jobs_total", Kind.COUNTER, "Jobs by their end: dead, dropped or (at most) expired."
-    )
-    letters = gauge("kraft_share_group_dead_letters", "Dead letters that were neither tried again nor discarded.")
+    lag = Family("kraft_share_group_lag")
+    jobs = Family("kraft_share_group_jobs")
+    age = Family("kraft_share_group_oldest_job_age_seconds")
+    lost = Family("kraft_share_group_failed_jobs_total")
+    letters = Family("kraft_share_group_dead_letters")
     coordinator, now_ms = node.shares.running_coordinator, node.clock.wall_ms()
     pairs = (
         (group.group_id, topic, list(views))

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-from api.http.metrics.exposition import Family, LoopTurns, counter, gauge, labels_of
+from api.http.metrics.exposition import Family, LoopTurns, labels_of
 from api.http.metrics.partition_series import named_topics
 
 if TYPE_CHECKING:
     from broker.node import Node
-
-_KAFKA: Final = "kafka_server_brokertopicmetrics_remote"
 
 
 async def store_families(node: Node, turns: LoopTurns) -> list[Family]:
@@ -20,23 +18,17 @@ async def store_families(node: Node, turns: LoopTurns) -> list[Family]:
     service, remote = node.remote.service, node.image.remote
     leaders, reads = service.leaders, service.reads
     families = [
-        gauge("kraft_store_in_use", "1 if the store answers this node and is its cluster's.").add(
-            int(service.ownership.is_owner)
-        ),
-        counter(f"{_KAFKA}copybytes_total", "Bytes of batches uploaded.").add(leaders.uploads.uploaded_bytes),
-        counter(f"{_KAFKA}copyerrors_total", "Uploads that failed.").add(leaders.failures),
-        counter(f"{_KAFKA}fetchbytes_total", "Bytes of batches downloaded for readers.").add(reads.downloaded_bytes),
-        counter(f"{_KAFKA}fetcherrors_total", "Downloads that failed.").add(reads.failures),
-        counter("kraft_store_deleted_files_total", "Files that this node's sweeps have deleted.").add(
-            service.checkpoints.deleted_count
-        ),
-        gauge("kraft_store_checkpoint_interval_seconds", "How often a checkpoint is due.").add(
-            node.config.remote.checkpoint_interval_ms / 1000
-        ),
+        Family("kraft_store_in_use").add(int(service.ownership.is_owner)),
+        Family("kafka_server_brokertopicmetrics_remotecopybytes_total").add(leaders.uploads.uploaded_bytes),
+        Family("kafka_server_brokertopicmetrics_remotecopyerrors_total").add(leaders.failures),
+        Family("kafka_server_brokertopicmetrics_remotefetchbytes_total").add(reads.downloaded_bytes),
+        Family("kafka_server_brokertopicmetrics_remotefetcherrors_total").add(reads.failures),
+        Family("kraft_store_deleted_files_total").add(service.checkpoints.deleted_count),
+        Family("kraft_store_checkpoint_interval_seconds").add(node.config.remote.checkpoint_interval_ms / 1000),
         *await _of_topics(node, turns),
     ]
     if node.quorum.is_leader and remote.checkpoint is not None:
-        age = gauge("kraft_store_checkpoint_age_seconds", "Age of the newest checkpoint: what a lost cluster loses.")
+        age = Family("kraft_store_checkpoint_age_seconds")
         families.append(age.add(max(0, node.clock.wall_ms() - remote.checkpoint_ms) // 1000))
     return families
 
@@ -49,8 +41,8 @@ async def _of_topics(node: Node, turns: LoopTurns) -> list[Family]:
             stored[name] += led.stored.size_bytes
             waiting[name] += led.waiting_bytes
         await turns.pause_if_due()
-    sizes = gauge(f"{_KAFKA}logsizebytes", "Bytes in the store, of the partitions led here.")
-    lags = gauge(f"{_KAFKA}copylagbytes", "Bytes that wait for the store, of the partitions led here.")
+    sizes = Family("kafka_server_brokertopicmetrics_remotelogsizebytes")
+    lags = Family("kafka_server_brokertopicmetrics_remotecopylagbytes")
     for name, size_bytes in stored.items():
         sizes.add(size_bytes, labels_of(topic=name))
         lags.add(waiting[name], labels_of(topic=name))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from api.http.metrics.exposition import Family, LoopTurns, counter, gauge, labels_of
+from api.http.metrics.exposition import Family, LoopTurns, labels_of
 from api.http.metrics.partition_series import named_topics
 from broker.transactions.hanging import open_transactions_of
 from metadata.broker_reports import HangingCause
@@ -21,10 +21,10 @@ LATE_MS: Final = 300_000
 
 async def transaction_families(node: Node, turns: LoopTurns) -> list[Family]:
     counts = node.transactions.counts
-    ended = counter("kraft_transactions_ended_total", "Transactions that this coordinator has ended.")
+    ended = Family("kraft_transactions_ended_total")
     for outcome in ("committed", "aborted"):
         ended.add(counts[outcome], labels_of(outcome=outcome))
-    hanging = gauge("kraft_transactions_hanging", "Transactions that do not end by themselves.")
+    hanging = Family("kraft_transactions_hanging")
     for cause in HangingCause:
         hanging.add(sum(one.count for one in node.hanging_watch.summary if one.cause == cause), labels_of(cause=cause))
     open_count = 0
@@ -34,15 +34,15 @@ async def transaction_families(node: Node, turns: LoopTurns) -> list[Family]:
     return [
         ended,
         hanging,
-        counter("kraft_transactions_timed_out_total", "Aborts after a timeout.").add(counts["timed_out"]),
-        gauge("kraft_transactions_open", "Ongoing and ending transactions of this coordinator.").add(open_count),
+        Family("kraft_transactions_timed_out_total").add(counts["timed_out"]),
+        Family("kraft_transactions_open").add(open_count),
         *await _of_partitions(node, turns),
     ]
 
 
 async def _of_partitions(node: Node, turns: LoopTurns) -> list[Family]:
     """Return how far open transactions hold back each led partition, and how many have a late transaction."""
-    lags = gauge("kafka_cluster_partition_laststableoffsetlag", "Offsets that open transactions hold back.")
+    lags = Family("kafka_cluster_partition_laststableoffsetlag")
     late_ms, late_count = node.transactions.settings.timeout_ms_max + LATE_MS, 0
     named = named_topics(node.image)
     for replica in node.replicas() if node.transactions.has_topic else ():
@@ -53,8 +53,5 @@ async def _of_partitions(node: Node, turns: LoopTurns) -> list[Family]:
                 labels = labels_of(topic=replica.topic, partition=str(replica.partition))
                 lags.add(log.high_watermark - log.last_stable_offset, labels)
             await turns.pause_if_due()
-    late = gauge(
-        "kafka_server_replicamanager_partitionswithlatetransactionscount",
-        "Partitions led here with a transaction 5 minutes older than transaction.max.timeout.ms.",
-    )
+    late = Family("kafka_server_replicamanager_partitionswithlatetransactionscount")
     return [lags, late.add(late_count)]

@@ -6,6 +6,8 @@ from collections import defaultdict
 from prometheus_client import parser
 from prometheus_client.openmetrics import parser as openmetrics_parser
 
+from api.http.metrics.declarations import METRICS
+
 
 async def scrape(api, node, **options):
     """The node's samples by name and labels."""
@@ -17,6 +19,8 @@ async def scrape(api, node, **options):
     for family in parse(answer.body.decode()):
         assert family.documentation
         for sample in family.samples:
+            declared = METRICS.get(sample.name) or METRICS[family.name]  # a histogram's samples have suffixes
+            assert set(sample.labels) <= {*declared.labels, "le"}, f"{sample} has a label that is not declared"
             key = sample.name, frozenset(sample.labels.items())
             assert key not in samples, f"{key} twice"
             samples[key] = sample.value

@@ -12,7 +12,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
 from api.http.metrics import group_series, partition_series
 from api.http.metrics import scrape as scraping
-from api.http.metrics.exposition import gauge, labels_of
+from api.http.metrics.exposition import Family, labels_of
 from broker.replication import replica_role
 from tests.api.http.real_groups import group_cluster
 from tests.api.http.scrapes import Scraped
@@ -236,7 +236,7 @@ async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
 @pytest.mark.parametrize("encoding", ["identity", "gzip"])
 async def test_a_large_scrape_is_sent_in_blocks(tmp_path, monkeypatch, encoding):
     """To join and send all at once holds the loop."""
-    many = gauge("many", "Many series.")
+    many = Family("kraft_quorum_term")
     for number in range(300):
         many.add(number, labels_of(name=random.Random(number).randbytes(500).hex()))
     monkeypatch.setattr(scraping, "quorum_families", lambda _node: [many])
@@ -255,7 +255,7 @@ async def test_a_large_scrape_is_sent_in_blocks(tmp_path, monkeypatch, encoding)
         assert 200 == (await api("HEAD", "/metrics")).status
         answer = await api("GET", "/metrics", headers={"Accept-Encoding": encoding} | PROMETHEUS)
     assert encoding == answer.headers.get("Content-Encoding", "identity")
-    assert (300, b"# EOF\n") == (answer.body.count(b"\nmany{"), answer.body[-6:])
+    assert (300, b"# EOF\n") == (answer.body.count(b"\nkraft_quorum_term{"), answer.body[-6:])
     assert max(sizes) < 100_000 < sum(sizes)
 
 

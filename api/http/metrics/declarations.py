@@ -1,0 +1,437 @@
+"""Declares every metric of a node. The texts in `/metrics` and the manual's tables both come from here."""
+
+from collections.abc import Sequence
+from enum import Enum
+from typing import Final, NamedTuple
+
+
+class Kind(Enum):
+    COUNTER = "counter"
+    """A value that never falls while the process runs. Its name ends in `_total`."""
+    GAUGE = "gauge"
+    HISTOGRAM = "histogram"
+
+
+class Metric(NamedTuple):
+    name: str
+    kind: Kind
+    meaning: str
+    """The HELP text, which must be one line without a backslash or a double quote."""
+    labels: Sequence[str] = ()
+    page: str = ""
+    """The section of the manual that says more, if there is one."""
+
+
+BY_SUBJECT: Final = {
+    "Health": [
+        Metric(
+            "kraft_health_condition",
+            Kind.GAUGE,
+            "1 while this node's health has a reason or notice of the condition.",
+            ["condition", "severity"],
+            page="docs/operate/troubleshooting.md#conditions",
+        ),
+    ],
+    "Traffic": [
+        Metric("kafka_server_brokertopicmetrics_messagesin_total", Kind.COUNTER, "Records written.", ["topic"]),
+        Metric(
+            "kafka_server_brokertopicmetrics_bytesin_total", Kind.COUNTER, "Bytes of record batches written.", ["topic"]
+        ),
+        Metric(
+            "kafka_server_brokertopicmetrics_bytesout_total",
+            Kind.COUNTER,
+            "Bytes of record batches read for consumers and searches.",
+            ["topic"],
+        ),
+        Metric(
+            "kafka_server_brokertopicmetrics_totalproducerequests_total",
+            Kind.COUNTER,
+            "Writes to partitions.",
+            ["topic"],
+        ),
+        Metric(
+            "kafka_server_brokertopicmetrics_totalfetchrequests_total",
+            Kind.COUNTER,
+            "Reads of partitions, also by followers.",
+            ["topic"],
+        ),
+        Metric(
+            "kafka_server_brokertopicmetrics_failedproducerequests_total",
+            Kind.COUNTER,
+            "Writes that failed by a fault of the broker.",
+            ["topic"],
+        ),
+        Metric(
+            "kafka_server_brokertopicmetrics_failedfetchrequests_total",
+            Kind.COUNTER,
+            "Reads that failed by a fault of the broker.",
+            ["topic"],
+        ),
+    ],
+    "The replicas of a broker": [
+        Metric("kafka_server_replicamanager_partitioncount", Kind.GAUGE, "Replicas on this broker."),
+        Metric("kafka_server_replicamanager_leadercount", Kind.GAUGE, "Partitions that this broker leads."),
+        Metric(
+            "kafka_server_replicamanager_underreplicatedpartitions",
+            Kind.GAUGE,
+            "Partitions led here with a replica that is not in sync.",
+        ),
+        Metric(
+            "kafka_server_replicamanager_underminisrpartitioncount",
+            Kind.GAUGE,
+            "Partitions led here that refuse writes with acks=all.",
+        ),
+        Metric(
+            "kafka_server_replicamanager_offlinereplicacount",
+            Kind.GAUGE,
+            "Replicas in log directories that have failed.",
+        ),
+        Metric(
+            "kafka_server_replicamanager_isrshrinks_total",
+            Kind.COUNTER,
+            "How often replicas of partitions led here fell out of sync.",
+        ),
+        Metric(
+            "kafka_server_replicamanager_isrexpands_total",
+            Kind.COUNTER,
+            "How often replicas of partitions led here came back in sync.",
+        ),
+        Metric(
+            "kraft_replica_dropouts_total",
+            Kind.COUNTER,
+            "Replicas that fell out of sync, without those that moved away.",
+        ),
+    ],
+    "Topics and partitions": [
+        Metric("kafka_topic_partitions", Kind.GAUGE, "Partitions of the topic.", ["topic"]),
+        Metric(
+            "kafka_topic_partition_current_offset",
+            Kind.GAUGE,
+            "The offset after the last committed record.",
+            ["topic", "partition"],
+        ),
+        Metric(
+            "kafka_topic_partition_oldest_offset", Kind.GAUGE, "The offset of the first record.", ["topic", "partition"]
+        ),
+        Metric("kafka_topic_partition_replicas", Kind.GAUGE, "Replicas of the partition.", ["topic", "partition"]),
+        Metric(
+            "kafka_cluster_partition_replicascount", Kind.GAUGE, "Replicas of the partition.", ["topic", "partition"]
+        ),
+        Metric("kafka_topic_partition_in_sync_replica", Kind.GAUGE, "Replicas in sync.", ["topic", "partition"]),
+        Metric(
+            "kafka_topic_partition_under_replicated_partition",
+            Kind.GAUGE,
+            "1 if a replica is not in sync.",
+            ["topic", "partition"],
+        ),
+        Metric(
+            "kafka_topic_partition_leader_is_preferred",
+            Kind.GAUGE,
+            "1 if the leader is the first replica.",
+            ["topic", "partition"],
+        ),
+        Metric("kafka_log_log_size", Kind.GAUGE, "Bytes on the leader's disk.", ["topic", "partition"]),
+        Metric(
+            "kafka_cluster_partition_atminisr",
+            Kind.GAUGE,
+            "1 if the loss of one more replica would stop writes with acks=all.",
+            ["topic", "partition"],
+        ),
+        Metric(
+            "kafka_cluster_partition_underminisr",
+            Kind.GAUGE,
+            "1 if fewer replicas are in sync than acks=all needs.",
+            ["topic", "partition"],
+        ),
+    ],
+    "The controller and the quorum": [
+        Metric("kafka_brokers", Kind.GAUGE, "Brokers in service."),
+        Metric(
+            "kafka_broker_info",
+            Kind.GAUGE,
+            "1 for each broker in service, with the address for its followers.",
+            ["id", "address"],
+        ),
+        Metric(
+            "kafka_controller_kafkacontroller_activecontrollercount",
+            Kind.GAUGE,
+            "1 on the active controller, 0 on other nodes.",
+        ),
+        Metric("kafka_controller_kafkacontroller_offlinepartitionscount", Kind.GAUGE, "Partitions without a leader."),
+        Metric(
+            "kafka_controller_controllerstats_uncleanleaderelections_total",
+            Kind.COUNTER,
+            "Elections of a leader that may lack records, decided by this node.",
+        ),
+        Metric("kafka_server_raftmetrics_current_leader", Kind.GAUGE, "Node id of the quorum's leader, or -1."),
+        Metric(
+            "kafka_server_raftmetrics_current_state",
+            Kind.GAUGE,
+            "1, with this node's part in the quorum as the label.",
+            ["current_state"],
+        ),
+        Metric("kafka_server_raftmetrics_current_epoch", Kind.GAUGE, "Term of the metadata quorum."),
+        Metric("kraft_quorum_term", Kind.GAUGE, "Term of the metadata quorum; it grows with each election."),
+        Metric("kafka_server_raftmetrics_high_watermark", Kind.GAUGE, "Last committed entry of the metadata log."),
+        Metric("kafka_server_raftmetrics_log_end_offset", Kind.GAUGE, "Last entry of this node's metadata log."),
+        Metric("kraft_quorum_applied_index", Kind.GAUGE, "Last entry of the metadata log that this node has applied."),
+        Metric(
+            "kraft_quorum_commit_seconds",
+            Kind.HISTOGRAM,
+            "How long changes of metadata took until a majority had them on disk; on the active controller.",
+        ),
+    ],
+    "Consumer groups": [
+        Metric(
+            "kafka_consumergroup_current_offset",
+            Kind.GAUGE,
+            "The group's committed offset.",
+            ["consumergroup", "topic", "partition"],
+        ),
+        Metric(
+            "kafka_consumergroup_lag",
+            Kind.GAUGE,
+            "Committed records after the group's offset.",
+            ["consumergroup", "topic", "partition"],
+        ),
+        Metric("kafka_consumergroup_members", Kind.GAUGE, "Members of a group that has any.", ["consumergroup"]),
+        Metric(
+            "kraft_consumer_group_expired_records_total",
+            Kind.COUNTER,
+            "An upper bound of the records that were deleted before the group had committed them.",
+            ["consumergroup", "topic"],
+            page="docs/guides/consumer-groups.md#when-retention-overtakes-a-group",
+        ),
+        Metric("kraft_groups", Kind.GAUGE, "Groups that this node coordinates, by type and state.", ["type", "state"]),
+    ],
+    "Queues": [
+        Metric(
+            "kraft_share_group_lag",
+            Kind.GAUGE,
+            "Records that the share group has not finished.",
+            ["sharegroup", "topic"],
+        ),
+        Metric(
+            "kraft_share_group_jobs",
+            Kind.GAUGE,
+            "Unfinished records by state: waiting, acquired, delayed or dying.",
+            ["sharegroup", "topic", "state"],
+        ),
+        Metric(
+            "kraft_share_group_oldest_job_age_seconds",
+            Kind.GAUGE,
+            "The age of the first unfinished record; 0 without one.",
+            ["sharegroup", "topic"],
+        ),
+        Metric(
+            "kraft_share_group_failed_jobs_total",
+            Kind.COUNTER,
+            "Jobs by their end: dead, dropped or (at most) expired.",
+            ["sharegroup", "topic", "end"],
+        ),
+        Metric(
+            "kraft_share_group_dead_letters",
+            Kind.GAUGE,
+            "Dead letters that were neither tried again nor discarded.",
+            ["sharegroup", "topic"],
+        ),
+    ],
+    "Schedules": [
+        Metric(
+            "kraft_schedules_pending",
+            Kind.GAUGE,
+            "Pending schedules of the topic that this node coordinates.",
+            ["topic"],
+        ),
+        Metric(
+            "kraft_schedules_overdue",
+            Kind.GAUGE,
+            "Pending schedules that were due more than ten seconds ago.",
+            ["topic"],
+        ),
+        Metric(
+            "kraft_schedules_late_seconds",
+            Kind.GAUGE,
+            "How long ago the oldest overdue schedule was due, or else 0.",
+            ["topic"],
+        ),
+        Metric(
+            "kraft_schedules_delivered_total", Kind.COUNTER, "Due records that this node's coordinators have written."
+        ),
+        Metric("kraft_schedules_missed_total", Kind.COUNTER, "Times of repeating schedules left out for a later one."),
+    ],
+    "Transactions": [
+        Metric("kraft_transactions_open", Kind.GAUGE, "Ongoing and ending transactions of this coordinator."),
+        Metric(
+            "kraft_transactions_ended_total", Kind.COUNTER, "Transactions that this coordinator has ended.", ["outcome"]
+        ),
+        Metric(
+            "kraft_transactions_timed_out_total", Kind.COUNTER, "Transactions that were aborted after their timeout."
+        ),
+        Metric(
+            "kraft_transactions_hanging",
+            Kind.GAUGE,
+            "Transactions that do not end by themselves.",
+            ["cause"],
+            page="docs/operate/hanging-transactions.md",
+        ),
+        Metric(
+            "kafka_cluster_partition_laststableoffsetlag",
+            Kind.GAUGE,
+            "Offsets that open transactions hold back.",
+            ["topic", "partition"],
+        ),
+        Metric(
+            "kafka_server_replicamanager_partitionswithlatetransactionscount",
+            Kind.GAUGE,
+            "Partitions led here with a transaction 5 minutes older than transaction.max.timeout.ms.",
+        ),
+    ],
+    "Schemas": [
+        Metric("kraft_schema_subjects", Kind.GAUGE, "Subjects of the registry, soft-deleted ones too."),
+        Metric("kraft_schema_versions", Kind.GAUGE, "Versions of all subjects, soft-deleted ones too."),
+        Metric("kraft_schema_stored_bytes", Kind.GAUGE, "Bytes that count against the registry's limit."),
+        Metric(
+            "kraft_schema_registrations_refused_total",
+            Kind.COUNTER,
+            "Invalid or incompatible schemas sent to this node.",
+        ),
+        Metric(
+            "kraft_schema_invalid_records_total", Kind.COUNTER, "Records that a topic's validation has refused here."
+        ),
+        Metric(
+            "kraft_schema_jobs_stopped_total",
+            Kind.COUNTER,
+            "Checks that were stopped because they took too much time or memory.",
+        ),
+    ],
+    "Requests and connections": [
+        Metric("kafka_network_requestmetrics_requests_total", Kind.COUNTER, "Answered requests.", ["request"]),
+        Metric(
+            "kafka_network_requestmetrics_totaltimems",
+            Kind.GAUGE,
+            "Milliseconds until the answer, with waits for replicas or records; of the last 1,000 requests.",
+            ["request", "quantile"],
+        ),
+        Metric(
+            "kafka_network_requestmetrics_errors_total",
+            Kind.COUNTER,
+            "Errors in answers, one for each partition.",
+            ["request", "error"],
+        ),
+        Metric(
+            "kafka_server_socket_server_metrics_connection_count", Kind.GAUGE, "Open Kafka connections.", ["listener"]
+        ),
+        Metric(
+            "kafka_server_delayedoperationpurgatory_purgatorysize",
+            Kind.GAUGE,
+            "Writes that wait for replicas (Produce), and Kafka fetches that wait for records (Fetch).",
+            ["delayedOperation"],
+        ),
+        Metric("kraft_http_requests_total", Kind.COUNTER, "HTTP requests of clients."),
+        Metric(
+            "kraft_webhooks_refused_total",
+            Kind.COUNTER,
+            "Requests to a webhook's URL that got an error.",
+            ["topic", "status"],
+            page="docs/guides/webhooks.md#refused-webhooks",
+        ),
+        Metric(
+            "kraft_requests_wait_seconds", Kind.GAUGE, "How long the oldest Kafka request has waited to be handled."
+        ),
+        Metric("kraft_kafka_held_bytes", Kind.GAUGE, "Memory for Kafka requests and answers under way."),
+        Metric("kraft_http_held_bytes", Kind.GAUGE, "Memory for HTTP requests and answers under way."),
+    ],
+    "Disks": [
+        Metric("kraft_log_directory_size_bytes", Kind.GAUGE, "Size of the file system.", ["path"]),
+        Metric("kraft_log_directory_free_bytes", Kind.GAUGE, "Space that is left for records.", ["path"]),
+        Metric(
+            "kraft_log_directory_slow",
+            Kind.GAUGE,
+            "1 after syncs have taken over 0.5 s for 10 s, until the disk counts as well again.",
+            ["path"],
+            page="docs/operate/disk-failures.md#disk-slow",
+        ),
+        Metric(
+            "kraft_log_directory_set_aside_bytes",
+            Kind.GAUGE,
+            "Bytes of records that are set aside until an operator deletes them.",
+            ["path"],
+            page="docs/operate/set-aside-records.md",
+        ),
+        Metric("kraft_log_sync_seconds", Kind.HISTOGRAM, "How long syncs and writes of the redo log took."),
+        Metric(
+            "kraft_redo_log_size_bytes",
+            Kind.GAUGE,
+            "Size of the redo log, or 0 while the log directory uses none.",
+            ["path"],
+            page="docs/reference/durability.md#the-redo-log",
+        ),
+        Metric(
+            "kraft_redo_log_used_bytes",
+            Kind.GAUGE,
+            "The part of the redo log that waits for the syncs of partition files.",
+            ["path"],
+            page="docs/operate/sizing.md#disk-speed",
+        ),
+    ],
+    "Tiered storage": [
+        Metric(
+            "kafka_server_brokertopicmetrics_remotelogsizebytes",
+            Kind.GAUGE,
+            "Bytes in the store, of the partitions led here.",
+            ["topic"],
+        ),
+        Metric(
+            "kafka_server_brokertopicmetrics_remotecopylagbytes",
+            Kind.GAUGE,
+            "Bytes that wait for the store, of the partitions led here.",
+            ["topic"],
+        ),
+        Metric("kafka_server_brokertopicmetrics_remotecopybytes_total", Kind.COUNTER, "Bytes of batches uploaded."),
+        Metric("kafka_server_brokertopicmetrics_remotecopyerrors_total", Kind.COUNTER, "Uploads that failed."),
+        Metric(
+            "kafka_server_brokertopicmetrics_remotefetchbytes_total",
+            Kind.COUNTER,
+            "Bytes of batches downloaded for readers.",
+        ),
+        Metric("kafka_server_brokertopicmetrics_remotefetcherrors_total", Kind.COUNTER, "Downloads that failed."),
+        Metric("kraft_store_in_use", Kind.GAUGE, "1 if the store answers this node and belongs to this cluster."),
+        Metric(
+            "kraft_store_checkpoint_age_seconds",
+            Kind.GAUGE,
+            "The age of the last checkpoint, which is how much a lost cluster would lose.",
+        ),
+        Metric("kraft_store_checkpoint_interval_seconds", Kind.GAUGE, "How often a checkpoint is due."),
+        Metric(
+            "kraft_store_deleted_files_total",
+            Kind.COUNTER,
+            "Files that this node has deleted because no checkpoint needs them.",
+        ),
+    ],
+    "The process": [
+        Metric(
+            "kraft_node_start_time_seconds", Kind.GAUGE, "When the node started, in seconds since 1970.", ["node_id"]
+        ),
+        Metric(
+            "kraft_certificate_expiry_time_seconds",
+            Kind.GAUGE,
+            "When the certificate in use or its authority expires.",
+            ["link"],
+        ),
+        Metric("kraft_event_loop_delay_seconds", Kind.HISTOGRAM, "How late the event loop ran a timer."),
+        Metric(
+            "kraft_setting_not_enforced",
+            Kind.GAUGE,
+            "1 for each setting that forbids what this node allows.",
+            ["setting"],
+            page="docs/operate/security.md#settings-that-forbid-something",
+        ),
+        Metric("process_open_fds", Kind.GAUGE, "Open files and connections."),
+        Metric("process_max_fds", Kind.GAUGE, "How many files and connections the process may have open."),
+        Metric("process_cpu_seconds_total", Kind.COUNTER, "User and system time."),
+        Metric("process_resident_memory_bytes", Kind.GAUGE, "Memory in use."),
+    ],
+}
+"""The metrics by their heading in docs/reference/metrics.md."""
+METRICS: Final = {metric.name: metric for metrics in BY_SUBJECT.values() for metric in metrics}
