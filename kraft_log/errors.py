@@ -34,7 +34,7 @@ class KraftError(Exception):
     def __init__(self, message: str, status: int | None = None, details: Error | None = None) -> None:
         """Create an error from a message, and from the HTTP status and the body of a node's answer if there is one."""
         super().__init__(message)
-        self.status = status
+        self.status: int | None = status
         """The HTTP status of the last answer, or None if there was none. A proxy's own 5xx counts as no answer."""
         self.details: Error = details or {"error_code": status or 0, "message": message}
         """The body of the last answer: `error_code`, `message`, and for some errors more, such as `earliest_offset`."""

@@ -3,6 +3,7 @@
 A key, route, command or option that only one of the two knows fails here, with what to add or take out.
 """
 
+import inspect
 import re
 import shlex
 import subprocess
@@ -11,12 +12,16 @@ from pathlib import Path
 import click
 import pytest
 
+import kraft_log
+from api.http.metrics.declarations import METRICS, Kind
 from broker.configuration.broker_configs import describe_broker
 from broker.configuration.config import load_config
 from broker.configuration.config_keys import KEYS
+from kraft_log.core.routes import Routes
 from metadata.group_configs import GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS
 from scripts import condition_table
+from scripts.manual import references
 from scripts.settings_tables import PAGES as PAGES_WITH_SETTINGS
 from scripts.settings_tables import filled
 
@@ -32,7 +37,6 @@ TOPIC_SETTINGS = (ROOT / "docs" / "reference" / "topic-settings.md").read_text()
 GROUP_SETTINGS = (ROOT / "docs" / "reference" / "group-settings.md").read_text()
 HTTP_ERRORS = (ROOT / "docs" / "reference" / "http-errors.md").read_text()
 KAFKA_APIS = (ROOT / "docs" / "reference" / "kafka-apis.md").read_text()
-COMMANDS = (ROOT / "docs" / "reference" / "commands.md").read_text()
 LIMITS = (ROOT / "docs" / "reference" / "limits.md").read_text()
 INVARIANTS = (ROOT / "docs" / "internals" / "invariants.md").read_text()
 
@@ -154,6 +158,8 @@ def command_lines():
         prose = re.sub(r"^ *```.*?^ *```$", "", text, flags=re.MULTILINE | re.DOTALL)
         lines = [line for block in blocks for line in block.splitlines()]
         lines += [span.replace("\n", " ") for span in re.findall(r"`([^`]*)`", prose)]
+        if page.name == "command-options.md":  # in `--help`, an example's explanation follows after several spaces
+            lines = [line.strip().split("  ")[0] for line in lines]
         for line in lines:
             for piece in re.split(r"&&|\|(?!\w)|;|ExecStart=\S*/(?=kraft)", line.split("  #")[0]):
                 words = piece.strip().removeprefix("$ ").strip()
@@ -216,26 +222,30 @@ def test_every_command_and_option_that_is_named_exists():
     assert count > 20, "the commands in the pages are not found any more"
 
 
-def runnable_commands(command, name):
-    """The full name of the command and of each command below it, except for groups that only hold other commands."""
-    is_group = isinstance(command, click.Group)
-    if not is_group or command.invoke_without_command:
-        yield name
-    if is_group:
-        context = click.Context(command)
-        for word in command.list_commands(context):
-            yield from runnable_commands(command.get_command(context, word), f"{name} {word}")
+# -- the generated references ----------------------------------------------------------------------------------------
 
 
-def test_the_reference_lists_every_command_and_every_common_option():
-    from cli.main import root  # noqa: PLC0415 - as above
+@pytest.mark.parametrize("name", references.WRITERS)
+def test_a_generated_reference_says_what_the_code_declares(name):
+    is_current = references.WRITERS[name]() == (references.FOLDER / name).read_text()
+    assert is_current, "run scripts/check --fix, which writes the page, and see git diff"
 
-    listed = [row[0].strip("`") for row in rows(COMMANDS, "All commands") if row[0].startswith("`")]
-    assert sorted(set(runnable_commands(root, "kraft")) - {"kraft"}) == sorted(listed), "add a row to commands.md"
-    options = {
-        option for row in rows(COMMANDS, "Options of every command") for option in re.findall(r"`(-\S+?)[ `]", row[0])
-    }
-    assert {option for parameter in root.params for option in parameter.opts} - {"--version"} == options
+
+def test_the_reference_has_every_method_of_the_client():
+    """The generator reads the sources, so this test asks the running classes."""
+    classes = anchors(references.FOLDER / "python-classes.md")
+    for name in kraft_log.__all__:
+        if isinstance(one := getattr(kraft_log, name), type) and not issubclass(one, Exception | tuple):
+            for method, _ in inspect.getmembers(one, inspect.isfunction):
+                owners = {f"{owner.__name__}{method}".lower() for owner in one.__mro__}
+                assert method.startswith("_") or owners & classes, f"{name}.{method}"
+    assert {name for name in vars(Routes) if name[0] != "_"} <= anchors(references.FOLDER / "python-routes.md")
+
+
+def test_the_declared_metrics_are_those_that_a_node_reports():
+    sources = "".join(path.read_text() for path in (ROOT / "api" / "http" / "metrics").glob("*_series.py"))
+    assert set(METRICS) == set(re.findall(r'"((?:kafka|kraft|process)_\w+)"', sources))
+    assert [] == [name for name, metric in METRICS.items() if name.endswith("_total") != (metric.kind is Kind.COUNTER)]
 
 
 # -- the pages -------------------------------------------------------------------------------------------------------
@@ -303,6 +313,7 @@ def test_only_the_pages_about_upgrades_say_which_metadata_version_a_feature_need
     """A new cluster has the latest version, so the other pages would burden most readers with the past."""
     pages = [page for page in (ROOT / "README.md", *PAGES) if page.parent.name != "internals"]
     naming = {page.name for page in pages if re.search(r"(?i)metadata\s+version\s+(?:below\s+)?\d", page.read_text())}
+    naming -= {"python-routes.md", "python-types.md"}  # these repeat the OpenAPI document
     assert {"upgrade.md", "earlier-releases.md"} == naming
 
 

@@ -21,7 +21,7 @@ class OpenBatch:
     """The base of `Batch` and `AsyncBatch`, which gathers the records of an atomic batch."""
 
     def __init__(self, writers: Writers, member: Member | None) -> None:
-        self.is_written = False
+        self.is_written: bool = False
         """Whether the batch was written when its block ended.
 
         It stays False if the block has raised, or if the records of the consumer in `commit` will be delivered again.

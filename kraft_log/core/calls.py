@@ -86,6 +86,7 @@ class Options(TypedDict, total=False):
     first_page: bool
     """Whether to return only the first page of a list. By default the answer's `data` has the items of all pages."""
     headers: Mapping[str, str]
+    """More HTTP headers for the request."""
     _token_keeper: TokenKeeper | None
     """Set only by `LastingSession`."""
 

@@ -1,45 +1,56 @@
-# docs/operate/kubernetes.md explains these values, and values.schema.json checks them.
+# docs/operate/kubernetes.md shows how to use these values, and values.schema.json checks them.
+# The comment above a value is also its row in docs/reference/chart-values.md.
 
-# An image that you have built from scripts/container/Dockerfile, such as registry.example.com/kraft:0.5.0.
+# Required: an image that you have built from `scripts/container/Dockerfile`, such as `registry.example.com/kraft:TAG`.
 image: ""
 
 # The number of nodes: 1, or 3 and more. Change it with `helm upgrade`, because `kubectl scale` does not drain.
 replicas: 3
 
-# Require an even spread of the pods over zones, and give each node its zone as broker.rack.
+# Require an even spread of the pods over zones, and give each node its zone as `broker.rack`.
 zones: false
 
-# The volume of each node. An upgrade alone can't change these two: the manual has a recipe for each.
 storage:
+  # The size of each node's volume. An upgrade alone can't change it: see docs/operate/kubernetes.md#volumes.
   size: 20Gi
-  className: ""  # empty: the default class
+  # The storage class of the volumes, if it is not the default class. An upgrade alone can't change it either.
+  className: ""
 
 # Settings of all nodes, such as `num.partitions: 6`. They are stored in a ConfigMap.
+# See docs/reference/configuration.md.
 settings: {}
-# The name of a Secret with more settings as variables, such as KAFKA_SCHEMA_REGISTRY_URL.
+# The name of a Secret with more settings as variables, such as `KAFKA_SCHEMA_REGISTRY_URL`.
 settingsSecret: ""
 
-# Tiered storage.
 store:
-  url: ""     # s3://BUCKET/PREFIX?region=NAME
-  secret: ""  # the name of a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+  # Where old records go, as `s3://BUCKET/PREFIX?region=NAME`. See docs/operate/tiered-storage.md.
+  url: ""
+  # The name of a Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
+  secret: ""
 
-# A nightly backup. Set either `url` or `claim` to turn it on.
 backup:
-  url: ""     # s3://BUCKET/PREFIX?region=NAME
-  secret: ""  # the name of a Secret with the keys for `url`; empty: store.secret
-  claim: ""   # the name of a PersistentVolumeClaim that you have created
+  # Turns on a nightly backup to `s3://BUCKET/PREFIX?region=NAME`.
+  url: ""
+  # The name of a Secret with the keys for `backup.url`, if it is not `store.secret`.
+  secret: ""
+  # Turns on a nightly backup to a PersistentVolumeClaim that you have created. Set either this or `backup.url`.
+  claim: ""
+  # When the backup runs, as a cron line.
   schedule: "0 3 * * *"
+  # The time zone of that cron line.
   timeZone: Etc/UTC
-  keep: 30d   # an age, or a number of checkpoints
-  resources: {}  # empty: 0.1 cores, and 256Mi to 1Gi
+  # The age or the number of the checkpoints that stay.
+  keep: 30d
+  # The requests and limits of the backup. Without them it gets 0.1 cores, and 256 MiB to 1 GiB.
+  resources: {}
 
-# Encryption, logins and access control. Name both Secrets or neither, at the installation.
 tls:
-  secret: ""       # with tls.crt, tls.key and ca.crt
-  adminSecret: ""  # with `password`, for the user admin
+  # The name of a Secret with `tls.crt`, `tls.key` and `ca.crt`. It turns on encryption, logins and access control.
+  secret: ""
+  # The name of a Secret with the `password` of the user `admin`. Name both Secrets or neither, at the installation.
+  adminSecret: ""
 
-# The processes that check schemas may together take half of the limit of memory.
+# The requests and limits of each node. The processes that check schemas may together take half of the limit of memory.
 resources:
   requests: {cpu: 500m, memory: 512Mi}
   limits: {memory: 2Gi}
@@ -48,19 +59,22 @@ resources:
 # that the other nodes know its new address before an upgrade or an eviction stops the next pod.
 dnsCacheSeconds: 30
 
-# More fields for the specification of all pods: nodeSelector, tolerations, imagePullSecrets, serviceAccountName.
+# More fields for all pods, such as `nodeSelector`, `tolerations`, `imagePullSecrets` or `serviceAccountName`.
 pod: {}
 
-# Labels and annotations of all pods: those of the nodes, of the hooks and of the backup.
+# Labels of all pods: those of the nodes, of the hooks and of the backup.
 podLabels: {}
+# Annotations of all pods.
 podAnnotations: {}
 
-# More volumes for the pods of the nodes and of the backup, and where their containers mount them.
+# More volumes for the pods of the nodes and of the backup, written as in a pod.
 extraVolumes: []
+# Where the containers of those pods mount these volumes.
 extraVolumeMounts: []
 
 # The pods run as user and group 1000. Set this where the platform assigns these ids itself, as OpenShift does.
 platformChoosesUid: false
 
-# The name of the objects and pods, which an upgrade can't change. Empty: RELEASE, or RELEASE-kraft in a subchart.
+# The name of the objects and pods, which an upgrade can't change. By default it is the name of the release, or
+# `RELEASE-kraft` in a subchart.
 fullnameOverride: ""

@@ -425,7 +425,7 @@ BY_SUBJECT: Final = {
             Kind.GAUGE,
             "1 for each setting that forbids what this node allows.",
             ["setting"],
-            page="docs/operate/security.md#settings-that-forbid-something",
+            page="docs/reference/security-rules.md#settings-that-forbid-something",
         ),
         Metric("process_open_fds", Kind.GAUGE, "Open files and connections."),
         Metric("process_max_fds", Kind.GAUGE, "How many files and connections the process may have open."),

@@ -1,0 +1,181 @@
+"""Generates the reference of the Python client from its signatures and docstrings.
+
+It reads the sources, because Python does not keep the docstrings of attributes at run time.
+"""
+
+import ast
+import functools
+import inspect
+import re
+import sys
+import textwrap
+from collections.abc import Iterator
+from itertools import zip_longest
+from types import ModuleType
+from typing import Any, Final, TypeAlias
+
+import kraft_log
+from kraft_log import api_types, testing
+from kraft_log.core.calls import Options
+from kraft_log.core.routes import Routes
+from scripts.manual.markup import fenced, page, prose, table
+
+Function: TypeAlias = ast.FunctionDef | ast.AsyncFunctionDef
+WIDTH: Final = 88
+MODULES: Final = ("client", "async_client", "records", "errors", "testing")
+"""The modules that define the public names, in the order of the page."""
+ABOUT_CLASSES: Final = """These are the public names of `kraft_log`, followed by those of `kraft_log.testing`.
+[The Python client](python-client.md) explains how they behave when something fails."""
+ABOUT_ROUTES: Final = """`Client.api` has a method for each [route](routes.md) of the HTTP API.
+`AsyncClient.api` has the same methods as coroutines.
+[Call any route](python-client.md#call-any-route) has examples."""
+ABOUT_TYPES: Final = """The [methods for routes](python-routes.md) take and return plain dicts.
+These `TypedDict` classes of `kraft_log.api_types` describe their keys. Bytes are text in base64."""
+
+
+def classes() -> str:
+    exported = [getattr(module, name) for module in (kraft_log, testing) for name in module.__all__]
+    public: list[Any] = sorted(
+        filter(callable, exported), key=lambda one: (MODULES.index(one.__module__.split(".")[1]), _node(one).lineno)
+    )
+    blocks = [ABOUT_CLASSES]
+    for one in public:
+        blocks.append(f"## `{'testing.' if one.__name__ in testing.__all__ else ''}{one.__name__}`")
+        node = _node(one)
+        blocks += _class(one, public) if isinstance(node, ast.ClassDef) else _function(node, one, one.__name__)
+    return page("Python classes", "the docstrings in kraft_log/", blocks)
+
+
+def routes() -> str:
+    blocks = [
+        ABOUT_ROUTES,
+        "## `using`",
+        "`kraft.api.using(...)` returns the same methods with other options:",
+        _attribute_table("option", _node(Options).body),
+    ]
+    for method in _node(Routes).body:
+        if isinstance(method, Function):
+            signature = re.sub(r"-> Call\[(.*)\]$", r"-> \1", _signature(method, Routes, method.name))
+            names = dict.fromkeys(re.findall(r"api_types\.(\w+)", signature))
+            links = ", ".join(f"[`{name}`](python-types.md#{name.lower()})" for name in names)
+            (request,) = re.findall(r"build\(f?'([A-Z]+ [^']+)'", ast.unparse(method))
+            request = re.sub(r"segment\((\w+)\)", r"\1", request)
+            blocks += [
+                f"## `{method.name}`",
+                fenced("python", signature.replace("api_types.", "")),
+                *_docstring(method),
+                f"Route: `{request}`." + (f" Types: {links}." if links else ""),
+            ]
+    return page("Python methods for routes", "api/http/route_tables/", blocks)
+
+
+def types() -> str:
+    found: dict[str, tuple[list[str], list[tuple[str, str, str]]]] = {}
+    for node in _tree(api_types).body:
+        match node:
+            case ast.ClassDef():
+                found[node.name] = list(_docstring(node)), list(_attributes(node.body))
+            case ast.Assign([ast.Name(name)], ast.Call(args=[_, ast.Dict(keys, values)])):  # its keys are no names
+                pairs = zip(keys, values, strict=True)
+                found[name] = [], [(ast.literal_eval(key), ast.unparse(kind), "") for key, kind in pairs if key]
+
+    def shown(kind: str) -> str:
+        if optional := re.fullmatch(r"NotRequired\[(.*)\]", kind):
+            return f"{shown(optional[1])}, optional"
+        inner = [word for word in re.findall(r"\w+", kind) if word in found]
+        return f"[`{kind}`](#{inner[0].lower()})" if inner else f"`{kind}`"
+
+    blocks = [ABOUT_TYPES]
+    for name, (paragraphs, fields) in sorted(found.items()):
+        rows = [(f"`{key}`", shown(kind), meaning) for key, kind, meaning in fields]
+        blocks += [f"## `{name}`", *paragraphs, table(("key", "type", "meaning"), rows)]
+    return page("Python types for routes", "api/http/route_tables/", blocks)
+
+
+@functools.cache
+def _tree(module: ModuleType) -> ast.Module:
+    return ast.parse(inspect.getsource(module))
+
+
+def _node(one: Any) -> ast.ClassDef | Function:
+    """Return the definition of a class or a function."""
+    body = _tree(sys.modules[one.__module__]).body
+    return next(node for node in body if isinstance(node, ast.ClassDef | Function) and node.name == one.__name__)
+
+
+def _class(one: type, public: list[Any]) -> Iterator[str]:
+    """Describe a class, with all that it inherits from classes that have no section of their own."""
+    yield from _docstring(_node(one))
+    bases = [base for base in one.__mro__[1:] if base.__module__.startswith("kraft_log.")]
+    yield from (f"It is a [`{base.__name__}`](#{base.__name__.lower()})." for base in bases if base in public)
+    body = [node for owner in (*(base for base in bases if base not in public), one) for node in _node(owner).body]
+    methods = {node.name: node for node in body if isinstance(node, Function)}  # the last of several overloads counts
+    if constructor := methods.get("__init__"):
+        body += constructor.body
+        if not (ast.get_docstring(constructor) or "Do not create").startswith("Do not create"):
+            yield from _function(constructor, one, one.__name__)
+    yield _attribute_table("attribute", body)
+    for name, method in methods.items():
+        if not name.startswith("_") and not _is_property(method):
+            yield f"### `{one.__name__}.{name}`"
+            yield from _function(method, one, name)
+
+
+def _function(node: Function, owner: object, name: str) -> list[str]:
+    return [fenced("python", _signature(node, owner, name)), *_docstring(node)]
+
+
+def _signature(node: Function, owner: object, name: str) -> str:
+    """Return a signature without `self`. A default that is a constant of the owner's module is shown as its value."""
+    constants = vars(sys.modules[owner.__module__])
+
+    def shown(argument: ast.arg, default: ast.expr | None = None) -> str:
+        if isinstance(default, ast.Name) and default.id.isupper():
+            default = ast.Constant(constants[default.id])
+        return ast.unparse(argument) + (f" = {ast.unparse(default)}" if default else "")
+
+    given = node.args
+    positional = [*given.posonlyargs, *given.args]
+    defaults = [None] * (len(positional) - len(given.defaults)) + given.defaults
+    parts = [part for part in map(shown, positional, defaults) if part != "self"]
+    if given.vararg or given.kwonlyargs:
+        parts += [f"*{shown(given.vararg) if given.vararg else ''}", *map(shown, given.kwonlyargs, given.kw_defaults)]
+    if given.kwarg:
+        parts.append(f"**{shown(given.kwarg)}")
+    start = f"async {name}(" if isinstance(node, ast.AsyncFunctionDef) else f"{name}("
+    end = f") -> {ast.unparse(node.returns)}" if node.returns and node.name != "__init__" else ")"
+    if len(text := start + ", ".join(parts) + end) > WIDTH:
+        text = "\n".join([start, *(f"    {part}," for part in parts), end])
+    return "".join(f"@{one}\n" for one in map(ast.unparse, node.decorator_list) if "contextmanager" in one) + text
+
+
+def _docstring(node: ast.ClassDef | Function) -> Iterator[str]:
+    # The function `ast.get_docstring` removes only the common indentation, so an example is still indented.
+    for paragraph in (ast.get_docstring(node) or "").split("\n\n"):
+        yield fenced("python", textwrap.dedent(paragraph)) if paragraph.startswith("    ") else prose(paragraph)
+
+
+def _is_property(node: Function) -> bool:
+    return any(ast.unparse(decorator).endswith("property") for decorator in node.decorator_list)
+
+
+def _attribute_table(title: str, body: list[ast.stmt]) -> str:
+    rows = [(f"`{name}`", kind and f"`{kind}`", meaning) for name, kind, meaning in _attributes(body) if name[0] != "_"]
+    return table((title, "type", "meaning"), rows)
+
+
+def _attributes(body: list[ast.stmt]) -> Iterator[tuple[str, str, str]]:
+    """Yield the name, type and meaning of each property, and of each attribute with an annotation or a docstring."""
+    for node, following in zip_longest(body, body[1:]):
+        match following:
+            case ast.Expr(ast.Constant(str(docstring))):
+                meaning = prose(docstring)
+            case _:
+                meaning = ""
+        match node:
+            case ast.AnnAssign(ast.Name(name) | ast.Attribute(attr=name), annotation):
+                yield name, ast.unparse(annotation), meaning
+            case ast.Assign([ast.Attribute(attr=name)]) if meaning:
+                yield name, "", meaning
+            case ast.FunctionDef(returns=ast.expr() as returned) if _is_property(node):
+                yield node.name, ast.unparse(returned).strip("'"), " ".join(_docstring(node))

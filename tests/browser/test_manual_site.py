@@ -1,0 +1,37 @@
+"""The manual builds strictly as a site, which a reader can browse and search without a request to another host."""
+
+import threading
+
+import pytest
+from playwright.async_api import expect
+
+from scripts.manual import site
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+
+
+@pytest.fixture
+def address(tmp_path):
+    with site.server_of(site.build(tmp_path / "site"), 0) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}/"
+        server.shutdown()
+
+
+@pytest.mark.timeout(300)
+async def test_a_search_finds_the_guide_and_no_other_host_is_asked(address, tab):
+    foreign = []
+
+    async def refuse(route):
+        foreign.append(route.request.url)
+        await route.abort()
+
+    await tab.route(lambda url: not url.startswith(address), refuse)
+    await tab.goto(address)
+    await tab.locator(".md-tabs").get_by_role("link", name="Start here").click()
+    await expect(tab.locator("article h1")).to_contain_text("Install Kraft")
+    await tab.get_by_role("button", name="Search").first.click()
+    await tab.get_by_placeholder("Search").fill("dead letter")
+    await tab.locator("ol a[href*='guides/dead-letters/?h=']").first.click()
+    await expect(tab.locator("article h1")).to_contain_text("Dead letters")
+    assert [] == foreign
