@@ -27,7 +27,8 @@ def faulty_proxy(world: World) -> None:
         _move_clients(world, None)
         world.evidence.counts.update({f"proxy: {fault}": count for fault, count in front.hits.items()})
     world.wait_well()
-    world.advisor.complete("topic", "delete", name, f"dlq.{name}-queue")
+    # The advisor would note a destructive step, for which the checker excuses lost and doubled records.
+    world.cluster.kraft("topic", "delete", name, f"dlq.{name}-queue")
 
 
 def _deaths(world: World) -> Iterator[None]:

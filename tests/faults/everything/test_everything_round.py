@@ -60,5 +60,6 @@ def test_a_faulty_proxy_and_broken_links_lose_nothing_while_nodes_die(tmp_path):
     campaign = EverythingCampaign(1, tmp_path, print, ("faulty-proxy",))
     campaign.run(0)
     assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
+    assert 0 == campaign.counts["destructive steps"]
     assert campaign.counts["HTTP connections broken between nodes"]
     assert campaign.counts["proxy: requests sent twice"]
