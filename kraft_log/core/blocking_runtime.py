@@ -16,8 +16,8 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from kraft_log._clock import monotonic
 from kraft_log.core.calls import Answer
-from kraft_log.core.clock import monotonic
 from kraft_log.core.retries import NoAnswerError
 from kraft_log.core.runtime import Attempt, no_answer
 

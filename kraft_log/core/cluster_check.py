@@ -19,7 +19,7 @@ import threading
 from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
 from urllib.parse import quote, unquote
 
-from kraft_log.core.clock import monotonic
+from kraft_log._clock import monotonic
 from kraft_log.core.error_codes import OTHER_CLUSTER
 from kraft_log.core.retries import NoAnswerError, NotANodeError
 from kraft_log.core.runtime import Address

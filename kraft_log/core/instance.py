@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Unpack
 
 import msgspec
 
+from kraft_log._clock import monotonic
 from kraft_log.core.calls import MSGPACK
-from kraft_log.core.clock import monotonic
 from kraft_log.core.error_codes import CONSUMER_CONFIG, INSTANCE_EXISTS, INSTANCE_NOT_FOUND, OLD_REQUEST
 from kraft_log.core.reader import partitions_in
 from kraft_log.core.retries import PAUSE_S

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from msgspec import Struct
 
-from kraft_log.core.clock import monotonic
+from kraft_log._clock import monotonic
 from kraft_log.core.error_codes import RETRIABLE
 from kraft_log.core.foreign_answers import is_from_node
 from kraft_log.core.handlers import ACCEPT, GIVE_BACK, Verdict, job_name, log

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from msgspec import Struct
 
+from kraft_log._clock import monotonic
 from kraft_log.core.calls import MSGPACK
-from kraft_log.core.clock import monotonic
 from kraft_log.core.error_codes import PAYLOAD
 from kraft_log.core.foreign_answers import unconfirmed_write
 from kraft_log.core.session import CALLS

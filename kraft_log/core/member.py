@@ -16,7 +16,7 @@ import math
 import os
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kraft_log.core.clock import monotonic
+from kraft_log._clock import monotonic
 from kraft_log.core.error_codes import DAMAGED, INSTANCE_NOT_FOUND, MUST_RELEASE, NOT_ASSIGNED, OFFSET_MOVED
 from kraft_log.core.held_records import HeldRecords
 from kraft_log.core.instance import Instance

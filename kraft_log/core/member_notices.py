@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final
 
-from kraft_log.core.clock import monotonic
+from kraft_log._clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

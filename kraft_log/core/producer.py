@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
-from kraft_log.core.clock import monotonic
+from kraft_log._clock import monotonic
 from kraft_log.core.lane import (
     REQUEST_BYTES_MAX,
     REQUEST_RECORDS_MAX,

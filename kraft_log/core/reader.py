@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias, Type
 import msgspec
 from msgspec import Raw, Struct
 
+from kraft_log._clock import monotonic
 from kraft_log.core.calls import JSON, MSGPACK
-from kraft_log.core.clock import monotonic
 from kraft_log.core.error_codes import OFFSET_OUT_OF_RANGE, RETRIABLE
 from kraft_log.core.retries import PAUSE_S
 from kraft_log.core.session import CALLS, TOPIC_AGE_S

@@ -10,9 +10,9 @@ import logging
 import math
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
+from kraft_log._clock import monotonic
 from kraft_log.core.access.addresses import PUBLIC_PORT
 from kraft_log.core.calls import JSON
-from kraft_log.core.clock import monotonic
 from kraft_log.core.cluster_check import HEADER, NO_CLUSTER, UNKNOWN, is_misdirected
 from kraft_log.core.foreign_answers import is_proxy_failure, is_success, node_error, summary
 from kraft_log.core.retries import Attempts, Next, NoAnswerError, ProxyFailureError

@@ -11,10 +11,10 @@ import os
 import socket
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
+from kraft_log._clock import monotonic
 from kraft_log.core.access.addresses import Server
 from kraft_log.core.access.local_cluster import LOOPBACK_HOSTS
 from kraft_log.core.access.tokens import LastToken
-from kraft_log.core.clock import monotonic
 from kraft_log.core.cluster_check import ClusterCheck
 from kraft_log.core.requester import Requester
 from kraft_log.core.retries import WRITE_ATTEMPT_S

@@ -22,7 +22,7 @@ from urllib.parse import quote, quote_plus
 import msgspec
 from msgspec import Struct
 
-from kraft_log.core.clock import monotonic
+from kraft_log._clock import monotonic
 from kraft_log.core.handlers import (
     ACCEPT,
     GIVE_BACK,

@@ -16,7 +16,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, TypeVar, Unpack
 
-from kraft_log.core.clock import monotonic
+from kraft_log._clock import monotonic
 from kraft_log.core.error_codes import FENCED_PRODUCER, OUT_OF_ORDER_SEQUENCE, WRITTEN_BEFORE
 from kraft_log.core.foreign_answers import TOO_LARGE, is_from_node
 from kraft_log.core.session import CALLS

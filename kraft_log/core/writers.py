@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from kraft_log.core.clock import monotonic
+from kraft_log._clock import monotonic
 from kraft_log.core.rows import check_topic, to_row
 from kraft_log.core.session import CALLS
 from kraft_log.errors import KraftError, Refused

@@ -52,7 +52,7 @@ class Balancer(BlockingRuntime):
 @pytest.fixture
 def balancer(monkeypatch):
     balancer = Balancer()
-    monkeypatch.setattr("kraft_log.core.clock.time", SimpleNamespace(monotonic=lambda: balancer.now_s))
+    monkeypatch.setattr("kraft_log._clock.time", SimpleNamespace(monotonic=lambda: balancer.now_s))
     return balancer
 
 

@@ -12,8 +12,8 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from kraft_log._clock import monotonic
 from kraft_log.core.access.saved_text import decode_text
-from kraft_log.core.clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
