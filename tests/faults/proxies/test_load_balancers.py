@@ -22,7 +22,7 @@ NGINX = "daemon off; master_process off; pid nginx.pid; events {} http { access_
 """The rest of nginx's configuration, which keeps all its files in the test's folder."""
 
 
-@pytest.fixture(params=["nginx", "haproxy"])
+@pytest.fixture
 def program(request):
     if (path := shutil.which(request.param, path=f"{os.environ['PATH']}:/usr/sbin")) is None:
         pytest.skip(f"needs {request.param}")
@@ -49,8 +49,15 @@ def load_balancer(program, cluster):
             process.kill()
 
 
+# nginx has no probes, so with a frozen node every third request would wait for its time limit.
 @pytest.mark.parametrize(
-    "blow", [pytest.param(signal.SIGKILL, marks=pytest.mark.ci), signal.SIGSTOP], ids=["dead", "frozen"]
+    ("program", "blow"),
+    [
+        pytest.param("nginx", signal.SIGKILL, marks=pytest.mark.ci, id="nginx-dead"),
+        pytest.param("haproxy", signal.SIGKILL, marks=pytest.mark.ci, id="haproxy-dead"),
+        pytest.param("haproxy", signal.SIGSTOP, id="haproxy-frozen"),
+    ],
+    indirect=["program"],
 )
 def test_one_address_outlasts_a_node(program, form, blow):
     cluster = form(3, *SMALL_INTERNAL_TOPICS)
