@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from tests.faults.harness import KRAFT
 from tests.faults.proxies.ledger import PATIENCE_S, Ledger
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
 from tests.ports import free_ports
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 PAGE = Path(__file__).parents[3] / "docs/operate/load-balancer.md"
@@ -27,6 +29,11 @@ def program(request):
     if (path := shutil.which(request.param, path=f"{os.environ['PATH']}:/usr/sbin")) is None:
         pytest.skip(f"needs {request.param}")
     return Path(path)
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 @contextlib.contextmanager
@@ -44,6 +51,7 @@ def load_balancer(program, cluster):
     file.write_text(text)
     with subprocess.Popen([program, *options]) as process:
         try:
+            wait_until(lambda: is_listening(ports["8080"]), f"{program.name} listens")
             yield f"http://127.0.0.1:{ports['8080']}/kafka"
         finally:
             process.kill()
