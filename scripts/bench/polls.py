@@ -21,7 +21,7 @@ with Client(address) as kraft, kraft.consume("polled", group=str(os.getpid()), a
     consumer._member.poll_records = records
     consumer.poll(30)
     began_s = time.perf_counter()
-    count = sum(len(consumer.poll(30)) for _ in range(polls))
+    count = sum(consumer.poll(30) is not None for _ in range(polls * records))
     print(count / records / (time.perf_counter() - began_s))
 """
 
