@@ -46,7 +46,8 @@ def test_an_older_node_is_named(kraft, version, ids, text):
 
 
 def test_a_node_of_the_release_before_says_nothing_of_versions(kraft, cluster):
-    cluster.rules.append(lambda _, path: (404, {}) if path.endswith("metadata-version") else None)
+    missing = {"error_code": 404, "message": "there is no such route"}
+    cluster.rules.append(lambda _, path: (404, missing) if path.endswith("metadata-version") else None)
     ended = kraft("cluster", "upgrade")
     assert (1, True) == (ended.code, "runs an older release: upgrade it first" in ended.err)
     assert (0, False) == ((ended := kraft("status", "-b", cluster.address)).code, "metadata" in ended.out)

@@ -57,7 +57,8 @@ def kraft(tmp_path, monkeypatch, capfd):
         ended = await asyncio.to_thread(run, [*map(str, arguments), *servers])
         sys.stdout.flush()
         out, err = capfd.readouterr()
-        out = re.sub(r"(?m)^\d{4}-\d\d-\d\d .*\n", "", out)  # what the nodes log meanwhile
+        # The nodes log meanwhile, and may do so while the command has printed only a part of a line.
+        out = re.sub(r"(?m)(^\d{4}-\d\d-\d\d |\d{4}-\d\d-\d\d [\d:]{8} \[[a-z]+ *\] ).*\n", "", out)
         assert code == ended, (out, err)
         return Ended(ended, out, err)
 

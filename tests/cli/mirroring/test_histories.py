@@ -1,6 +1,7 @@
 """The mirror's core in seeded histories (M1, M3, M4), and bugs that these must find."""
 
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 
@@ -31,7 +32,7 @@ def test_m1_m3_m4_a_copy_has_the_committed_records_of_one_history_whatever_happe
 
 
 def aborts_ignored(real):
-    return lambda fetched: real(fetched._replace(aborted=()))
+    return lambda fetched: real(replace(fetched, aborted=()))
 
 
 def producers_kept(_):
