@@ -43,6 +43,8 @@ class Quorum:
 class Turns:
     """A controller that records with which silences it was activated."""
 
+    undecided = ()
+
     def __init__(self) -> None:
         self.activations: asyncio.Queue[dict[int, int]] = asyncio.Queue()
         self.ticks: asyncio.Queue[float] = asyncio.Queue()
@@ -70,7 +72,10 @@ class Clock:
 async def world():
     quorum, turns, clock = Quorum(), Turns(), Clock()
     machine = SimpleNamespace(new_id=lambda: pytest.fail("nothing is created"))
-    active = ActiveController(stand_in_node(broker_id=ME, quorum=quorum, clock=clock, machine=machine), turns)
+    config = SimpleNamespace(broker_session_timeout_ms=None)
+    active = ActiveController(
+        stand_in_node(broker_id=ME, quorum=quorum, clock=clock, machine=machine, config=config), turns
+    )
     running = asyncio.ensure_future(active.run())
     yield quorum, turns, clock
     running.cancel()
