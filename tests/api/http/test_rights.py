@@ -301,6 +301,8 @@ async def test_only_its_creator_resumes_an_instance_or_removes_its_stored_member
     """Not even a super user who knows the incarnation can (G7)."""
     await world.restore(routes()[0])
     await set_acls(world.node, allow("alice", Operation.READ, ResourceType.GROUP, "resumed"), READ_TOPIC)
+    index = world.node.image.applied_index
+    await until(lambda: all(node.image.applied_index >= index for node in world.api.cluster.running_nodes))
     member = await NumberedClient(world.api, "resumed", [NAMES.topic], headers=ALICE).make()
     await reload_coordinator(world.api, "resumed")
     assert 404 == (await member.resume(headers=ROOT)).status
