@@ -7,7 +7,9 @@ import sys
 import threading
 from fnmatch import fnmatch
 from pathlib import Path
+from unittest.mock import Mock
 
+from api.http.openapi.document import make_document
 from api.http.routes import STAGES
 from api.http.routing.dispatch import Dispatcher
 from api.kafka import registry
@@ -119,12 +121,14 @@ def test_no_route_takes_a_request_that_is_meant_for_a_later_stage():
         ]
 
 
-async def test_the_first_requests_find_their_routes_also_if_they_arrive_together(tmp_path):
+async def test_the_first_requests_find_their_routes_also_if_they_arrive_together(tmp_path, monkeypatch):
+    monkeypatch.setattr("api.http.openapi.served_documents.make_document", builds := Mock(wraps=make_document))
     async with group_cluster(tmp_path, size=1) as api:
         paths = [f"{C}/consumer-groups", "/nothing", "/openapi.json", "/readyz"] * 3
         answers = await asyncio.gather(*(api("GET", path) for path in paths))
         assert [200, 404, 200, 200] * 3 == [answer.status for answer in answers]
         assert any("consumer-groups" in path for path in answers[2].body["paths"])
+    assert 1 == builds.call_count
 
 
 async def test_requests_that_arrive_together_load_their_routes_in_one_thread(tmp_path, monkeypatch):

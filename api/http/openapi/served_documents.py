@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import threading
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -32,6 +33,9 @@ if TYPE_CHECKING:
 
 JAVASCRIPT: Final = "text/javascript; charset=utf-8"
 
+_BUILDING = threading.Lock()
+"""A build parses sources, and `ast.parse` of Python 3.11 can fail if two threads are in it at once."""
+
 
 async def get_document(request: web.Request) -> web.Response:
     logins = _logins(context_of(request))
@@ -53,8 +57,14 @@ async def get_operations(request: web.Request) -> web.Response:
 async def _kept(request: web.Request, key: Hashable, make: Callable[[], KeptReply]) -> KeptReply:
     """Return the document that is cached under `key`, and build it first with `make` if it is missing."""
     documents = request.app[KEPT]
+
+    def build_once() -> None:
+        with _BUILDING:
+            if key not in documents:
+                documents[key] = make()
+
     if key not in documents:
-        documents[key] = await asyncio.get_running_loop().run_in_executor(None, make)
+        await asyncio.get_running_loop().run_in_executor(None, build_once)
     return documents[key]
 
 
