@@ -141,7 +141,7 @@ class Job(Record, gc=False, kw_only=True):
     Once it is False, another worker may run the job too.
     """
     is_overdue: bool = False
-    """Whether the job has run past its time limit. This delivery has then failed, so the handler should return."""
+    """Whether the job has run past its time limit. The handler should then give up by raising an exception."""
 
 
 def _as_builtins(value: object) -> object:
