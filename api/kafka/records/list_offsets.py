@@ -196,6 +196,9 @@ class _OffsetFinder:
                     timestamp_ms = max(await replica.store.newest_ms(replica.log), timestamp_ms)
             if timestamp_ms >= 0:
                 found = await replica.find_timestamp(timestamp_ms, committed_only=self._committed_only)
+            if found is None:
+                # A new leader must refuse now, because it may know its high watermark by the time of the answer (S12).
+                self._latest(replica)
         except RefusedError as refused:
             found = refused
         self.searches[replica, timestamp] = found

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from api.kafka.records.list_offsets import _OffsetFinder
 from broker.replication import replica
 from logstore.segments import segment
 from logstore.storage import PosixStorage
@@ -105,3 +106,20 @@ async def test_a_search_by_time_lets_a_thread_wait_for_the_disk(client, disk, ti
     disk.answers.set()
     answer = await client.ask(ApiKey.LIST_OFFSETS, ListOffsetsRequest(replica_id=-1, topics=topics), 9)
     assert (0, 0) == (answer.topics[0].partitions[0].offset, disk.loop_reads)
+
+
+async def test_s12_a_search_that_ended_before_the_high_watermark_was_known_is_refused(client, disk, monkeypatch):
+    """A new leader may learn its high watermark while the request still waits for the search of another partition."""
+    search_slowly = _OffsetFinder.search_slowly
+
+    async def search_as_new_leader(finder, led, timestamp):
+        with monkeypatch.context() as patch:
+            patch.setattr(type(led), "knows_high_watermark", False)
+            patch.setattr(type(led.log), "readable_end_offset", lambda *_, **__: 0)
+            await search_slowly(finder, led, timestamp)
+
+    monkeypatch.setattr(_OffsetFinder, "search_slowly", search_as_new_leader)
+    topics = [ListOffsetsTopic("old", [ListOffsetsPartition(timestamp=0)])]
+    disk.answers.set()
+    answer = await client.ask(ApiKey.LIST_OFFSETS, ListOffsetsRequest(replica_id=-1, topics=topics), 9)
+    assert ErrorCode.OFFSET_NOT_AVAILABLE == answer.topics[0].partitions[0].error_code
