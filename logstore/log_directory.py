@@ -72,6 +72,7 @@ class LogDirectory:
         checkpoint_bytes: int = CHECKPOINT_BYTES,
         producer_id_expiration_ms: int = EXPIRATION_MS,
         redo: RedoSettings | None = None,
+        run_removal: Callable[[Callable[[], None]], None] = lambda removal: removal(),
     ) -> None:
         """Set the directory up without touching the disk.
 
@@ -80,6 +81,7 @@ class LogDirectory:
           descriptors.
         - `checkpoint_bytes` is the number of appended bytes after which the checkpoints are written.
         - Without `redo`, no redo log is written, but one that a crash has left is still replayed.
+        - `run_removal` gets the removal of each deleted folder in a thread of the flusher, and may run it later.
         """
         self.path = path = path.rstrip("/") or "/"
         self.defaults = defaults if defaults is not None else LogConfig()
@@ -94,6 +96,7 @@ class LogDirectory:
         self.scanned_bytes = 0
         self.storage = storage
         self._flusher = flusher
+        self._run_removal = run_removal
         self._lock_handle = -1
         self._deletions = 0
         self._checkpoint_bytes = checkpoint_bytes
@@ -501,7 +504,7 @@ class LogDirectory:
             if error.errno not in TRANSIENT_ERRORS:
                 self._flusher.post(partial(self._disk.fail, error))
         else:
-            remove_folder(self.storage, folder)
+            self._run_removal(partial(remove_folder, self.storage, folder))
 
     # ---- the proof (S22)
 

@@ -22,6 +22,7 @@ from broker.configuration.node_config import NodeConfig
 from broker.disks.disk_space import DiskSpace, reported_path
 from broker.disks.kernel_syncs import KernelSyncs
 from broker.disks.proofs import Proofs
+from broker.disks.removals import Removals
 from broker.disks.set_aside_counts import SetAsideCounts
 from broker.disks.sync_times import SyncTimes
 from broker.disks.unplaced_records import UnplacedRecords
@@ -193,6 +194,7 @@ class LogDirectories:
             producer_id_expiration_ms=self._config.producer_id_expiration_ms,
             open_files_max=max(1, self._config.log_max_open_files // len(self._config.log_directories)),
             redo=RedoSettings(self._config.log_redo_bytes, lambda: self._machine.new_id().bytes, self._kernel_queue()),
+            run_removal=Removals().run,
         )
         directory.redo.on_replaced = partial(
             self._log.error, "redo log deleted or cut: logs synced, file replaced", path=directory.redo.path
