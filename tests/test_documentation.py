@@ -24,6 +24,7 @@ from scripts import condition_table
 from scripts.manual import references
 from scripts.settings_tables import PAGES as PAGES_WITH_SETTINGS
 from scripts.settings_tables import filled
+from tests.programs import skip_without
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = sorted(page for page in (ROOT / "docs").rglob("*.md") if page.parent.name != "decisions")
@@ -329,6 +330,7 @@ def test_every_alert_leads_to_a_recipe():
 
 
 def test_the_pages_that_code_names_exist():
+    skip_without("git")
     sources = subprocess.run(
         ["git", "grep", "-ohE", r"docs/[a-z0-9/-]+\.(md|yml|json)"],
         cwd=ROOT,

@@ -16,6 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.programs import skip_without
+
 PROJECT = Path(__file__).resolve().parent.parent
 PURE_PACKAGES = {"metadata", "schemas", "wire"}
 PACKAGES = PURE_PACKAGES | {"api", "archive", "broker", "cli", "kraft", "kraft_log", "logstore", "runtime"}
@@ -63,6 +65,7 @@ def no_garbage_collection():
 @functools.cache
 def committed() -> tuple[Path, ...]:
     """Every file that git has or would add, relative to the checkout."""
+    skip_without("git")
     listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     answer = subprocess.run(listing, cwd=PROJECT, capture_output=True, text=True, check=False)
     if answer.returncode != 0:

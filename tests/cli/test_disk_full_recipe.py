@@ -14,6 +14,7 @@ import pytest
 
 from tests.cli.real_cluster import KRAFT, PROJECT, Cluster
 from tests.faults.ballast import MIB, occupy
+from tests.programs import skip_without
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
@@ -47,6 +48,7 @@ class Operator(Cluster):
 @contextlib.contextmanager
 def small_disk(mount_point: Path, operator: Operator) -> Iterator[None]:
     """128 MiB; the nodes stop before the disk goes."""
+    skip_without("mount")
     mount_point.mkdir(exist_ok=True)
     mount = ["mount", "-t", "tmpfs", "-o", f"size={128 * MIB}", "tmpfs", str(mount_point)]
     mounted = subprocess.run(mount, capture_output=True, text=True, check=False)
@@ -60,6 +62,7 @@ def small_disk(mount_point: Path, operator: Operator) -> Iterator[None]:
 
 
 def test_one_disk_of_three_fills_up_and_lower_retention_frees_it(tmp_path: Path):
+    skip_without("mount")  # before any node starts
     operator, data = Operator(tmp_path), tmp_path / "kraft-data/node-2/data"
     operator.run("up", "-n", "3", "--any-port")
     operator.run("down", "--node", "2")

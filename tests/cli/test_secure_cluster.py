@@ -13,6 +13,7 @@ import confluent_kafka
 import pytest
 
 from tests.cli.real_cluster import SecureCluster
+from tests.programs import skip_without
 from tests.waiting import wait_until
 
 TOPICS = "/v3/clusters/-/topics"
@@ -61,6 +62,7 @@ def test_a_client_without_a_login_learns_and_changes_nothing(cluster):
 
 
 def test_each_output_of_client_config_connects_its_client(cluster):
+    skip_without("curl")
     cluster.run("topic", "create", "clients")
     properties = dict(line.split("=", 1) for line in cluster.settings("librdkafka").splitlines())
     producer = confluent_kafka.Producer(properties)

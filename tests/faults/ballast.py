@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.programs import skip_without
+
 MIB = 1 << 20
 
 
@@ -20,6 +22,7 @@ def occupy(ballast: Path) -> None:
 @contextlib.contextmanager
 def mounted_disk(mount_point: Path, size_bytes: int) -> Iterator[Path]:
     """A tmpfs; skips the test without the right to mount."""
+    skip_without("mount")
     mount_point.mkdir()
     command = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "tmpfs", str(mount_point)]
     mounted = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -14,6 +14,7 @@ from tests.faults.harness import Node
 from tests.faults.replicated_topic import PARTITIONS, TOPIC
 from tests.faults.rolling_restarts import RollingRestarts, ask
 from tests.faults.wiped_voters import WITH_LEAVE, counts_in_quorum
+from tests.programs import skip_without
 from tests.waiting import wait_until
 
 RELEASE_OF_VERSION_1 = "12978a2"
@@ -45,6 +46,7 @@ class Release(NamedTuple):
 
 def unpack(commit: str, folder: Path) -> str:
     """Put the sources of a commit there; returns the value of PYTHONPATH that runs them."""
+    skip_without("git")
     made = subprocess.run(["git", "archive", commit], cwd=PROJECT, capture_output=True, check=False)
     if made.returncode != 0:
         pytest.skip(f"git does not have the commit {commit}")

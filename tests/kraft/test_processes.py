@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.ports import free_ports
+from tests.programs import skip_without
 from tests.waiting import until
 
 
@@ -186,6 +187,7 @@ async def test_a_hundred_kills_lose_nothing_that_was_acknowledged(voters):
 @pytest.fixture
 def small_disk(tmp_path):
     """A file system of 2 MiB; skips where this process may not mount one."""
+    skip_without("mount")
     path = tmp_path / "small"
     path.mkdir()
     mounted = subprocess.run(

@@ -24,6 +24,7 @@ import pytest
 
 from kraft_log.testing import cluster
 from tests.packaging.wheels import PROJECT, build_wheel, copy_checkout, environment_with_dependencies, install, pip, run
+from tests.programs import skip_without
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -105,6 +106,7 @@ def application(request, tmp_path_factory, libraries):
     folder = tmp_path_factory.mktemp(request.param)
     checkout = copy_checkout(folder / "checkout")
     if request.param == "git":
+        skip_without("git")
         for command in (
             ["init", "-q"],
             ["add", "."],

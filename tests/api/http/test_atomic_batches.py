@@ -16,6 +16,7 @@ from broker.transactions.calls import AbortTransaction
 from tests.api.http.real_groups import C
 from tests.api.http.transactional import BATCH, PATIENT, consumed, entry, refusal, transaction_cluster
 from tests.manual.blocks import blocks_of
+from tests.programs import skip_without
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
@@ -332,6 +333,7 @@ async def test_a_batch_waits_for_a_pending_offset(api, source):
 
 
 async def test_the_lines_of_the_page_print_what_it_shows(api):
+    skip_without("curl")
     # The fixture's three nodes stand in for the node that the page starts.
     lines = "".join(block.text for block in blocks_of(PAGE) if block.text != "kraft up\n").splitlines()
     shown = [line for line in lines if line.startswith("{")]

@@ -18,6 +18,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from cli.local.node_process import process_identity
 from tests.cli.real_cluster import SecureCluster
 from tests.faults.harness import OPERATION_S
+from tests.programs import skip_without
 from tests.waiting import wait_until
 
 PARTITIONS = range(3)
@@ -26,6 +27,7 @@ AS_APP = ("--user", "app", "--password-file", "password")
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[SecureCluster]:
+    skip_without("curl")
     cluster = SecureCluster(tmp_path)
     cluster.run("up", "-n", "3", "--secure", "--host", "localhost", "--any-port", "-q")
     try:
