@@ -40,7 +40,7 @@ class _Either:
         self._events = events
 
     def is_set(self) -> bool:
-        return any(event.is_set() for event in self._events)
+        return any(map(threading.Event.is_set, self._events))
 
 
 class _Notices(logging.Handler):

@@ -231,18 +231,17 @@ class _Host:
             self._on_loop(self._await, running, result)
 
     def _await(self, running: _RunningJob, result: Verdict | Awaitable[object]) -> None:
-        async def finish() -> None:
-            if isinstance(result, Verdict):
-                verdict = result
-            else:
-                verdict = await await_function(result, running.job, lambda: running.is_interrupted)
-            if running.job.is_overdue:
-                await self._await_leftovers()
-            self._end(running, verdict)
-
-        running.task = asyncio.Task(finish())
+        # Python 3.11 would make a system call to look up the running loop.
+        running.task = asyncio.Task(self._finish(running, result), loop=self._loop)
         if running.is_interrupted:
             self._interrupt(running)
+
+    async def _finish(self, running: _RunningJob, result: Verdict | Awaitable[object]) -> None:
+        if not isinstance(result, Verdict):
+            result = await await_function(result, running.job, lambda: running.is_interrupted)
+        if running.job.is_overdue:
+            await self._await_leftovers()
+        self._end(running, result)
 
     async def _await_leftovers(self) -> None:
         """Wait for the executor's present calls and for all child processes, which a cancellation does not end (Q7).
@@ -267,6 +266,7 @@ class _Host:
         with contextlib.suppress(Exception):
             sys.stdout.flush()
         del self._jobs[running.number]
+        # Verdicts are not gathered, because the next job may block the loop or crash the process.
         self._send(JobEnded(running.number, verdict))
 
     def _send(self, message: Message) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 import logging
+from types import CoroutineType
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
 from msgspec import Struct
@@ -124,7 +125,7 @@ async def await_function(awaitable: Awaitable[object], job: Job, is_interrupted:
     """Await what a function has returned, and return the verdict."""
     try:
         result = await awaitable
-        while inspect.iscoroutine(result):  # an async decorator that has not awaited the function inside it
+        while isinstance(result, CoroutineType):  # an async decorator that has not awaited the function inside it
             result = await result
     except BaseException as error:  # noqa: BLE001 - as in `call_function`
         if is_interrupted() and not isinstance(error, Exception):

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import math
 import threading
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -57,6 +58,7 @@ class _Acknowledged(Struct):
 
 
 _decode_acknowledged: Final = msgspec.json.Decoder(_Acknowledged).decode
+_lock_s_of: Final = attrgetter("lock_s")
 
 
 class HeldJob(Struct, eq=False):
@@ -123,12 +125,12 @@ class JobLocks:
     def add(self, jobs: list[HeldJob]) -> None:
         """Hold these jobs, and send their first renewals together with the accepts that have waited for them."""
         with self._mutex:
-            self._jobs.update((held.receipt, held) for held in jobs)
+            self._jobs.update({held.receipt: held for held in jobs})
         self.wake()
 
-    def settle(self, held: HeldJob, verdict: Verdict) -> None:
+    def settle(self, held: HeldJob, verdict: Verdict, now_s: float) -> None:
         """Have the verdict sent. The job's lock is renewed until then."""
-        held.verdict_due_s = monotonic() + (ACCEPT_WAIT_S if verdict is ACCEPT else 0.0)
+        held.verdict_due_s = now_s + (ACCEPT_WAIT_S if verdict is ACCEPT else 0.0)
         held.verdict = verdict
         if not self.expects_jobs or held.verdict_due_s < self._asleep_until_s or not held.job.has_lock:
             self.wake()
@@ -216,7 +218,7 @@ class JobLocks:
             request.pop("reason", None)
         if began_s < self.sends_hints_from_s:
             request.pop("is_ordinary_failure", None)
-        attempt_s = min(max(min(held.lock_s for held in named) / 3, 1.0), 5.0)
+        attempt_s = min(max(min(map(_lock_s_of, named)) / 3, 1.0), 5.0)
         call = CALLS.acknowledge_share_group_records(self._group, request)
         try:
             answer = await self._session.request(call, retry=False, patient=False, timeout_s=attempt_s)

@@ -189,6 +189,8 @@ class Worker:
         """How long the cluster took for the last request for jobs that did not wait."""
         self._last_run_s = math.inf
         """How long the job has run that has succeeded last."""
+        self._gathered_job: HeldJob | None = None
+        """The job for which `_gather_short_jobs` waits. The end of any other job need not wake it."""
         self._failing_since_s = math.inf
         self._has_reported_absence = False
 
@@ -269,8 +271,8 @@ class Worker:
             if self.must_stop():
                 return
             jobs, is_ahead = locks.held_jobs(), locks.expects_jobs
-            taken_count = sum(not is_ahead or held.verdict is not ACCEPT or held.is_troubled for held in jobs)
-            free_count = min(self._slots_count() - taken_count, 2 * self._order.concurrency - len(jobs))
+            taken = [held for held in jobs if held.verdict is not ACCEPT or held.is_troubled] if is_ahead else jobs
+            free_count = min(self._slots_count() - len(taken), 2 * self._order.concurrency - len(jobs))
             if not jobs:
                 must_be_alone = False
                 lone_job.end()
@@ -309,15 +311,14 @@ class Worker:
             return
         since_s = monotonic() - short_s
         young = [held for held in locks.held_jobs() if held.renewal_due_s and (held.started_s or math.inf) > since_s]
-        while True:
+        while young:
+            self._gathered_job = last = young[-1]
             locks.slot_freed.clear()
-            while young and young[-1].verdict is not None:
-                young.pop()
-            if not young:
-                return
-            await locks.slot_freed.wait(min(self._request_s / 2, GATHER_S_MAX))
-            if not locks.slot_freed.is_set():
-                return
+            if last.verdict is None:
+                await locks.slot_freed.wait(min(self._request_s / 2, GATHER_S_MAX))
+            running = [held for held in young if held.verdict is None]
+            young = running if len(running) < len(young) or locks.slot_freed.is_set() else []
+        self._gathered_job = None
 
     async def _acquire(self, count: int, *, is_busy: bool, waits: bool) -> _Acquired | None:
         """Ask for jobs once, and return the answer, or None after a temporary failure.
@@ -414,7 +415,7 @@ class Worker:
         for held in waiting:
             is_unable = self._is_cancelled or self._failure is not None
             if is_unable or (self._locks.can_give_back and self.must_stop()):
-                self._locks.settle(held, GIVE_BACK)
+                self._locks.settle(held, GIVE_BACK, monotonic())
             elif held.renewal_due_s and held.job.has_lock:
                 self._start(held)
         if waiting:
@@ -426,7 +427,7 @@ class Worker:
             held.interrupt = self._handler.start(held.job, partial(self._on_end, held))
         except RuntimeError as error:  # no thread can be started; without a verdict the lock would be renewed for ever
             self._fail(error)
-            self._locks.settle(held, GIVE_BACK)
+            self._locks.settle(held, GIVE_BACK, monotonic())
             return
         if self._is_cancelled or not held.job.has_lock:  # another thread has found nothing to interrupt yet
             held.interrupt()
@@ -436,7 +437,8 @@ class Worker:
         assert held.started_s is not None
         if verdict.stops_worker:
             self._fail(UnusableHandlerError(verdict.reason))
-        run_s = monotonic() - held.started_s
+        now_s = monotonic()
+        run_s = now_s - held.started_s
         if run_s >= self._time_limit_s and not (self._order.accept_late and verdict.name == "accept"):
             self._mark_overdue(held.job)  # `_watch` misses a job that has blocked the event loop
             verdict = Verdict("release", self._overdue_reason)
@@ -447,8 +449,8 @@ class Worker:
         else:
             reason = stored_reason(verdict.reason or "", self._session.secrets())
             verdict = Verdict(verdict.name, reason, verdict.delay_ms, is_ordinary_failure=verdict.is_ordinary_failure)
-        self._locks.settle(held, verdict)
-        if verdict is ACCEPT and self._locks.expects_jobs:
+        self._locks.settle(held, verdict, now_s)
+        if verdict is ACCEPT and self._locks.expects_jobs and self._gathered_job in (None, held):
             self._locks.slot_freed.set()
 
     @property
