@@ -83,8 +83,34 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
 
 
-@pytest.hookimpl(trylast=True)  # after -m and -k have chosen
-def pytest_collection_modifyitems(items: list[Any]) -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(items: list[Any]) -> Generator[None, object, object]:
+    leave_unsampled_cases_to_ci(items)
+    result = yield  # here -m and -k choose
+    put_slow_files_first(items)
+    return result
+
+
+def leave_unsampled_cases_to_ci(items: list[Any]) -> None:
+    """Mark the cases of each `sampled` test as `long` and `ci`, except for a few that are evenly spread.
+
+    The last case always stays, because it has the newest version or format. The choice does not depend on the seed, so
+    that the two runs of CI together have every case.
+    """
+    cases_by_test = defaultdict(list)
+    for item in items:
+        if item.get_closest_marker("sampled") and not item.get_closest_marker("long"):
+            cases_by_test[item.nodeid.partition("[")[0]].append(item)
+    for cases in cases_by_test.values():
+        (count,) = cases[0].get_closest_marker("sampled").args
+        kept = {number * len(cases) // count for number in range(count)}
+        for place, case in enumerate(reversed(cases)):
+            if place not in kept:
+                case.add_marker(pytest.mark.long)
+                case.add_marker(pytest.mark.ci)
+
+
+def put_slow_files_first(items: list[Any]) -> None:
     """Let each worker begin with slow files, so that none runs one alone at the end.
 
     xdist gives each worker an equal part of the list, and moves tests from full workers to idle ones later.

@@ -1857,8 +1857,8 @@ class Routes:
     ) -> Call[api_types.ResetOffsetDataList]:
         """Reset the offsets of a group that has no members.
 
-        Name the target with `to`, `offset`, `timestamp` or `shift`. A target outside a partition becomes its
-        nearer end. Without `topics` and `partitions`, all committed offsets move.
+        Name the target with `to`, `offset`, `offsets`, `timestamp` or `shift`. A target outside a partition
+        becomes its nearer end. Without `topics` and `partitions`, all committed offsets move.
         """
         return build(
             f"POST /v3/clusters/-/consumer-groups/{segment(group)}/offsets:reset",

@@ -57,6 +57,7 @@ class Links:
         return {certificate["subject"][0][0][1] for certificate in seen}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("old", "new"), list(itertools.permutations(KEYS, 2)))
 def test_every_link_shows_the_renewed_certificate_whatever_the_kind_of_its_key(tmp_path, old, new):
     links = Links(tmp_path, named("old", KEYS[old]()))

@@ -83,6 +83,7 @@ def test_the_probes_are_routes_that_only_read():
     assert PROBES == {route.name for route in STAGES[-1]() if route.name in PROBES and not route.is_write}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("has_secret", [True, False])
 @pytest.mark.parametrize("mechanisms", [(), (SaslMechanism.PLAIN,)])
 async def test_full_nodes_replicate_and_serve_no_new_kafka_client(tmp_path, monkeypatch, mechanisms, has_secret):

@@ -50,6 +50,8 @@ async def test_a_node_with_quick_collections_freezes_nothing(collection, monkeyp
     check_heap_with(collection, monkeypatch, 1000, 2000, 3000)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_frozen_cycles_are_freed_when_the_heap_has_grown_and_stays_large(collection, monkeypatch):
     monkeypatch.setattr(garbage_collection, "SLOW_S", -1.0)
     check_heap_with(collection, monkeypatch, 1000)

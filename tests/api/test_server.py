@@ -132,6 +132,8 @@ def test_sigterm_ends_in_good_order_with_exit_code_0(node: NodeProcess) -> None:
     assert (node.directory / "data" / ".kraft_cleanshutdown").exists()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_unread_ready_line_stops_no_node(node: NodeProcess) -> None:
     reader, writer = os.pipe()
     os.close(reader)
@@ -141,6 +143,8 @@ def test_an_unread_ready_line_stops_no_node(node: NodeProcess) -> None:
     assert 0 == node.stop()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_waiting_kafka_clients_are_answered_before_a_node_stops(node: NodeProcess) -> None:
     (port,) = free_ports(1)
     listens = (f"listeners=PLAINTEXT://127.0.0.1:{port}",)
@@ -162,6 +166,8 @@ def test_waiting_kafka_clients_are_answered_before_a_node_stops(node: NodeProces
     assert 0 == node.process.wait(START_S)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_first_metadata_after_a_restart_names_a_broker_and_a_controller(node: NodeProcess) -> None:
     """An admin client that is given neither waits until its next refresh, half a minute later."""
     (port,) = free_ports(1)
@@ -195,6 +201,8 @@ def test_an_unformatted_directory_is_refused_with_what_to_do(node: NodeProcess) 
     assert "--format" in line
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_typo_is_refused_with_the_right_name(node: NodeProcess) -> None:
     code, line = node.refused(settings=("num.partition=3",))
     assert 2 == code
@@ -318,6 +326,8 @@ def test_a_log_directory_of_another_cluster_is_refused_in_one_line(node: NodePro
     assert "belongs to cluster" in line
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_log_directory_that_cant_be_made_names_the_key(node: NodeProcess) -> None:
     code, line = node.refused("--format-directory", settings=("log.dirs=/proc/nope",))
     assert 2 == code

@@ -147,6 +147,8 @@ def test_the_command_line_speaks_https_and_trusts_who_ssl_cert_file_names(cluste
     assert (0, "a\nb\n") == (received.returncode, received.stdout), received.stderr
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_command_line_says_how_to_trust_a_private_authority(cluster: SecureCluster, tmp_path: Path) -> None:
     url = cluster.nodes[0].url
     unknown = kraft("topic", "list", "-b", url, trusted=None)
@@ -173,6 +175,8 @@ def test_the_command_line_suggests_https_when_it_was_given_http(cluster: SecureC
 # -- the peer link ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_node_whose_certificate_another_authority_signed_stays_outside_and_the_others_go_on(
     cluster: SecureCluster, tmp_path: Path
 ) -> None:
@@ -351,6 +355,8 @@ def test_a_certificate_without_the_nodes_name_serves_clients_that_log_in(
     assert "does not carry the name node-1" in warning
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_wrong_file_stops_the_process_with_one_line(cluster: SecureCluster, tmp_path: Path) -> None:
     spare = SecureNode(1, tmp_path, 0, cluster.authority.file)
     (tmp_path / "server.properties").write_text((cluster.nodes[0].directory / "server.properties").read_text())
@@ -388,6 +394,8 @@ def test_http_ssl_authorities_without_https_give_a_warning(settings: Settings) -
     assert "http.ssl.authorities has no effect" in warnings[0]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_node_that_does_not_trust_the_leader_says_so_and_ends_in_good_order(
     cluster: SecureCluster, tmp_path: Path
 ) -> None:

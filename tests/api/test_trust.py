@@ -48,6 +48,7 @@ def refusals(files: dict[str, Path], monkeypatch) -> dict[str, str | None]:
     return {name: refusal(*pair) for name, pair in pairs.items()}
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("kind", ACCEPTED)
 def test_what_java_accepts_is_accepted_on_every_link(tmp_path, monkeypatch, kind):
     files = ACCEPTED[kind].write(tmp_path)
@@ -55,6 +56,7 @@ def test_what_java_accepts_is_accepted_on_every_link(tmp_path, monkeypatch, kind
     assert [] == node_tls(files)[1]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("kind", REFUSED | OF_JAVA_ONLY)
 def test_what_java_refuses_and_the_stated_limits_are_refused_on_every_link(tmp_path, monkeypatch, kind):
     refused, reason = (REFUSED | OF_JAVA_ONLY)[kind]

@@ -195,6 +195,8 @@ def idempotent(sequence: int) -> bytearray:
     return build_batch(records, producer_id=7, producer_epoch=0, base_sequence=sequence)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_l1_s18_a_follower_that_finds_damage_while_it_catches_up_recovers(tmp_path: Path) -> None:
     """A damaged batch header, which it reads when the first idempotent batch makes it load the producer state."""
     async with three_nodes(tmp_path, "replica.fetch.max.bytes=1024", FOLLOWS_FOR_LONG) as three:
@@ -218,6 +220,8 @@ async def test_l1_s18_a_follower_that_finds_damage_while_it_catches_up_recovers(
         assert values_of(leader) == values_of(await three.replica(away, topic_id))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_l1_damage_found_while_a_sync_runs_does_not_stop_other_partitions(tmp_path: Path) -> None:
     """One fetcher copies all partitions of a leader."""
     async with three_nodes(tmp_path) as three:

@@ -4,6 +4,8 @@ import csv
 import io
 import tracemalloc
 
+import pytest
+
 from cli.records.record_format import ConsumedRecords
 from cli.records.table_output import RECORD_COLUMNS, CsvTable, with_json_values
 
@@ -65,6 +67,8 @@ def test_an_export_that_ends_has_the_columns_of_all_its_records(kraft, cluster):
         assert {("Müller\nKöln", "", ""), ("", "1", "")} == {(row["name"], row["late"], row["value"]) for row in rows}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_whole_table_keeps_its_rows_out_of_memory():
     table = CsvTable(exact_cells=False, is_for_terminal=False, is_whole=True, has_byte_order_mark=False)
     tracemalloc.start()

@@ -84,6 +84,8 @@ def test_a_group_continues_at_its_committed_offsets_and_shows_its_lag(cluster):
     assert [] == rows(cluster, "list", "--state", "stable")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_seek_begins_a_queue_only_on_request(cluster):
     make(cluster, "mails", "-p", "1")
     cluster.run("produce", "mails", stdin=b"old\nnew\n")
@@ -163,6 +165,8 @@ def test_printed_records_are_committed_after_ctrl_c(cluster, monkeypatch):
     assert [(2, 0)] == [(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "cut-off")]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_member_whose_reader_has_left_commits_no_record_that_it_did_not_print(cluster):
     make(cluster, "long")
     cluster.run("produce", "long", stdin=b"0\n" + (b"x" * 99 + b"\n") * 10_000)  # no pipe holds its first fetch
@@ -174,6 +178,8 @@ def test_a_member_whose_reader_has_left_commits_no_record_that_it_did_not_print(
     assert b"0\n" == cluster.run("consume", "long", "-g", "cut-short", "--from-beginning", "-n", "1")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_later_commit_does_not_include_records_that_were_not_printed(cluster, monkeypatch):
     make(cluster, "since")
     cluster.run("produce", "since", stdin=b"a\n")
@@ -214,6 +220,8 @@ def test_a_member_with_a_blocked_output_keeps_its_partitions_until_it_has_printe
     assert 6000 == len(lines)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_member_that_has_printed_nothing_yet_misses_no_record(cluster):
     """The group's next reader starts where this one waited, not at a later end."""
     make(cluster, "news")
@@ -287,6 +295,8 @@ def test_a_group_has_settings_before_it_exists(cluster):
     assert {} == own()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_member_over_http_reads_beside_one_of_kip_848_and_the_tools_show_both(cluster):
     def has_partitions(count):
         consumer.poll(0.05)

@@ -197,6 +197,7 @@ def test_all_voters_have_the_same_cluster_id_and_know_each_other(kraft, away):
     assert "num.partitions=3\n" in text
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("nodes", "values"), [(1, ["-1"]), (2, ["2", "1"]), (3, ["3", "2"]), (5, ["3", "2"])])
 def test_default_replication_is_safe_and_writable_and_grows_from_one_node(kraft, away, nodes, values):
     up(kraft, "-n", str(nodes))
@@ -261,6 +262,8 @@ def test_any_port_takes_other_ports_when_another_process_is_faster(kraft):
     assert 2 == len(up(kraft, "-n", "2", "--set", "broker.rack=late@2")["nodes"])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("mode", "part"),
     [("dies@2", "node 2 did not start: the disk is full"), ("quiet@3", "exit code 3 and no message")],
@@ -280,6 +283,8 @@ def test_the_cause_is_also_found_in_a_rotated_log(away):
     assert "the disk is full" == exit_cause(node, log_offset=1 << 24, return_code=1)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_node_that_ends_later_does_not_stop_the_others(kraft, away):
     up(kraft, "-n", "3")
     kraft("down")
@@ -475,6 +480,8 @@ def test_an_interrupted_formation_is_repeated(kraft, away):
     assert read_meta_properties(away / "kraft-data" / "node-2") is not None
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_cluster_that_never_started_can_get_other_ports(kraft, away):
     ended = kraft("up", "-n", "2", "--any-port", "--set", "num.partitions=3", "--set", "broker.rack=dies@2")
     assert 1 == ended.code

@@ -102,6 +102,8 @@ async def test_n1_a_node_does_nothing_for_a_request_that_names_another_cluster(t
     assert ["near-jobs"] == near.topic_names
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_n1_no_client_of_a_command_goes_on_with_a_twin_when_the_tunnel_breaks(twins, client):
     far, _, tunnel = twins
     await asyncio.to_thread(add_nodes, Invocation(), client)

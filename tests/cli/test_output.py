@@ -81,6 +81,7 @@ def test_output_that_can_not_be_written_is_a_failure_after_the_work_is_done(kraf
     assert {"a", "b"} == set(cluster.topics)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("closed", [">&-", "2>&-", ">&- 2>&-", "<&- >&- 2>&-"])
 def test_an_output_closed_at_the_start_does_no_harm(away, cluster, closed):
     command = ["sh", "-c", f'"$@" {closed}', "sh", *KRAFT, "-b", cluster.address, "topic", "create", "a", "b"]

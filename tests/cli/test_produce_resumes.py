@@ -59,6 +59,7 @@ class Accidents:
         return FULL if accident == "full" else UNKNOWN
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("round_number", range(3))
 @pytest.mark.parametrize(
     ("kind", "has_keys"), [("csv", True), ("csv", False), ("json", True), ("pairs", True), ("lines", False)]
@@ -136,6 +137,7 @@ def test_many_scattered_lines_are_named_in_a_bounded_text():
     assert numbers_text(range(2, 10_001, 2), "line").endswith("58, 60 and 4,970 more up to 10000")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_ends_a_waiting_import_with_its_report(cluster, away, number):
     cluster.add_topic("a", 1)

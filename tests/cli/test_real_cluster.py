@@ -35,6 +35,8 @@ def test_ten_thousand_lines_go_in_and_come_out_byte_for_byte(cluster):
     assert sorted(lines) == sorted(found.removesuffix(b"\n").split(b"\n"))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_backlog_is_printed_as_its_parts_are(cluster, kraft):
     """The whole comes as record batches, and parts of less than 10,000 records come as JSON."""
     cluster.run("topic", "create", "backlog", "-p", "1")
@@ -57,6 +59,8 @@ def test_keys_headers_and_compression_arrive(cluster):
     assert b"w\n" == cluster.run("consume", "typed", "-p", str(found[0]["partition_id"]), "-o", "-1")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_topic_is_copied_exactly(cluster):
     """The copy has all records, in their partitions and order."""
     chance = random.Random(11)
@@ -103,6 +107,8 @@ def test_a_following_consumer_prints_records_at_once_and_ctrl_c_is_130(cluster):
         assert b"" == consumer.stderr.read()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_reader_that_leaves_ends_the_command_without_a_message(cluster):
     cluster.run("topic", "create", "much")
     cluster.run("produce", "much", stdin=b"x" * 100 + b"\n" + b"y\n" * 200_000)
@@ -130,6 +136,8 @@ def test_the_quorum_and_the_log_on_disk_are_shown(cluster):
     cluster.run("log", "dump", "nothing", expected=3)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_dump_of_a_log_does_not_command_the_terminal(cluster):
     cluster.run("topic", "create", "coloured")
     cluster.run("produce", "coloured", stdin=b"\x1b[31mred\n")

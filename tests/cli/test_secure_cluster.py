@@ -31,6 +31,8 @@ def cluster(tmp_path_factory):
     found.run("down", "--timeout", "20")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_first_users_exist_beside_the_administrator(cluster):
     assert {b"admin", b"first"} <= set(cluster.run("user", "list", "-q").split())
 
@@ -61,6 +63,8 @@ def test_a_client_without_a_login_learns_and_changes_nothing(cluster):
         confluent_kafka.Producer(settings | quiet).list_topics(timeout=2)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_each_output_of_client_config_connects_its_client(cluster):
     skip_without("curl")
     cluster.run("topic", "create", "clients")
@@ -98,6 +102,8 @@ def test_keys_and_the_password_are_private_and_printed_nowhere(cluster):
         assert secret not in cluster.run(*command, "--format", "json")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_new_password_of_the_administrator_is_kept_for_the_next_command(cluster):
     before = cluster.password
     shown = cluster.run("user", "password", "admin", "--random").decode().strip()

@@ -106,6 +106,7 @@ def test_a_person_is_asked_before_records_are_trimmed(terminal, cluster):
     assert [] == [target for _, target in cluster.requests if "trim" in target]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("on_terminal", [("stdin", "stdout"), ("stdout", "stderr"), ()])
 def test_a_script_is_not_asked(terminal, cluster, on_terminal):
     cluster.add_topic("a", 1)

@@ -88,6 +88,8 @@ def test_a_signal_gives_the_terminal_back(watched, number, code):
         assert code == display.end()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_watched_report_is_refreshed_until_its_end(watched):
     with Display(watched, "status", "--watch", "0.5") as display:
         display.wait_for(b"All well")

@@ -33,6 +33,8 @@ def test_the_page_names_every_kind():
     assert [] == [name for name in SUMMARIES if f"`{name}`" not in page]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_kind_that_does_not_exist_is_refused_with_those_that_do():
     refused = run("--only", "kill,flood")
     assert 2 == refused.returncode

@@ -202,6 +202,7 @@ def test_the_time_to_judge_a_history_grows_with_its_length_and_not_with_the_squa
     assert long_s < 100 * short_s  # linear growth gives 20 times as long, and quadratic growth 400 times
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("seed", range(20))
 def test_one_record_changed_anywhere_in_a_long_history_is_found(seed):
     """The shortcut for reads that agree must not hide one that differs."""

@@ -148,6 +148,8 @@ def test_a_fetch_from_a_paused_leader_is_answered(paused: Paused):
         assert send.outcome is Outcome.ACKNOWLEDGED
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_many_requests_to_a_paused_leader_do_not_starve_others(paused: Paused):
     node = paused.node
     answers: list[object] = []

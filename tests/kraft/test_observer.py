@@ -186,6 +186,7 @@ async def serve():
 
 
 class TestLogServer:
+    @pytest.mark.sampled(1)
     @pytest.mark.parametrize("size_bytes", [0, 1, 100, 5000, 400_000, 512 * 1024])
     async def test_every_answer_is_bounded_and_together_they_are_the_log(self, serve, size_bytes):
         log = FakeLog([bytes(size_bytes)] * min(200_000, 1 + 8_000_000 // (size_bytes + 20)))

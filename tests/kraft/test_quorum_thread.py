@@ -88,6 +88,7 @@ async def test_the_status_names_a_new_leader_without_waiting_for_its_next_refres
     await until(lambda: all(member.status().leader_id is not None for member in cluster.members.values()))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_busy", [False, True], ids=["asleep", "busy"])
 async def test_a_node_loop_blocked_for_longer_than_voters_wait_causes_no_election(start_cluster, is_busy):
     cluster = await start_cluster(voters=3)
@@ -232,6 +233,8 @@ async def test_a_burst_of_proposals_crosses_with_few_wake_ups(start_cluster, mon
     assert len(wake_ups) < 500
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_process_that_forgets_to_stop_ends_all_the_same(tmp_path):
     script = textwrap.dedent("""
         import asyncio, sys

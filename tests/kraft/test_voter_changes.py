@@ -216,6 +216,7 @@ def test_the_invariant_holds(five, invariant):
     SCHEDULES[invariant][0](five)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("invariant", SCHEDULES)
 def test_its_planted_bug_is_found(five, invariant):
     schedule, owner, name, bug = SCHEDULES[invariant]

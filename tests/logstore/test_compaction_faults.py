@@ -40,6 +40,7 @@ def filled(owner, rounds=24, config=COMPACT, epochs=1):
     return log
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(2))
 def test_power_may_fail_at_every_step_of_a_cleaning(seed):
     left = 0

@@ -37,6 +37,7 @@ def read_for_consumer(log, offset: int, **limits):
     return log.read(offset, skips_empty=True, **limits)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("max_bytes", [1, 61, 150, 400, 1 << 20])
 def test_from_every_offset_a_consumer_gets_the_next_records_and_no_empty_batch(owner, seed, max_bytes):

@@ -70,6 +70,7 @@ def test_an_index_full_of_nonsense_is_rebuilt(stored, fill):
     check_everything(storage)
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("seed", range(30))
 def test_an_index_with_any_bytes_changed_gives_no_wrong_answer(stored, seed):
     storage, paths = stored
@@ -82,6 +83,7 @@ def test_an_index_with_any_bytes_changed_gives_no_wrong_answer(stored, seed):
     check_everything(storage)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kept", [0, 1, 7, 8, 12, 13, 24])
 def test_a_short_or_torn_index_is_completed(stored, kept):
     storage, paths = stored
@@ -175,6 +177,8 @@ def test_entries_name_the_last_offset_of_a_batch_as_kafkas_tools_expect(way):
     assert all(batch.last_offset == base_offset + relative for batch, base_offset, relative in found)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_files_whose_entries_name_the_first_offset_are_read_as_they_are():
     """Files of earlier versions; they are not rebuilt."""
     storage = SimulatedStorage()
@@ -262,6 +266,7 @@ def test_timestamps_in_the_index_only_grow():
     assert [(10, 0), (30, 1), (31, 4)] == index.entries()
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("bit", range(32))
 def test_a_flipped_bit_in_the_index_of_a_compacted_log_hides_nothing(bit):
     """If offsets may have holes, only the entry's key shows that it belongs to another batch."""

@@ -222,6 +222,8 @@ class UnsyncedStorage(PosixStorage):
         pass
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_thousand_partitions_take_little_memory_and_no_descriptors(tmp_path):
     """Generous limits; the figures are in scripts/bench/logstore.py."""
     partitions = 1000

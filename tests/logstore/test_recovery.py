@@ -47,6 +47,8 @@ def test_a_log_cut_at_any_byte_keeps_every_whole_batch_and_takes_appends():
         assert kept == append(log, [b"next"], epoch=9).base_offset
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_log_cut_below_its_recovery_point_is_damaged_whatever_the_byte():
     """S18: synced records are missing, and an append would hide that."""
     whole = 4 * BATCH_BYTES
@@ -74,6 +76,7 @@ def test_garbage_behind_the_last_batch_is_cut(fill, length):
     assert 4 * BATCH_BYTES == len(storage.file(path).live)
 
 
+@pytest.mark.sampled(16)
 @pytest.mark.parametrize("position", [*range(12), *range(16, BATCH_BYTES)])
 def test_a_bit_flipped_in_the_middle_beyond_the_recovery_point_loses_one_batch_and_not_what_follows(position):
     """S18, NATS JetStream #7549: what comes after a flipped bit is not a torn tail.

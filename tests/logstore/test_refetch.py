@@ -78,6 +78,7 @@ def test_s18_a_truncation_can_meet_new_damage():
     assert expected(0)[: log.log_end_offset] == read_all(log)
 
 
+@pytest.mark.sampled(16)
 @pytest.mark.parametrize("seed", range(12))
 @pytest.mark.parametrize("copied", [0, 1, 3, RECORDS])
 @pytest.mark.parametrize("is_synced", [False, True])

@@ -64,6 +64,7 @@ def test_set_aside_records_are_counted_without_markers_and_without_a_torn_end(mo
     assert 7 + 2 == sum(sum(count_records(storage, file)) for file in files)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("operation", ["pwrite", "fsync", "fsync_directory", "rename", "make_directory", "truncate"])
 @pytest.mark.parametrize("offset", [0, 1])
 def test_s21_no_interruption_of_a_cut_loses_a_record(operation, offset):

@@ -259,6 +259,7 @@ class LogAgainstList:
             assert as_map(expected) == as_map(found)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(6))
 def test_t1_a_reader_gets_the_committed_records_and_no_others(seed):
     LogAgainstList(seed).run(200)

@@ -30,6 +30,7 @@ def expected(count):
     return [(index, b"record-%02d" % index) for index in range(count)]
 
 
+@pytest.mark.sampled(16)
 @pytest.mark.parametrize("checkpointed", [True, False])
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("offset", range(9))

@@ -40,6 +40,7 @@ def expected(*numbers):
 # ---- base offsets
 
 
+@pytest.mark.sampled(16)
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 @pytest.mark.parametrize("bit", range(63))
 def test_s12_no_record_is_served_at_a_flipped_base_offset(policy, bit):
@@ -75,6 +76,7 @@ def test_s6_no_follower_copies_a_flipped_base_offset():
     assert 8 == leader.damaged_from
 
 
+@pytest.mark.sampled(16)
 @pytest.mark.parametrize("bit", range(2, 62))
 def test_s18_in_a_compacted_log_the_next_batch_shows_a_flipped_base_offset(bit):
     """Holes are allowed there, but what follows is neither damage nor a torn tail."""

@@ -60,6 +60,7 @@ def test_no_command_escapes_the_test_in_a_block_of_another_language(page):
     ], "begin the block with ```sh or ```python, and put what it prints into a block of its own"
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("text", "complaint"),
     [

@@ -53,6 +53,7 @@ def output_of(program, *arguments, cwd=None):
     return ended.stdout.splitlines()
 
 
+@pytest.mark.sampled(1)
 @needs_gevent
 @pytest.mark.parametrize(
     "order", ["first", "after the import", "after the constructor", "after a send", "after a fork"]

@@ -56,6 +56,7 @@ def as_user(connect, admin, cluster, request):
     return name, lambda **more: connect(address, **{"user": name, "password": PASSWORD, "ca_file": authority} | more)
 
 
+@pytest.mark.sampled(1)
 def test_a_user_needs_only_the_rights_of_a_kafka_client(as_user):
     name, connect = as_user
     kraft = connect()
@@ -94,6 +95,7 @@ def test_a_token_or_a_certificate_is_a_login_too(as_user, tmp_path):
     assert 401 == anonymous.value.status
 
 
+@pytest.mark.sampled(1)
 def test_each_file_of_client_config_connects(as_user, connect, cluster, tmp_path):
     name, _ = as_user
     (tmp_path / "password").write_text(PASSWORD)
@@ -114,6 +116,8 @@ def test_a_client_above_its_quota_is_slowed_down_and_loses_nothing(as_user, admi
     assert 8 == len(list(admin.read(name)))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_client_in_a_called_function_has_the_login_of_its_command(cluster, monkeypatch):
     monkeypatch.chdir(cluster.folder)
     (cluster.folder / "echo.py").write_text(

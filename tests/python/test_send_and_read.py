@@ -103,6 +103,7 @@ def test_a_mistake_is_refused_and_writes_nothing(kraft, topic):
     assert 1.5 == Retry(delay_s=Decimal("1.5")).delay_s
 
 
+@pytest.mark.sampled(1)
 def test_a_key_has_kafkas_partition_and_keeps_its_order(kraft, kraft_cluster):
     topic = kraft_cluster.create_topic(partitions=5)
     kraft.send_many(topic, (Message(number, key="k" * (number % 23)) for number in range(12_000)))

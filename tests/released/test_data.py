@@ -29,6 +29,8 @@ from tests.faults.harness import Node
 from tests.faults.transactions.kafka_requests import KafkaRequests, Leader, StepError
 from tests.ports import free_ports
 
+pytestmark = pytest.mark.sampled(1)  # the latest format, so that the fast tests share one cluster
+
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
 FORMATS = (1, 2, 3, 4, 5)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {

@@ -47,6 +47,7 @@ def options(command: click.Command, context: click.Context, path: str = "") -> d
     return found
 
 
+@pytest.mark.sampled(1)
 @EACH_RELEASE
 def test_every_command_has_its_options(surface):
     from cli.main import root  # noqa: PLC0415 - the click tree is only wanted here

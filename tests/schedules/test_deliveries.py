@@ -104,6 +104,7 @@ async def test_many_records_are_listed_in_pages_and_written_once(site):
     assert sorted(listed) == await site.delivered()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("fields", "status", "words"),
     [
@@ -150,6 +151,8 @@ async def test_a_record_that_is_refused_at_its_time_stays_and_holds_up_no_other(
     await until(lambda: not site.node.health().reasons)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_schema_is_checked_when_the_record_is_scheduled_and_when_it_is_due(site):
     await site.schedule("plain", id="plain", delay_s=HOUR_S)
     async with site.cluster.client.post(

@@ -187,6 +187,7 @@ async def test_ten_bytes_that_never_end_cost_their_record_and_not_the_node(api, 
     assert [[None], None, []] == [None if "error" in one else one["data"] for one in await api.decoded(name)]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("number", "is_blamed"), [(signal.SIGPROF, True), (signal.SIGKILL, False)])
 async def test_a_worker_that_ends_is_replaced(api, name, number, is_blamed):
     await topic_with(api, name, ORDER)

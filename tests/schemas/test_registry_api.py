@@ -22,6 +22,7 @@ def reference(subject, version=1, name=None):
     return {"name": name or subject, "subject": subject, "version": version}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ORDERS)
 async def test_a_schema_has_one_id_in_all_subjects_and_on_all_nodes(api, name, kind):
     first = await api.register(name, ORDERS[kind], kind)

@@ -113,6 +113,8 @@ async def test_c1_a_reference_is_part_of_a_schema_unless_it_is_a_built_in_file(k
     assert 422 == (await source.try_register("c", indirect, "PROTOBUF", references=built_in)).status
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_check_and_register_agree_when_imported_files_change_too(kraft, source, tmp_path):
     async def both(common, fields, *, code):
         save(tmp_path / "common.proto", proto(common))
@@ -196,6 +198,8 @@ async def test_an_import_keeps_ids_and_versions_or_changes_nothing(kraft, source
     assert "c" not in await target.ok("GET", "/subjects")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_second_import_brings_soft_deletions_and_names_the_levels_that_differ(kraft, source, target):
     for subject in "stu":
         for schema in (ORDER, ORDER_WITH_NOTE):
@@ -232,6 +236,8 @@ async def test_a_restored_cluster_has_the_same_ids_and_reads_its_records(kraft, 
     assert (exports[0].retired, exports[0].settings) == (exports[1].retired, exports[1].settings)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("options", [(("--topics", "a"), ()), ((), ("--topics", "a"))], ids=["backup", "restore"])
 async def test_some_topics_come_with_their_schemas_only(kraft, source, target, tmp_path, options):
     await fill(source)
@@ -242,6 +248,8 @@ async def test_some_topics_come_with_their_schemas_only(kraft, source, target, t
     assert 5 + SKIPPED_IDS == await target.register("own", "int"), "records may name any id of the source (C1)"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("options", [(), ("--topics", "b"), ("--prefix", "old-")], ids=["all", "none", "prefix"])
 async def test_c1_no_restore_frees_an_id_that_came_after_the_backup(kraft, source, target, tmp_path, options):
     await source.register("com.shop.Order", "int")

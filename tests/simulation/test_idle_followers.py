@@ -88,6 +88,7 @@ def play(cluster: SimulatedCluster, story: Story) -> None:
     cluster.loop.run_until_complete(live())
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("may_idle", "wait_s"), [(True, 5), (False, POLL_S)])
 def test_an_idle_follower_asks_every_five_seconds_once_no_older_node_can_lead(cluster, monkeypatch, may_idle, wait_s):
     async def story(idle: Idle) -> None:

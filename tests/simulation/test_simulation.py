@@ -140,6 +140,8 @@ def explore(seeds: range, record_property: RecordProperty) -> None:
 
 # Always the same seeds, so that a failure comes from the change under test. For other seeds run a campaign
 # (`python -m tests.simulation --seeds A:B`).
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.timeout(300)
 def test_no_promise_is_broken_whatever_fails(record_property: RecordProperty) -> None:
     explore(range(FAST_SEEDS), record_property)
@@ -190,6 +192,8 @@ def test_links_that_reject_again_and_again_move_a_leadership_once(seeds: range) 
     assert drawn["answers of replaced leaders"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.timeout(300)
 def test_no_mistake_of_an_operator_loses_a_record() -> None:
     all_ran = [checked(seed, OPERATOR) for seed in FAST_OPERATOR_SEEDS]
@@ -207,6 +211,8 @@ def test_no_mistake_of_an_operator_loses_a_record_in_many_more_runs(first: int) 
     assert mistakes | {"kraft quorum recover", "--unclean"} <= drawn.keys()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.timeout(300)
 def test_transactions_are_atomic_whatever_fails() -> None:
     all_ran = [checked(seed, TRANSACTIONS) for seed in range(FAST_TRANSACTION_SEEDS)]
@@ -272,6 +278,8 @@ def test_a_scheduled_record_is_written_once_and_never_early_whatever_fails(seeds
     assert min(counts["delivered"], counts["withdrawn"]) >= 10 * len(seeds)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_transactions_are_read_from_a_store_that_fails() -> None:
     assert checked(0, TIERED_TRANSACTIONS).transactions["committed"]
 
@@ -284,6 +292,7 @@ def test_no_record_is_lost_between_the_disks_and_a_store_that_fails(kind: str, s
     assert sum(checked(seed, kind).faults.total() for seed in seeds) >= 4 * len(seeds)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_a_transaction_is_atomic_in_a_rare_order_of_events(scenario: str) -> None:
     checked(0, scenario)
@@ -297,6 +306,8 @@ def test_the_last_stable_offset_moves_on_within_ten_seconds_of_one_failure(failu
         assert checked(seed, ONE_FAILURE).standstills_s[failure] <= 10
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.timeout(300)
 def test_a_partition_has_one_owner_whatever_fails() -> None:
     drawn = sum((checked(seed, GROUPS).outcomes for seed in FAST_GROUP_SEEDS), Counter[str]())
@@ -348,6 +359,7 @@ def find(mutant: Mutant, record_property: RecordProperty) -> None:
     assert not hunted.has_failed, f"{hunted}: the checkers do not see this bug, or see another"
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("mutant", [one for one in UNMASKED if one.name in QUICKLY_FOUND], ids=lambda one: one.name)
 def test_a_bug_is_found(mutant: Mutant, record_property: RecordProperty) -> None:
     find(mutant, record_property)

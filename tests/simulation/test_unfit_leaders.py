@@ -86,6 +86,7 @@ def play(story, *, minimum: int = 2, settings: tuple[str, ...] = ()) -> None:
         cluster.loop.run_until_complete(live(cluster))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("minimum", [1, 2, 3])
 @pytest.mark.parametrize(("rejects", "idle_s"), [(True, 0), (False, 0), (False, 2)])
 def test_a_leader_whose_port_is_blocked_hands_over_once_within_ten_seconds(rejects, idle_s, minimum):
@@ -109,6 +110,8 @@ def test_a_leader_whose_port_is_blocked_hands_over_once_within_ten_seconds(rejec
     play(story, minimum=minimum)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_port_that_fails_again_and_again_moves_its_leaderships_once_and_they_return_after_a_rest():
     async def story(one: Story) -> None:
         block = BlockedPort(one.first, "kafka", is_inbound=True, rejects=True)
@@ -126,6 +129,8 @@ def test_a_port_that_fails_again_and_again_moves_its_leaderships_once_and_they_r
     play(story)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_restarts_do_not_bring_a_blocked_leader_back():
     async def story(one: Story) -> None:
         cluster = one.cluster
@@ -144,6 +149,7 @@ def test_restarts_do_not_bring_a_blocked_leader_back():
     play(story)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("rejects", [True, False])
 def test_a_node_that_reaches_no_port_gives_up_its_leaderships_and_the_others_keep_theirs(rejects):
     async def story(one: Story) -> None:
@@ -175,6 +181,7 @@ def test_of_two_nodes_with_a_cut_link_one_gives_up_its_leaderships():
     play(story)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("fault", ["a moment without the port", "the leader stalls", "the followers stall"])
 def test_short_faults_and_stalls_move_no_leader(fault):
     async def story(one: Story) -> None:
@@ -215,6 +222,7 @@ def test_a_leader_that_is_too_busy_to_answer_probes_in_time_keeps_its_partitions
     play(story)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("minimum", "is_both_ways"), [(1, True), (2, True), (2, False), (3, False)])
 def test_a_leader_whose_large_packets_vanish_hands_over_and_health_names_the_link(minimum, is_both_ways):
     async def story(one: Story) -> None:
@@ -273,6 +281,8 @@ def test_followers_whose_records_arrive_slowly_move_no_leader_although_their_pro
     play(story)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("is_fenced", [True, False])
 def test_a_follower_that_flaps_stops_stalling_writes_until_the_partition_needs_it(is_fenced):
     async def story(one: Story) -> None:
@@ -298,6 +308,7 @@ def test_a_follower_that_flaps_stops_stalling_writes_until_the_partition_needs_i
     play(story, settings=("broker.session.timeout.ms=3000",))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_sender_at_fault", [True, False])
 def test_a_node_at_which_forwarded_records_vanish_gives_up_its_leaderships(is_sender_at_fault):
     async def story(one: Story) -> None:

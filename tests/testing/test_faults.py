@@ -135,6 +135,8 @@ async def connect(kraft_cluster):
     return await RawClient.connect(int(kraft_cluster.nodes[0].kafka.partition(":")[2]))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_every_kafka_api_can_fail(kraft_cluster):
     kraft_cluster.create_topic(NAME)
     client = await connect(kraft_cluster)
@@ -191,6 +193,8 @@ def test_what_cannot_be_done_is_refused_with_what_can(kraft_cluster, order, erro
         order(kraft_cluster)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_cluster_that_cannot_start_says_why():
     why = r"num.partition \(--set\): no such setting; did you mean num.partitions"
     with pytest.raises(ClusterError, match=why), cluster(settings={"num.partition": 3}):

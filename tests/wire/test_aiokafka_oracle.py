@@ -47,6 +47,7 @@ def test_a_producers_identity_lies_where_they_put_it(producer_id, producer_epoch
     assert theirs(records, Compression.NONE, **identity) == build_batch(records, **identity)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("compression", Compression)
 @given(records=RECORDS)
 def test_each_reads_what_the_other_wrote(compression, records):

@@ -69,6 +69,7 @@ def is_decoded(cls, data, version):
     return True
 
 
+@pytest.mark.sampled(16)
 @NAMED_MESSAGES
 @given(seed=SEEDS)
 @settings(max_examples=2, deadline=None)
@@ -99,6 +100,7 @@ def test_a_hostile_length_anywhere_takes_no_memory(api, cls, seed):
         assert peak <= BYTES_PER_BYTE_MAX * len(data) + CONSTANT_BYTES
 
 
+@pytest.mark.sampled(16)
 @NAMED_MESSAGES
 @given(seed=SEEDS)
 @settings(max_examples=2, deadline=None)

@@ -26,6 +26,7 @@ def agree(oracle, cls, version, seed):
     assert expected == oracle.decode(cls, theirs, version)
 
 
+@pytest.mark.sampled(24)
 @pytest.mark.parametrize("oracle", ORACLES)
 @pytest.mark.parametrize(("api", "cls"), MESSAGES, ids=[cls.__name__ for _, cls in MESSAGES])
 @given(seed=SEEDS)

@@ -66,6 +66,7 @@ def test_the_cap_is_exact(codec):
     assert ErrorCode.INVALID_RECORD == refusal.value.code
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("codec", [Compression.GZIP, Compression.ZSTD])
 def test_a_bomb_is_refused_before_it_takes_memory(codec):
     bomb = compress(codec, bytes(300 * KIB * KIB))

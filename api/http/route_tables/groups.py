@@ -173,8 +173,8 @@ def _offsets() -> list[Route]:
             second_copy=SecondCopy.RESOLVES_AGAIN,
             summary="Reset the offsets of a group that has no members.",
             about=(
-                "Name the target with `to`, `offset`, `timestamp` or `shift`. A target outside a partition becomes "
-                "its nearer end. Without `topics` and `partitions`, all committed offsets move."
+                "Name the target with `to`, `offset`, `offsets`, `timestamp` or `shift`. A target outside a partition "
+                "becomes its nearer end. Without `topics` and `partitions`, all committed offsets move."
             ),
             body=group_offsets.GroupOffsetReset,
             example={"topics": ["orders"], "to": "earliest"},

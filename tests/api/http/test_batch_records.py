@@ -60,6 +60,7 @@ def take(data, start, max_records, weight=20_000):
     return [(kind, record) for kind, records in runs for record in records], following, allowance.left
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_an_answer_is_what_parsing_whole_batches_gives(seed, monkeypatch):
     chance, data, end = random.Random(seed), b"", 0

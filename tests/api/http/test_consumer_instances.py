@@ -144,6 +144,8 @@ async def test_members_over_http_and_of_librdkafka_share_a_group(api):
         await client("DELETE")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_group_whose_coordinator_stops_goes_on_at_its_committed_offsets(api):
     await api.ready("t", 2, replicas=3)
     for partition in range(2):

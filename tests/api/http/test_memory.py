@@ -55,12 +55,15 @@ class TestSlowReader:
     def settings(self):
         return quick(response_deadline_s=2.0, header_deadline_s=60.0)
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_a_client_that_reads_on_is_not_cut_off(self, api, listener, tls):
         """The deadline counts from the last byte that was taken."""
         await filled(api, 2)
         reading = asyncio.to_thread(read_slowly, listener.port, tls, fetching(), wanted_bytes=2_000_000, slow_s=3 * 2.0)
         assert 2_000_000 <= await reading
 
+    @pytest.mark.sampled(1)
     @pytest.mark.parametrize("megabytes", [1, 2])
     async def test_an_unread_answer_is_counted_and_ends_with_its_connection(
         self, api, cluster, listener, tls, megabytes

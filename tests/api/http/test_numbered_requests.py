@@ -41,6 +41,7 @@ def position(offset):
     return {"offsets": [{"topic": "t", "partition": 0, "offset": offset}]}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(2))
 async def test_each_record_comes_once_although_requests_are_lost_repeated_and_late(api, member, seed):
     chance, earlier, got = random.Random(seed), [], []

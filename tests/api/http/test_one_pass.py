@@ -152,6 +152,7 @@ def compare(monkeypatch):
     return compare
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("logs_count", [40, pytest.param(1500, marks=pytest.mark.long)])
 @pytest.mark.parametrize("is_damaged", [False, True])
 async def test_both_ways_give_the_same_answer(compare, is_damaged, logs_count):

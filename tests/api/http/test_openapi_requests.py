@@ -112,6 +112,8 @@ def undescribed(document, route, answer):
     return next((f"{error.json_path}: {error.message}" for error in errors), None)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_every_example_works_and_its_answer_is_as_described(api):
     document = (await api("GET", "/openapi.json")).body
     consumer = ""

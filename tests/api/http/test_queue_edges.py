@@ -70,6 +70,7 @@ async def test_partitions_with_jobs_take_equal_turns_whatever_lies_between_them(
     assert all(7 <= turns[index] <= 13 for index in busy), turns
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_refusal_late", [False, True])
 async def test_q2_a_busy_topic_does_not_keep_a_group_from_a_new_topic_at_another_leader(
     nodes, monkeypatch, is_refusal_late

@@ -102,6 +102,8 @@ async def test_any_node_trims_a_topic_in_all_of_its_replicas(real):
     assert 404 == (await api("POST", path.replace("/0/", "/7/") + ":trim", json={"before_offset": 1})).status
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_leader_that_stops_fails_no_request_and_its_successor_knows_what_it_had(real):
     """No answer but success for plain writes through all nodes; S13 across the change of the leader."""
     api, cluster = real, real.cluster

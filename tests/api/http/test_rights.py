@@ -195,6 +195,7 @@ def is_without(answer, need):
 # -- the matrix -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled(24)
 @every_route
 async def test_an_anonymous_client_is_asked_to_log_in(world, route):
     await world.restore(route)
@@ -206,6 +207,7 @@ async def test_an_anonymous_client_is_asked_to_log_in(world, route):
         assert is_let_in(answer), answer
 
 
+@pytest.mark.sampled(24)
 @every_route
 async def test_an_anonymous_client_finds_what_everybody_may_see(world, route):
     if not route.needs or any(need.place is not Place.ANSWER for need in route.needs):
@@ -241,6 +243,7 @@ async def test_a_user_without_rights_is_refused_and_learns_nothing(world, route)
         assert (403, answer.body["message"]) == (unknown.status, said)
 
 
+@pytest.mark.sampled(24)
 @every_route
 async def test_just_the_rights_that_it_needs_are_enough(world, route, monkeypatch):
     """Also for what a node asks others on the client's behalf: some routes would hide a refusal, and answer less."""
@@ -277,6 +280,7 @@ async def test_each_right_that_is_denied_is_missed(world, route):
         assert is_without(answer, need), (need, answer)
 
 
+@pytest.mark.sampled(24)
 @every_route
 async def test_a_right_on_the_cluster_may_stand_for_one_on_the_resource(world, route):
     for need in route.needs:

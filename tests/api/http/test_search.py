@@ -103,6 +103,7 @@ def escaped(text: str, chance: random.Random) -> str:
     return '"' + "".join(chance.choice(ways(character)) for character in text) + '"'
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("levels", [1, 2, 3])
 def test_a_text_is_found_however_json_has_escaped_it(levels):
     chance = random.Random(levels)

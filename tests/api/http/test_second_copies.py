@@ -116,6 +116,7 @@ async def test_p4_a_seek_moves_once(nodes, kraft, fault, words, offset):
     assert (["2", str(offset)], {(name, 0): offset}) == (ended.out.split()[-2:], await nodes.committed(name))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("fault", COPIES)
 @pytest.mark.parametrize("words", [(), ("--discard",)])
 async def test_p4_all_dead_letters_are_those_that_wait_at_the_start(nodes, kraft, fault, words):

@@ -334,6 +334,7 @@ async def test_a_mistake_is_refused_before_the_stream_begins(api, query, status)
     assert 200 == (await api("HEAD", f"{TOPIC}/records:stream")).status
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("compression", [Compression.NONE, Compression.ZSTD])
 @pytest.mark.parametrize(
     ("query", "found"),
@@ -359,6 +360,7 @@ async def test_a_search_finds_just_what_matches(two_nodes, query, found, compres
         assert ("6", 6, 0) == (end["id"], end["searched_records"], end["remaining_records"])
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("query", ["", "contains=needle", "contains=needle&format=schema"])
 async def test_a_batch_that_is_more_work_than_one_answer_is_sent_whole(api, query):
     """Headers count as work, so that a few hundred records are enough for three answers."""

@@ -146,6 +146,7 @@ class TestAnyEnd:
         assert 0 == produced(await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset
         await until(lambda: not listener.connections)
 
+    @pytest.mark.sampled(1)
     async def test_whatever_connections_die_in_the_midst_of_is_given_back(
         self,
         cluster,

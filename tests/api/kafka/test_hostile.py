@@ -51,6 +51,7 @@ NO_REQUESTS = {
 }  # fmt: skip
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("name", NO_REQUESTS)
 async def test_what_is_no_request_ends_its_connection_and_nothing_else(cluster, client, name):
     other = await RawClient.connect(cluster.nodes[0].listener.port)
@@ -63,6 +64,7 @@ async def test_what_is_no_request_ends_its_connection_and_nothing_else(cluster, 
     assert 0 == cluster.context.bytes_in_flight.held_bytes
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("name", NO_REQUESTS)
 async def test_requests_in_front_of_what_is_no_request_are_answered(cluster, client, name):
     """More of them than are handled at once, and all in one read."""

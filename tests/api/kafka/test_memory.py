@@ -54,6 +54,7 @@ class TestSlowReader:
     def settings(self):
         return KafkaSettings(write_deadline_s=2.0)
 
+    @pytest.mark.sampled(1)
     @pytest.mark.parametrize(("size_bytes", "counted_bytes"), [(6 * 300_000, MIB), (90_000, 10_000)])
     async def test_an_unread_answer_is_counted_and_ends_with_its_connection(
         self, cluster, listener, tls, size_bytes, counted_bytes
@@ -69,6 +70,8 @@ class TestSlowReader:
             await until(lambda: not listener.connections)
             assert 0 == cluster.context.bytes_in_flight.held_bytes
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_a_client_that_reads_on_is_not_cut_off(self, cluster, listener, tls):
         """The deadline counts from the last byte that was taken, not from the first that was not."""
         topic = await filled(cluster, batches=2)

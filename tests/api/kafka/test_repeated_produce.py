@@ -149,6 +149,7 @@ async def answers(client: RawClient, frames, turn: random.Random) -> bytes:
     return received
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(4))
 async def test_client_and_log_get_the_same_bytes_as_without_the_short_way(cluster, monkeypatch, seed):
     monkeypatch.setattr(SystemClock, "wall_ms", lambda _: NOW_MS)

@@ -27,6 +27,7 @@ def log_with(*batches) -> PartitionLog:
     return log
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("seed", range(10))
 def test_neither_compaction_nor_a_lack_of_memory_changes_a_digest(seed, monkeypatch):
     rng, owner = Random(seed), Owner(SimulatedStorage()).open(COMPACT)

@@ -25,6 +25,7 @@ V2, V3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
 TWO = "listeners=PLAINTEXT://127.0.0.1:9092,SASL_PLAINTEXT://127.0.0.1:9094"
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("setting", [
     "create.topic.policy.class.name=com.example.Policy", "alter.config.policy.class.name=com.example.Policy",
     "authorizer.class.name=org.apache.ranger.Authorizer", "principal.builder.class=com.example.Builder",
@@ -96,6 +97,7 @@ def offered(listener, files) -> set[str]:
     return found
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("setting", "expected"), [
     ("ssl.enabled.protocols=TLSv1.3", {"1.3"}),
     ("ssl.enabled.protocols=TLSv1.2,TLSv1.1,TLSv1", {"256", "128"}),

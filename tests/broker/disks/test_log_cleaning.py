@@ -124,6 +124,8 @@ def _mend_crc(batch):
     batch[17:21] = crc32c(memoryview(batch)[21:]).to_bytes(4, "big")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_stop_during_a_cleaning_loses_no_record(tmp_path: Path):
     cluster = RealCluster(tmp_path)
     configs = {"cleanup_policy": "compact", "segment_bytes": "100000", "min_cleanable_dirty_ratio": "0.1"}

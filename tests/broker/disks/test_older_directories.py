@@ -82,6 +82,7 @@ async def test_s22_an_older_log_directory_leads_only_after_an_unclean_election(t
         assert [b"monday"] == await values(await leader_on(await ready(node), topic_id))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("has_space", "has_lost_redo_log"), [(True, False), (False, False), (False, True)])
 async def test_s21_a_damaged_replica_keeps_its_records_until_it_has_copied_them(
     tmp_path: Path, monkeypatch, *, has_space: bool, has_lost_redo_log: bool

@@ -43,6 +43,7 @@ class Crashed:
                 path.write_bytes(content)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("is_moved", "reason"), [(True, "pay-0 on broker 1 is damaged"), (False, "(pay-0) lost the")])
 async def test_a_folder_that_is_taken_away_after_a_power_cut_is_not_complete(tmp_path, is_moved, reason):
     site = Crashed(tmp_path)

@@ -9,6 +9,8 @@ from itertools import combinations
 from typing import NamedTuple
 from uuid import UUID
 
+import pytest
+
 from broker.formation.formation_rules import LOST_METADATA, Format, Join, Offer, next_step, reasons_to_wait, unformatted
 
 VOTERS = frozenset({1, 2, 3})
@@ -137,6 +139,8 @@ def next_states(state):
         yield written(state, present, leader)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_no_interleaving_replaces_a_cluster_that_has_data():
     start = State(tuple(fresh(number, 0) for number in (1, 2, 3)), (None, None, None))
     seen, waiting = {start}, [start]

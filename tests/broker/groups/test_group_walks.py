@@ -11,6 +11,7 @@ from broker.groups.records import GroupRecord, OffsetRecord, read_record
 from tests.broker.groups.group_walk import walk
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("_", range(25))
 def test_a_random_walk_keeps_the_rules(_):
     seed = random.randrange(1 << 32)

@@ -15,6 +15,7 @@ async def starting_offset(site, group):
     return (await site.offsets())[group, "t", 0][0]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("shared_count", "later_count"), [(0, 8), (5, 8), (5, 2)])
 async def test_g4_readers_go_on_where_the_two_histories_part(site, tmp_path, kraft, shared_count, later_count):
     await site.create()
@@ -39,6 +40,7 @@ async def test_g4_readers_go_on_where_the_two_histories_part(site, tmp_path, kra
     assert [*range(shared_count, shared_count + 12)] == again
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("in_store", "on_disks", "expected"),
     [("commit", "abort", 2), ("commit", "open", 2), ("commit", "commit", 4), ("abort", "abort", 4)],
@@ -69,6 +71,7 @@ async def test_g4_readers_go_back_to_a_transaction_that_only_the_store_has_commi
     assert ([2, 3, 4] if in_store == "commit" else [3, 4]) == [record["offset"] for record in (await site.read())[2]]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("in_store", "on_disks"),
     [(in_store, on_disks) for in_store in ("commit", "abort") for on_disks in ("commit", "abort", "open")],

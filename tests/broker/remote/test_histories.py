@@ -31,6 +31,7 @@ def age(request, monkeypatch):
     return request.param
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("age", "later_count"),
     [("today", 5), ("today", 8), ("checkpoint without CRCs", 8), ("metadata without CRCs", 8)],
@@ -136,6 +137,7 @@ async def test_r2_the_store_wins_over_a_longer_copy_that_the_metadata_names(site
     assert stored == await site.read()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("age", ["today", "metadata without CRCs"], indirect=True)
 @pytest.mark.usefixtures("age")
 async def test_r2_of_a_compacted_topic_the_store_gets_the_history_of_the_disks(tmp_path, folder, kraft):
@@ -165,6 +167,7 @@ async def test_the_crcs_are_in_snapshots_and_end_with_their_topic(site):
     assert site.node.image.remote.last_crcs is UNSET
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("known", "advice"),
     [("nothing", "--take-over"), ("the setting", "--take-over"), ("the store", "remote.storage.enable=true")],
@@ -231,6 +234,7 @@ async def test_health_names_the_take_over_for_a_forgotten_topic(site, kraft):
     assert served == await site.read("late")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("way_out", ["delete", "trim"])
 async def test_a_take_over_names_a_deleted_topic_whose_records_the_store_has_swept(site, tmp_path, kraft, way_out):
     await site.create("kept")

@@ -79,6 +79,7 @@ async def test_r1_a_disk_is_freed_only_after_its_lost_object_is_stored_again(sit
     assert written == await site.read()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("kinds", "policy"),
     [
@@ -160,6 +161,7 @@ async def test_r1_the_rest_of_a_lost_object_stays_on_the_disk_and_outlives_the_a
     await until(lambda: not site.reasons())
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("kind", "how"), [("manifest", "missing"), ("manifest", "cut"), ("page", "missing")])
 async def test_r4_a_lost_list_leaves_intact_objects_readable(site, target, folder, kraft, kind, how):
     written = await fill(site, 40)
@@ -178,6 +180,7 @@ async def test_r4_a_lost_list_leaves_intact_objects_readable(site, target, folde
     assert "is intact" in (await kraft(None, "restore", folder, "--dry-run")).out
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("lost", [0, -1])
 async def test_a_manifest_that_is_lost_with_an_object_costs_only_what_is_on_no_disk(site, folder, kraft, lost):
     written = await fill(site)
@@ -197,6 +200,7 @@ async def test_a_manifest_that_is_lost_with_an_object_costs_only_what_is_on_no_d
     await until(lambda: not site.reasons())
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ["batches", "manifest"])
 async def test_a_take_over_names_a_lost_object_and_does_without_a_manifest(tmp_path, folder, kraft, kind):
     async with stored_site(tmp_path / "lost", folder) as former:

@@ -124,6 +124,7 @@ async def test_a_rehearsal_with_the_url_of_production_changes_nothing_in_the_sto
     assert files == files_in(folder)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("way", ["restore", "dry run", "restore again"])
 async def test_a_copy_from_a_live_store_outlasts_its_checkpoint(site, tmp_path, folder, kraft, monkeypatch, way):
     await site.create(**TIERED)
@@ -164,6 +165,7 @@ async def test_a_cluster_whose_store_is_taken_over_stores_and_frees_nothing_more
         assert (52, 52) == (site.stored().end_offset, site.replica().log.log_start_offset)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("has_later_checkpoint", [True, False])
 async def test_r3_a_recovered_quorum_deletes_nothing_that_it_has_forgotten(site, folder, kraft, has_later_checkpoint):
     await site.create(**TIERED)

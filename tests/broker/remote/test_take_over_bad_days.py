@@ -73,6 +73,7 @@ async def test_a_take_over_that_is_killed_at_its_end_is_finished(tmp_path, folde
         await stay_well(site, kraft, folder)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("advice", "has_written"), [("--after-rehearsal", True), (None, False)])
 async def test_a_cluster_gets_its_store_back_after_a_rehearsal(site, tmp_path, folder, kraft, advice, has_written):
     await fill_topics(site)
@@ -149,6 +150,8 @@ async def test_r3_a_damaged_topic_blocks_no_other_and_keeps_its_files(tmp_path, 
         assert before[1] == await site.read("mended-table-damaged" if has_intact_earlier_copy else "mended-table")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r2_two_histories_that_an_earlier_release_has_joined_count_as_damage(tmp_path, folder, kraft):
     async with stored_site(tmp_path / "lost", folder) as lost:
         await fill_topics(lost)
@@ -187,6 +190,7 @@ async def test_a_take_over_can_use_the_previous_checkpoint(tmp_path, folder, kra
         await stay_well(site, kraft, folder)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 async def test_h3_a_take_over_names_the_way_past_a_topic_that_was_created_again(site, tmp_path, folder, kraft, policy):
     await site.create(cleanup_policy=policy)

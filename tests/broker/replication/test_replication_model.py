@@ -57,6 +57,8 @@ def explore(seeds: range) -> None:
     assert elections > len(seeds)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_invariants_hold_under_faults() -> None:
     explore(range(FIRST_SEED, FIRST_SEED + FAST_SEEDS))
 

@@ -52,6 +52,7 @@ async def test_a_full_store_ends_a_backup_and_keeps_the_earlier_one(kraft, sourc
     assert expected == await source.read("xt")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("part_of_path", "count"), [("/batches", 5), ("offsets:commit", 0), ("configs:alter", 1)])
 async def test_r5_a_restore_that_was_cut_short_is_read_only_and_goes_on(
     kraft, source, folder, small_objects, monkeypatch, part_of_path, count

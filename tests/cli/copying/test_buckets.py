@@ -28,6 +28,8 @@ def archive(bucket, least_bytes):
     bucket.archived = {key for key, data in bucket.files.items() if "/topics/" in key and len(data) >= least_bytes}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize(("least_bytes", "copied_again"), [(LARGE_BYTES, {"1"}), (0, {"0", "1"})])
 async def test_archived_files_fail_the_check_until_a_backup_has_copied_them_again(
     kraft, source, bucket, backed_up, least_bytes, copied_again
@@ -55,6 +57,8 @@ async def test_a_sample_finds_files_that_were_archived_for_lack_of_readers(kraft
     await kraft(None, "backup", bucket.url, "--check-age", "1h", code=1)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r8_an_archived_copy_stays_if_the_log_has_lost_its_records(kraft, source, bucket, backed_up):
     key = f"all/{checkpoint_key(2)}"
     checkpoint = decode_checkpoint(bucket.files[key], place=key)

@@ -122,6 +122,7 @@ def test_release_0_2_0_is_warned_of_new_gaps_and_its_own_gaps_are_still_named():
     assert ["t-0 may lack records: it did not answer, or could not be copied"] == lack_lines(of_old_release)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("prefix", ["", "old-"])
 async def test_a_half_restored_topic_is_recorded_and_its_restore_goes_on_after_a_backup(
     kraft, source, target, folder, small_objects, monkeypatch, prefix

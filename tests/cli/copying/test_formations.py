@@ -62,6 +62,7 @@ async def test_r8_a_twin_is_refused_and_changes_no_file(kraft, source, twin, fol
     assert [2] == numbers_in(folder)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("successor", ["twin", "target"])
 async def test_r8_after_a_whole_restore_the_named_command_lets_the_backups_go_on(
     kraft, source, twin, target, folder, successor
@@ -122,6 +123,7 @@ async def test_r8_the_last_checkpoint_of_each_history_stays_when_older_directori
     assert 2 == len([*(folder / "topics").glob("*/*/*.batches")])  # one for each topic
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("rewritten_count", [0, 3])
 async def test_r8_records_that_a_snapshot_of_a_running_node_lacks_stay_in_the_backup(
     kraft, source, folder, tmp_path, rewritten_count
@@ -143,6 +145,8 @@ async def test_r8_records_that_a_snapshot_of_a_running_node_lacks_stay_in_the_ba
     assert lost == await source.read("xt")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r8_a_copy_that_backs_up_to_the_same_url_pushes_out_no_last_checkpoint(kraft, source, folder, tmp_path):
     await source.create("t")
     await copy_directories(source, tmp_path / "original")

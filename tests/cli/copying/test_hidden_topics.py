@@ -58,6 +58,8 @@ async def test_a_refused_write_names_the_right_to_write_and_the_topic(kraft, sou
     assert 0 == (await asyncio.to_thread(team.send, "t", "a")).offset
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_dry_run_does_not_deny_the_letters_that_it_may_not_see(kraft, source, as_team):
     await source.fill(1)
     rejecting = "work", "t", "-g", "senders", "--drain", "-b", source.servers, "--", "sh", "-c", "exit 65"

@@ -44,6 +44,7 @@ def work(tmp_path, kraft_cluster, topic):
     return lambda *more: subprocess.Popen([*command, *more], cwd=tmp_path, env=environment, text=True, **pipes)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("function", ["blocking", "awaited"])
 def test_one_interpreter_runs_all_jobs(work, kraft_client, topic, function):
     kraft_client.create_topic(f"{topic}-done")

@@ -53,6 +53,7 @@ def go(tmp_path):
     return (tmp_path / "go").touch
 
 
+@pytest.mark.sampled(1)
 @for_kinds(fast=KINDS)
 async def test_the_end_of_a_job_decides_and_drain_waits_for_every_retry(nodes, worker, log):
     settings = {"share_retry_delays_ms": 50, "share_delivery_count_limit": 3}
@@ -90,6 +91,7 @@ async def test_a_job_starts_only_when_its_lock_would_survive_a_new_leader(nodes,
     assert [(Verdict.RENEW, []), (Verdict.ACCEPT, ["begin fine 1", "done fine 1"])] == seen
 
 
+@pytest.mark.sampled(1)
 @for_kinds(fast=["command", "Client"])
 async def test_a_signal_to_any_thread_lets_the_running_job_finish_and_takes_no_other(nodes, worker, log, go):
     queue = await HttpQueue(nodes).create("hold", "fine")
@@ -115,6 +117,8 @@ async def interrupt(process, log):
     await ended(process, 130)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @for_kinds("command", "call", "async-call", "AsyncClient", fast=["command", "call"])
 async def test_a_deployment_does_not_use_up_even_the_last_delivery(nodes, worker, log):
     queue = await HttpQueue(nodes).create("hold", share_delivery_count_limit=1)
@@ -123,6 +127,8 @@ async def test_a_deployment_does_not_use_up_even_the_last_delivery(nodes, worker
     assert [("hold", 1)] == deliveries(await queue.acquire())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @for_kinds("command", "call", "async-call", "AsyncClient", fast=["AsyncClient"])
 async def test_a_cluster_that_can_take_no_job_back_gets_it_released_at_once(nodes, worker, log, monkeypatch):
     monkeypatch.setattr(acknowledge, "PROGRESS_METADATA_VERSION", 99)
@@ -132,6 +138,7 @@ async def test_a_cluster_that_can_take_no_job_back_gets_it_released_at_once(node
     assert [("hold", 2)] == deliveries(await queue.acquire())
 
 
+@pytest.mark.sampled(1)
 @for_kinds(fast=["AsyncClient", "Client"])
 async def test_a_job_past_its_time_limit_fails_and_never_runs_beside_its_retry(nodes, kind, worker, log, go):
     settings = {"share_record_lock_duration_ms": 2000, "share_delivery_count_limit": 2, "share_retry_delays_ms": 0}
@@ -166,6 +173,8 @@ async def test_a_busy_worker_goes_on_when_another_has_taken_the_last_delivery(no
         await until(lambda: "done fine 1" in log())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @for_kinds(fast=["command", "Client"])
 async def test_a_job_that_keeps_failing_holds_up_no_job_beside_a_long_one(nodes, worker, log):
     queue = await HttpQueue(nodes).create("hold", "broken", share_delivery_count_limit=3, share_retry_delays_ms=0)
@@ -175,6 +184,8 @@ async def test_a_job_that_keeps_failing_holds_up_no_job_beside_a_long_one(nodes,
         await until(lambda: "done fine 1" in log())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @for_kinds(fast=["AsyncClient"])
 async def test_other_partitions_go_on_while_a_job_waits_to_run_alone(nodes, worker, log, go):
     queue = await HttpQueue(nodes).create("last", "hold", partitions=2, share_delivery_count_limit=2)

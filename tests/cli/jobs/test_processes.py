@@ -205,6 +205,8 @@ async def test_with_one_slot_a_blocking_function_runs_in_the_main_thread_also_af
     assert (["a", "b"], 2, 1) == (noted("done"), len(noted("loops")), len(set(noted("loops"))))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_children_of_a_job_end_at_sigterm(nodes, worker, noted):
     async with worker(await HttpQueue(nodes).create("a"), "forks", drain=True) as process:
         await ended(process)
@@ -237,6 +239,8 @@ async def test_a_blocking_function_under_gevent_sees_no_event_loop(nodes, worker
         await ended(process)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_async_function_behind_a_plain_decorator_runs_on_one_loop_and_is_cancelled(nodes, worker, noted):
     queue = await HttpQueue(nodes).create("hang", "fine", share_delivery_count_limit=1)
     async with worker(queue, "hidden_async", drain=True, time_limit_s=1) as process:
@@ -244,6 +248,8 @@ async def test_an_async_function_behind_a_plain_decorator_runs_on_one_loop_and_i
     assert ([0], 2, 1) == ([*await reasons(queue, 1)], len(noted("loops")), len(set(noted("loops"))))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_generator_behind_a_decorator_is_an_error_and_no_job_is_accepted(nodes, worker):
     queue = await HttpQueue(nodes).create("a", "b")
     async with worker(queue, "hidden_generator", drain=True) as process:

@@ -78,6 +78,8 @@ async def test_a_killed_worker_takes_all_processes_along_and_the_job_comes_again
     assert [("job", 2)] == deliveries(await queue.acquire(timeout=60_000))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_children_of_a_failed_job_have_ended_before_its_next_delivery(nodes, tmp_path):
     queue = await HttpQueue(nodes).create("job", share_retry_delays_ms="0")
     script = """if [ $KRAFT_DELIVERY_COUNT = 1 ]; then

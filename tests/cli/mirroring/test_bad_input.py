@@ -76,6 +76,7 @@ async def truncate(source, kept):
     await source.start_again()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("kept", "written", "finding"),
     [
@@ -102,6 +103,8 @@ async def test_m1_a_source_that_was_truncated_stops_its_partition(
     assert "nothing was promoted" in (await promote("t", code=1)).err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("kept", [2, 5])
 async def test_m1_a_truncation_is_noticed_although_compaction_has_removed_the_last_copied_batch(
     mirror, source, target, monkeypatch, kept

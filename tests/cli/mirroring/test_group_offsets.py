@@ -25,6 +25,7 @@ async def offset_of(site, kind, group):
     return (await site.node.shares.coordinator.inspect(group))[0].start_offset
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ["consumer", "share"])
 async def test_m4_a_group_keeps_what_was_set_here_and_each_difference_is_named(
     mirror, promote, kraft, source, target, kind
@@ -121,6 +122,7 @@ async def test_m5_a_queue_gets_the_later_jobs_of_partitions_without_a_start_offs
     assert "in t-1, t-2. Here it begins by share.auto.offset.reset" in (await mirror("-q")).err
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("option", [(), ("--groups", "a.b|none")])
 async def test_a_group_that_cannot_be_copied_is_named_with_the_option_that_leaves_it_out(
     mirror, promote, source, target, option

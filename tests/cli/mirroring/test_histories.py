@@ -79,6 +79,7 @@ def offsets_capped_at_what_is_fetched(_):
     return lambda mirror, offset: min(offset, mirror.position)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("bug", "owner", "name", "invariant"),
     [

@@ -55,6 +55,7 @@ async def join(site, group):
     await until(lambda: (found := site.node.groups.group(group)) is not None and found.members)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kafka", ["2.8", "4"])
 async def test_m1_m3_committed_records_keep_their_offsets_and_lose_their_producers(
     mirror, promote, source, target, monkeypatch, kafka
@@ -291,6 +292,8 @@ async def test_schemas_are_followed_with_their_ids_and_a_conflict_keeps_a_topic_
     await target.http("POST", "/topics/t/records", json=RECORD, status=409)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_schema_that_is_left_out_fails_the_copy_and_keeps_a_topic_from_promotion(
     mirror, promote, source, target
 ):

@@ -40,6 +40,7 @@ async def copy_through(front, back, command, source, kraft, folder, code=0):
     return await kraft(back, "restore", folder, code=code)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.usefixtures("mirror")
 @pytest.mark.parametrize("command", ["restore", "mirror"])
 @pytest.mark.parametrize("fault", [None, *(pytest.param(fault, marks=pytest.mark.long) for fault in Fault)])

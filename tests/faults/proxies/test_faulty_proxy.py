@@ -34,6 +34,7 @@ def violations(kraft_cluster, kraft_topic):
     return run
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ["blocking", "async"])
 @pytest.mark.parametrize("waves", [3, pytest.param(20, marks=[pytest.mark.long, pytest.mark.timeout(600)])])
 def test_nothing_is_lost_skipped_or_doubled(violations, chance, kind, waves):

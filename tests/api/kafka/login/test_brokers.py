@@ -58,6 +58,7 @@ async def test_leaders_know_their_followers(tmp_path, listener):
         await until(lambda: followers(cluster) == ALL_NODES)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("listener", ["open", "SASL"])
 @pytest.mark.parametrize("control", ["by configuration from the start", "at last"])
 async def test_replication_survives_an_upgrade_in_any_order(tmp_path, monkeypatch, listener, control):

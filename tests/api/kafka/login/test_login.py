@@ -215,6 +215,7 @@ async def test_a_listener_without_sasl_answers_as_kafka_does(cluster):
 # -- changes of users -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("password", [None, "new"])
 @pytest.mark.parametrize("mechanism", PASSWORD_MECHANISMS)
 async def test_a_connection_ends_with_the_password_of_its_user(cluster, connect, mechanism, password):
