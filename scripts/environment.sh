@@ -44,15 +44,21 @@ environment_make() {
     environment_interpreter_ready || return 1
     echo "kraft: installing into $PROJECT/.venv (once; takes under a minute with a network)" >&2
     environment_requirements "$purpose" >"$PROJECT/.venv/.kraft-requirements.txt" || return 1
-    # An editable install compiles nothing, so it needs no packages for that: scripts/build is for checkouts.
-    if ! (cd "$PROJECT" && KRAFT_COMPILED=no "$ENVIRONMENT_BIN/python" -m pip install --quiet --disable-pip-version-check \
-            --editable '.[protobuf,s3]' --requirement .venv/.kraft-requirements.txt) >"$log" 2>&1; then
+    if ! (cd "$PROJECT" && environment_install "$purpose") >"$log" 2>&1; then
         tail -n 15 "$log" >&2
         echo "kraft: pip could not install the dependencies (above). It needs a network, or PIP_FIND_LINKS/PIP_INDEX_URL" \
             "naming a place that has them; run the same command again." >&2
         return 1
     fi
     environment_stamp >"$PROJECT/.venv/.kraft-$purpose"
+}
+
+environment_install() {
+    local install=("$ENVIRONMENT_BIN/python" -m pip install --quiet --disable-pip-version-check)
+    # An editable install compiles nothing, so it needs no packages for that: scripts/build is for checkouts.
+    environment_is_ready run || KRAFT_COMPILED=no "${install[@]}" --editable '.[protobuf,s3]' || return 1
+    # Most modules of the tools are never imported, and making their bytecode would take half of the installation's time.
+    [ "$1" = run ] || "${install[@]}" --no-compile --requirement .venv/.kraft-requirements.txt
 }
 
 environment_interpreter_ready() {
