@@ -5,6 +5,7 @@ import os
 import signal
 from collections import defaultdict
 from collections.abc import Generator, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -49,6 +50,20 @@ def pytest_configure(config: pytest.Config) -> None:
 def nodes_share_routers() -> Iterator[None]:
     with shared_routers.installed():
         yield
+
+
+@pytest.fixture(autouse=True, scope="module")
+def librdkafka_ends_with_its_file() -> Iterator[None]:
+    """Free the clients of librdkafka that only a cycle keeps alive, such as the traceback in `pytest.raises`.
+
+    Their threads would go on reporting failed connections on stderr, where a later test expects a command's output.
+    """
+    yield
+    for thread in Path("/proc/self/task").iterdir():
+        with suppress(OSError):  # the thread has ended
+            if (thread / "comm").read_bytes().startswith(b"rdk:"):
+                gc.collect()
+                return
 
 
 class Folder(pytest.Package):

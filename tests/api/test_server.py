@@ -194,6 +194,8 @@ def connected(port: int) -> socket.socket:
             time.sleep(0.002)  # sleeps: between two questions to another process
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_unformatted_directory_is_refused_with_what_to_do(node: NodeProcess) -> None:
     code, line = node.refused()
     assert 2 == code

@@ -54,6 +54,8 @@ def record(partition: int, text: str) -> dict[str, Any]:
 # -- HTTP ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_any_node_takes_any_request_although_only_a_private_authority_vouches_for_the_others(
     cluster: SecureCluster,
 ) -> None:

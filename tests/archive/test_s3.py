@@ -92,6 +92,7 @@ async def never_answer(request):
     await asyncio.Event().wait()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     "answer",
     [

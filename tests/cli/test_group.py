@@ -103,6 +103,8 @@ def test_seek_begins_a_queue_only_on_request(cluster):
     assert "did you mean" in here(cluster, "group", "config", "senders", "-c", "share.retry.delay.ms=1,2")[2]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_offsets_of_an_empty_group_change_except_in_a_dry_run(cluster):
     make(cluster, "again", "-p", "2")
     cluster.run("produce", "again", "-p", "0", stdin=b"a\nb\nc\n")

@@ -65,6 +65,8 @@ def test_acks_are_passed_on(kraft, cluster):
     assert cluster.requests[-1][1].endswith("/records?acks=1")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_failure_reports_the_acknowledged_records_and_where_to_resume(kraft, cluster):
     cluster.add_topic("a", 1)
     writes: list[str] = []

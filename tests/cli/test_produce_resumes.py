@@ -59,7 +59,7 @@ class Accidents:
         return FULL if accident == "full" else UNKNOWN
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("round_number", range(3))
 @pytest.mark.parametrize(
     ("kind", "has_keys"), [("csv", True), ("csv", False), ("json", True), ("pairs", True), ("lines", False)]

@@ -50,6 +50,8 @@ def test_a_backlog_is_printed_as_its_parts_are(cluster, kraft):
     assert (4 * 2600 - 5, "".join(parts)) == (whole.count("\n"), whole)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_keys_headers_and_compression_arrive(cluster):
     cluster.run("topic", "create", "typed", "-p", "3")
     cluster.run("produce", "typed", "-K", ":", "-H", "a=b", "-z", "zstd", stdin=b"k:v\nk:w\n")
@@ -180,6 +182,8 @@ def test_a_topic_from_creation_to_deletion(cluster):
     cluster.run("consume", "short", expected=3)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_kill_9_and_up_again_finds_everything(cluster):
     cluster.run("topic", "create", "safe", "-p", "3")
     cluster.run("produce", "safe", stdin=b"".join(b"%d\n" % i for i in range(1000)))

@@ -85,6 +85,8 @@ def test_each_output_of_client_config_connects_its_client(cluster):
     assert b"clients" in listed.split()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_keys_and_the_password_are_private_and_printed_nowhere(cluster):
     folder = cluster.folder / "kraft-data"
     private = [folder / "security" / "admin-password", *folder.rglob("*.key")]

@@ -80,6 +80,7 @@ def test_top_shows_names_as_text_and_takes_keys(watched):
     assert b"\x1b[1m" not in display.screen
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
 def test_a_signal_gives_the_terminal_back(watched, number, code):
     with Display(watched, "status", "--watch", "0.5") as display:

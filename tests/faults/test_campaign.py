@@ -23,6 +23,8 @@ def run(*arguments: str, timeout_s: float = 60) -> subprocess.CompletedProcess[s
     )
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_every_kind_is_listed_with_what_it_does():
     listed = run("--list").stdout.splitlines()
     assert list(SUMMARIES) == [line.split()[0] for line in listed]

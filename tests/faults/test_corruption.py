@@ -32,6 +32,7 @@ def contents(node: Path) -> dict[Path, bytes]:
     return {file: file.read_bytes() for file in node.rglob("*") if file.is_file()}
 
 
+@pytest.mark.sampled(8)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("seed", range(6))
 def test_one_file_of_the_topic_changes_and_comes_back(node: Path, kind: str, seed: int):

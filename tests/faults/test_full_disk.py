@@ -121,6 +121,8 @@ def test_kill_9_on_a_full_disk_loses_nothing_acknowledged(cluster: Cluster):
         assert [] == check([*history, *end_of(client, "orders")])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_disk_filled_by_other_processes_is_used_again_when_it_has_space(cluster: Cluster, small_disk: Path):
     """The reserve does not stop other processes: all writes fail, and still no partition goes offline for good."""
     history: list[Operation] = []

@@ -100,6 +100,8 @@ def paused(form: Form) -> Iterator[Paused]:
     leader.signal(signal.SIGCONT)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_produce_to_a_paused_leader_is_answered_unknown_by_its_timeout(paused: Paused):
     """L1 and S15: the leader may have received the bytes, so the answer must not say that they were not written."""
     node, history = paused.node, paused.history

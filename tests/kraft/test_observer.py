@@ -251,6 +251,8 @@ class TestLogServer:
         assert ReplyKind.FAILED == asker.answers[-1][0]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_observers_of_a_cluster_that_comes_and_goes_end_up_alike(start_cluster):
     cluster = await start_cluster(voters=3, observers=2, snapshot_entries=100, retained_entries=20)
     for round_number in range(3):

@@ -88,7 +88,8 @@ async def test_the_status_names_a_new_leader_without_waiting_for_its_next_refres
     await until(lambda: all(member.status().leader_id is not None for member in cluster.members.values()))
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("is_busy", [False, True], ids=["asleep", "busy"])
 async def test_a_node_loop_blocked_for_longer_than_voters_wait_causes_no_election(start_cluster, is_busy):
     cluster = await start_cluster(voters=3)

@@ -92,6 +92,7 @@ def test_a_short_or_torn_index_is_completed(stored, kept):
     check_everything(storage)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("suffix", [".index", ".timeindex"])
 @pytest.mark.parametrize("entries", [0, 1, 3])
 def test_either_index_may_be_short_alone(stored, suffix, entries):

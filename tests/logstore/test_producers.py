@@ -174,6 +174,7 @@ PRODUCER_ID, EPOCH_AND_SEQUENCE = range(43, 51), range(51, 57)
 """Bytes of a batch header."""
 
 
+@pytest.mark.sampled(8)
 @pytest.mark.parametrize(
     ("number", "rotten"),
     [
@@ -303,6 +304,8 @@ SENT = [(7, 0), (8, 0), (7, 1), (7, 2), (8, 1)]
 """(producer id, sequence)"""
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_log_cut_at_any_byte_by_a_kill_knows_just_what_is_left(storage, log):
     """A partial batch was not written: the producer can send it again."""
     log.config = LogConfig()

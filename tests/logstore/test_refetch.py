@@ -259,6 +259,7 @@ def test_s18_a_log_that_came_back_is_not_damaged_by_what_its_predecessor_had():
     assert (None, 3) == (log.damaged_from, log.log_end_offset)
 
 
+@pytest.mark.sampled(8)
 @pytest.mark.parametrize("seed", range(40))
 def test_s3_an_unsynced_copy_does_not_count_as_durable(seed):
     """The recovery point of the earlier log in the same place was as high."""

@@ -213,7 +213,8 @@ def check_transactions(storage, step):
     return log
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", [None, 0, 1], ids=["kill", "power cut", "other power cut"])
 def test_the_process_may_die_at_every_step(seed):
     for step in range(1000):

@@ -118,6 +118,7 @@ def test_what_the_queue_refuses_runs_in_threads_until_the_next_tick():
     assert 1 == len(queue.running)
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("seed", range(20))
 def test_s2_a_power_cut_takes_nothing_that_counted_as_durable(seed):
     """With rolls, truncations, refusals, and fewer descriptors than logs."""

@@ -168,6 +168,7 @@ def stored(log):
     return b"".join(segment.read_at(segment.size_bytes, 0) for segment in log.segments)
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("max_bytes", [1, 2 * BATCH_BYTES, 1 << 20])
 @pytest.mark.parametrize("number", range(9))
 def test_s6_a_flipped_leader_epoch_is_repaired_before_a_follower_copies_it(number, max_bytes):

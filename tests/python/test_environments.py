@@ -53,7 +53,8 @@ def output_of(program, *arguments, cwd=None):
     return ended.stdout.splitlines()
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.long
+@pytest.mark.ci
 @needs_gevent
 @pytest.mark.parametrize(
     "order", ["first", "after the import", "after the constructor", "after a send", "after a fork"]

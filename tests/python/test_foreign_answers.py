@@ -56,6 +56,7 @@ def balancer(monkeypatch):
     return balancer
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     "failure",
     [*map(page, (500, 502, 503, 504, 520)), page(503, b'{"message": "no upstream"}'), page(503, b'{"error_code": 7}')],

@@ -36,6 +36,7 @@ def warnings_in(caplog):
     return [one.message for one in caplog.records if one.name == "kraft_log" and one.levelname == "WARNING"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("commits", ["by itself", "by hand", "atomically"])
 async def test_no_record_comes_twice_although_the_coordinator_changes_at_each(api, client, commits, caplog):
     await api.ready("out", 1)

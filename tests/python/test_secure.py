@@ -56,7 +56,8 @@ def as_user(connect, admin, cluster, request):
     return name, lambda **more: connect(address, **{"user": name, "password": PASSWORD, "ca_file": authority} | more)
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_user_needs_only_the_rights_of_a_kafka_client(as_user):
     name, connect = as_user
     kraft = connect()

@@ -233,6 +233,8 @@ async def test_schedules_outlive_compaction_and_a_restart(tmp_path, monkeypatch)
         assert sorted(f"{at}.{min(at, 7)}" for at in range(40)) == await site.delivered()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_deliveries_go_on_when_a_node_stops_and_a_leaderless_partition_holds_up_no_other(tmp_path):
     async with scheduling_site(tmp_path, 3, ("default.replication.factor=3",)) as site:
         assignments = [{"partition_id": 0, "broker_ids": [3]}, {"partition_id": 1, "broker_ids": [1]}]

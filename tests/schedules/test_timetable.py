@@ -3,6 +3,8 @@
 import random
 import tracemalloc
 
+import pytest
+
 from broker.schedules import sorted_rows
 from broker.schedules.records import digest_of
 from broker.schedules.timetable import OBSTACLES_MAX, Entry, Timetable
@@ -49,6 +51,8 @@ def test_a_postponed_schedule_stays_overdue_until_it_ends():
     assert timetable.overdue(5_000) is None
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_schedule_takes_about_sixty_bytes():
     entries = [Entry(digest_of(str(number)), number * 7919 % 10_007, number) for number in range(3_000)]
     tracemalloc.start()

@@ -266,6 +266,8 @@ async def test_c1_no_restore_frees_an_id_that_came_after_the_backup(kraft, sourc
         assert later + 1 == await source.register("own", "string")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_restore_that_would_give_an_id_another_meaning_changes_nothing(kraft, source, target, tmp_path):
     await source.register("a-value", "int")
     await source.cluster.create("a")

@@ -86,7 +86,7 @@ def play(story, *, minimum: int = 2, settings: tuple[str, ...] = ()) -> None:
         cluster.loop.run_until_complete(live(cluster))
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("minimum", [1, 2, 3])
 @pytest.mark.parametrize(("rejects", "idle_s"), [(True, 0), (False, 0), (False, 2)])
 def test_a_leader_whose_port_is_blocked_hands_over_once_within_ten_seconds(rejects, idle_s, minimum):
@@ -149,7 +149,8 @@ def test_restarts_do_not_bring_a_blocked_leader_back():
     play(story)
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("rejects", [True, False])
 def test_a_node_that_reaches_no_port_gives_up_its_leaderships_and_the_others_keep_theirs(rejects):
     async def story(one: Story) -> None:
@@ -202,6 +203,8 @@ def test_short_faults_and_stalls_move_no_leader(fault):
     play(story)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_leader_that_is_too_busy_to_answer_probes_in_time_keeps_its_partitions():
     async def story(one: Story) -> None:
         cluster, elections_count = one.cluster, one.cluster.watch.elections
@@ -239,6 +242,8 @@ def test_a_leader_whose_large_packets_vanish_hands_over_and_health_names_the_lin
     play(story, minimum=minimum)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_follower_that_gets_no_large_packets_leaves_and_its_leader_stays():
     async def story(one: Story) -> None:
         epoch = one.state.leader_epoch

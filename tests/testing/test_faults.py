@@ -119,6 +119,8 @@ def test_records_leave_when_their_retention_is_over(kraft_cluster):
     assert 1 == write(node, topic)[1]["offset"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.kraft(nodes=3)
 def test_due_schedules_are_written_when_the_time_has_moved(kraft_cluster):
     topic = kraft_cluster.create_topic()
@@ -212,6 +214,8 @@ def test_pausing_a_node_that_has_crashed_says_so_and_it_is_mended():
         assert 200 == write(kraft.nodes[0], kraft.create_topic())[0]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_another_language_gives_orders_as_lines():
     lines = ['{"do": "kill"}', "kill 1", '{"do": "dance"}', '{"do": "kill", "node": 1}', '{"id": 7, "do": "mend"}']
     command = [sys.executable, "-P", "-m", "kraft_bundle", "up", "--ephemeral", "--format", "json"]

@@ -67,6 +67,7 @@ def test_a_conversation_survives_any_cutting_of_its_bytes(seed):
     assert 0 == client.awaited_count
 
 
+@pytest.mark.sampled(24)
 @pytest.mark.parametrize(("api", "version"), EVERY_VERSION, ids=[f"{api.name}-{v}" for api, v in EVERY_VERSION])
 def test_the_header_is_flexible_with_its_request_and_keeps_the_old_client_id(api, version):
     _, buffers = ClientConnection("cli\N{LATIN SMALL LETTER E WITH ACUTE}nt").send(api.key, version, api.request())

@@ -72,6 +72,8 @@ def hurt(seed: int) -> None:
         records(bad)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(seed=SEEDS)
 @settings(max_examples=150, deadline=None)
 def test_mutated_conversations_are_read_or_refused(seed):

@@ -90,6 +90,7 @@ def test_what_does_not_decompress_is_refused(codec):
     assert "" != checks(made(twice, codec=codec))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("options", [{}, {"content_checksum": True, "block_checksum": True}, {"store_size": False}])
 @pytest.mark.parametrize("count", [1, 20_000])
 def test_lz4_is_refused_where_java_clients_cannot_read_it(options, count):

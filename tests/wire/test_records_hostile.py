@@ -201,6 +201,8 @@ def one_field_at_a_time(data: bytes, count: int):
     return records
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_parsing_in_line_accepts_and_reads_exactly_what_parsing_by_field_does():
     """No shortcut may misread a record, nor refuse one that is unusual but right."""
     accepted = 0

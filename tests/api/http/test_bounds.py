@@ -109,7 +109,8 @@ class TestCaps:
         answer = await api("POST", BATCH, data=pieces())
         assert (413, 413) == (answer.status, answer.body["error_code"])
 
-    @pytest.mark.sampled(1)
+    @pytest.mark.long
+    @pytest.mark.ci
     @pytest.mark.parametrize("path", [BATCH, "/topics/t", TOPICS, RECORDS])
     async def test_a_bomb_is_refused_while_it_inflates(self, api, path, bomb):
         await api.topic()

@@ -122,6 +122,7 @@ async def test_a_registry_that_is_down_is_named():
     await client.close()
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     "password", ["ab/cd+ef==", "/ab", "12/ab", "a#b", "a?b", "a@b", "a:b,c", "[a] b", "100%", "ä", "€"]
 )

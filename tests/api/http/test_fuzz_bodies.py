@@ -96,6 +96,7 @@ async def test_what_is_refused_is_not_said_back_at_length(api):
         assert len(answer.body["message"]) < 2100
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(3))
 async def test_mutated_bodies_are_taken_or_refused(api, seed):
     await fuzz(api, seed=seed, count=150)

@@ -49,6 +49,7 @@ async def test_a_reset_moves_to_its_target_and_never_beyond_a_partition(api):
     assert {("t", 0): 8} == await api.committed("g")
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     ("path", "body", "status", "error_code", "said"),
     [
@@ -315,6 +316,8 @@ async def test_a_position_starts_at_an_offset_that_was_committed_while_it_was_lo
     assert {TopicPartition("t", 0): 4, TopicPartition("t", 1): 0} == instance.positions
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_members_share_and_an_unused_one_gives_its_partitions_up(api, monkeypatch):
     first = await Client(api, nodes=(1,)).make(["t"])
     second = await Client(api, nodes=(1,)).make(["t"], consumer_instance_timeout_ms=3000)

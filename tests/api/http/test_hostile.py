@@ -61,6 +61,7 @@ BAD_JSON = {
 ANY_VALUE = {"bad base64", "an unknown type", "no type", "a wrong type"}
 
 
+@pytest.mark.sampled(10)
 @pytest.mark.parametrize("name", BAD_JSON)
 async def test_a_refusal_of_bad_json_names_the_mistake(api, name):
     await api.topic()

@@ -24,6 +24,7 @@ REFUSED = {
 }
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", REFUSED)
 async def test_too_many_items_are_refused(api, name):
     path, kind, body, message = REFUSED[name]

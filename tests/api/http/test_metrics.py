@@ -100,6 +100,8 @@ async def test_what_describes_the_cluster_comes_from_one_node(api):
         assert [1] * count == [len(by_node) for by_node in found.series(name).values()], name
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_leader_that_may_have_been_replaced_has_no_series_of_its_partitions(api, monkeypatch):
     """Otherwise there are two, for as long as it has no link to the controller."""
     await api.ready("orders", 3, replicas=3)

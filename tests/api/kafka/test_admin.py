@@ -95,6 +95,7 @@ async def test_what_is_only_to_be_validated_is_not_done(cluster, client):
     assert before == node.image.topics
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize(
     ("topics", "codes"),
     [
@@ -256,6 +257,7 @@ async def test_other_kinds_of_settings_are_described_as_far_as_there_are_any(clu
     assert ErrorCode.INVALID_TOPIC_EXCEPTION == (await described(client, TOPIC, "a/b")).error_code
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize(
     ("resource", "change", "code"),
     [

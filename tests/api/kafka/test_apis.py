@@ -230,6 +230,7 @@ def listed(answer):
     return answer.topics[0].partitions[0]
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("version", API[ApiKey.LIST_OFFSETS].versions)
 async def test_offsets_by_time_and_of_both_ends_in_every_version(cluster, client, version):
     topic = await cluster.create("t")
@@ -304,6 +305,7 @@ def about(*names: str, **options) -> MetadataRequest:
     return MetadataRequest([MetadataRequestTopic(name=name) for name in names], **options)
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("version", API[ApiKey.METADATA].versions)
 async def test_metadata_in_every_version(cluster, client, version):
     topic = await cluster.create("t", 2)

@@ -130,6 +130,7 @@ class TestAnyEnd:
     def settings(self):
         return KafkaSettings(in_flight_bytes_max=4 * MIB, request_bytes_max=2 * MIB, write_deadline_s=2.0)
 
+    @pytest.mark.sampled(1)
     async def test_a_client_that_closes_before_it_is_refused_leaves_no_connection(self, cluster, listener, tls):
         """Those of one address are counted: it could once connect no more."""
         topic = await cluster.create("t")
@@ -146,7 +147,8 @@ class TestAnyEnd:
         assert 0 == produced(await other.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v"))).base_offset
         await until(lambda: not listener.connections)
 
-    @pytest.mark.sampled(1)
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_whatever_connections_die_in_the_midst_of_is_given_back(
         self,
         cluster,

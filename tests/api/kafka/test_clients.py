@@ -34,6 +34,7 @@ def shown(record) -> tuple[bytes | None, bytes | None, list[tuple[str, bytes]]]:
     return record.key, record.value, list(record.headers)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("codec", "acks"), [*((codec, "all") for codec in CODECS), (None, 0), ("lz4", 1)])
 async def test_aiokafka(cluster: RealCluster, codec, acks):
     await cluster.create("t", 3)
@@ -59,6 +60,7 @@ async def test_aiokafka(cluster: RealCluster, codec, acks):
     assert {0: RECORDS, 1: RECORDS, 2: RECORDS} == found
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("codec", ["none", *CODECS[1:]])
 async def test_librdkafka(cluster: RealCluster, codec):
     await cluster.create("t", 2)

@@ -64,6 +64,7 @@ async def test_a_replica_elsewhere_is_not_available_here(three):
 QUORUM = DescribeQuorumRequest([QuorumTopic("__cluster_metadata", [QuorumPartition(0)])])
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", API[ApiKey.DESCRIBE_QUORUM].versions)
 async def test_any_broker_says_how_far_the_voters_are(three, version):
     await three.create("t")

@@ -74,6 +74,7 @@ async def test_too_few_brokers_for_the_copies_that_were_asked_for(tmp_path, sett
         client.close()
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("version", versions(ApiKey.JOIN_GROUP))
 async def test_join(cluster, client, version):
     joined = await stable(client, version)
@@ -115,6 +116,7 @@ async def test_leave(cluster, client, version):
         assert code == (answer.members[0].error_code if many else answer.error_code)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("version", versions(ApiKey.OFFSET_COMMIT))
 async def test_commit(cluster, client, version):
     topic = await cluster.create("t")
@@ -143,6 +145,7 @@ async def test_a_commit_for_what_does_not_exist(cluster, client):
     assert ErrorCode.UNKNOWN_TOPIC_ID is await commit(client, 5, topic_id=uuid.uuid4(), version=10)
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize("version", versions(ApiKey.OFFSET_FETCH))
 @pytest.mark.parametrize("asks_for_all", [False, True])
 async def test_fetch(cluster, client, version, asks_for_all):

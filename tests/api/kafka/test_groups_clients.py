@@ -140,6 +140,7 @@ def share(members: list[Member], partitions: int) -> bool:
     return all(member.assigned for member in members) and sorted(owned) == list(range(partitions))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
 async def test_librdkafka_shares_as_members_join_leave_and_die(cluster: RealCluster, strategy):
     await cluster.create("t", 6)
@@ -199,6 +200,8 @@ while True:
 """
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_member_that_is_killed_is_replaced_within_its_session_timeout(cluster: RealCluster):
     await cluster.create("t", 2)
     dies = await asyncio.create_subprocess_exec(

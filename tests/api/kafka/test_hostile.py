@@ -194,6 +194,7 @@ BAD_BATCHES = {
 }
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("name", BAD_BATCHES)
 async def test_a_batch_that_is_none_is_refused_and_nothing_written(cluster, client, name):
     records, code = BAD_BATCHES[name]

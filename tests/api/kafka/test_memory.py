@@ -25,6 +25,7 @@ from wire.messages.metadata import MetadataRequest
 MIB = 1 << 20
 
 
+@pytest.mark.sampled(1)
 async def test_answers_that_clients_have_read_do_not_count(cluster, listener, tls):
     """Also while their connections idle: some hundred of them must not fill the limit."""
     topic = await filled(cluster)

@@ -3,6 +3,8 @@
 import asyncio
 from contextlib import closing
 
+import pytest
+
 from broker.groups import leaves
 from tests.api.kafka.group_requests import commit, coordinator, joining, stable
 from tests.api.kafka.raw_client import RawClient
@@ -35,6 +37,8 @@ async def leave(client: RawClient, member_id: str, instance_id: str | None = Non
     return answer.error_code or answer.members[0].error_code
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_stopping_coordinator_passes_leaves_on(tmp_path, monkeypatch):
     monkeypatch.setattr(leaves, "PASSING_S", 60)
     async with RealCluster(tmp_path, size=3, settings=[*GROUPS, "offsets.topic.replication.factor=3"]) as cluster:

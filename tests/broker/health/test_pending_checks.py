@@ -46,6 +46,8 @@ async def test_h4_every_broker_in_service_must_be_in_the_summary(tmp_path):
     ]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_h4_a_restored_cluster_is_not_well_before_it_has_looked_into_its_store(tmp_path, kraft, monkeypatch):
     async with stored_site(tmp_path / "site", tmp_path / "store") as site:
         await site.create()

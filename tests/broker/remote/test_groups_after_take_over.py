@@ -71,7 +71,8 @@ async def test_g4_readers_go_back_to_a_transaction_that_only_the_store_has_commi
     assert ([2, 3, 4] if in_store == "commit" else [3, 4]) == [record["offset"] for record in (await site.read())[2]]
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("in_store", "on_disks"),
     [(in_store, on_disks) for in_store in ("commit", "abort") for on_disks in ("commit", "abort", "open")],

@@ -68,6 +68,7 @@ async def run_advice(site, kraft):
     await kraft(site, *shlex.split(command), "-y")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("how", ["missing", "cut"])
 async def test_r1_a_disk_is_freed_only_after_its_lost_object_is_stored_again(site, folder, how):
     written = await fill(site)
@@ -161,7 +162,8 @@ async def test_r1_the_rest_of_a_lost_object_stays_on_the_disk_and_outlives_the_a
     await until(lambda: not site.reasons())
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize(("kind", "how"), [("manifest", "missing"), ("manifest", "cut"), ("page", "missing")])
 async def test_r4_a_lost_list_leaves_intact_objects_readable(site, target, folder, kraft, kind, how):
     written = await fill(site, 40)

@@ -137,6 +137,7 @@ async def test_a_trim_and_retention_move_the_start_in_the_store(site):
     assert list(range(start, end)) == [record["offset"] for record in found]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("fault", ["missing", "damaged", "gone"])
 async def test_r4_a_failing_store_is_a_retriable_error_while_writes_and_local_reads_go_on(site, folder, fault):
     await site.create(**TIERED)

@@ -2,6 +2,8 @@
 
 import shutil
 
+import pytest
+
 from broker.replication.replica import ACKS_ALL
 from metadata.requests import ElectLeadersRequest, PartitionReassignment, ReassignPartitionsRequest
 from tests.broker.nodes import PATIENT
@@ -57,6 +59,8 @@ async def test_r2_a_leader_whose_log_ends_below_the_store_sets_it_aside(site):
     assert 11 == site.stored().end_offset
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r1_no_disk_is_freed_while_a_replicas_broker_has_another_folder(tmp_path, folder):
     async with stored_site(tmp_path / "site", folder, 3, PATIENT) as site:
         other = site.node.quorum.leader_id % 3 + 1

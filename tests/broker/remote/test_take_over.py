@@ -73,6 +73,7 @@ async def test_r3_the_new_owner_deletes_the_former_ones_files_when_it_drops_them
         assert f"has {len(left)} files" in " ".join(site.node.health().notices)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("step", ["adopt", "take-over"])
 async def test_a_take_over_that_is_cut_short_goes_on(tmp_path, folder, kraft, monkeypatch, step):
     async with stored_site(tmp_path / "lost", folder) as lost:

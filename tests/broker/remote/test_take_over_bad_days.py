@@ -100,6 +100,8 @@ async def test_a_cluster_gets_its_store_back_after_a_rehearsal(site, tmp_path, f
     assert await contents(site, NAMES[:2]) == await contents(site, ["again-t", "again-table"])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s21_a_take_over_refuses_to_drop_records_that_have_left_the_disks(site, tmp_path, folder, kraft):
     await fill_topics(site)
     await site.fill(60)

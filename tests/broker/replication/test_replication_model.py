@@ -96,5 +96,7 @@ def test_a_well_hidden_bug_is_found(mutant: Mutant) -> None:
     find(mutant)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_run_depends_on_its_seed_only() -> None:
     assert run(7) == run(7)

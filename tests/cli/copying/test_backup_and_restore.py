@@ -69,6 +69,7 @@ async def test_r5_a_group_goes_on_at_its_next_record_and_is_never_ahead_of_the_r
     assert 5 == (await target.http("POST", "/topics/t/records", json={"value": {"type": "JSON", "data": 1}}))["offset"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("start", [0, 20_000_000_000])
 async def test_r5_a_start_that_has_no_record_outlives_a_restart(kraft, source, folder, start):
     """A group at that offset would be out of range, and reset."""

@@ -76,6 +76,7 @@ def test_a_python_without_files_in_memory_gives_the_job_its_value(monkeypatch):
     assert Verdict("release", "exit code 3: the value", is_ordinary_failure=True) == run_job("cat >&2; exit 3")
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     ("text", "delay_ms", "warning"),
     [

@@ -119,6 +119,8 @@ async def test_no_process_outlives_a_killed_command(nodes, worker, noted):
         await until(lambda: not any(map(is_running, noted("pids") + noted("children"))))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_crashed_process_is_replaced_after_growing_pauses_and_its_job_ends_as_a_letter(nodes, worker, noted):
     queue = await HttpQueue(nodes).create("crash", "fine", share_delivery_count_limit=2, share_retry_delays_ms=0)
     async with worker(queue, drain=True) as process:
@@ -198,6 +200,8 @@ async def test_a_process_is_replaced_after_its_number_of_jobs_without_waiting_fo
     assert [2, 3] == sorted(map(noted("pids").count, noted("exits")))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_with_one_slot_a_blocking_function_runs_in_the_main_thread_also_after_a_coroutine(nodes, worker, noted):
     queue = await HttpQueue(nodes).create("a", "async", "b", "async", share_delivery_count_limit=1)
     async with worker(queue, "needs_main_thread", drain=True) as process:

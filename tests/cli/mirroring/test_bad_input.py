@@ -132,6 +132,8 @@ async def test_m1_a_truncation_is_noticed_although_compaction_has_removed_the_la
         assert copied == await target.read()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_broker_that_cannot_be_reached_is_named_with_its_address(
     mirror, kraft, source, target, monkeypatch, closed_port
 ):

@@ -25,7 +25,8 @@ async def offset_of(site, kind, group):
     return (await site.node.shares.coordinator.inspect(group))[0].start_offset
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["consumer", "share"])
 async def test_m4_a_group_keeps_what_was_set_here_and_each_difference_is_named(
     mirror, promote, kraft, source, target, kind
