@@ -30,7 +30,7 @@ ROOT = Path(__file__).resolve().parent.parent
 PAGES = sorted(page for page in (ROOT / "docs").rglob("*.md") if page.parent.name != "decisions")
 LINKING_PAGES = sorted(
     page
-    for pattern in ("*.md", "docs/**/*.md", "examples/*.md", "scripts/*/README.md", "tests/*/README.md")
+    for pattern in ("*.md", "docs/**/*.md", "examples/*.md", "scripts/**/*.md", "tests/*/README.md")
     for page in ROOT.glob(pattern)
 )
 CONFIGURATION = (ROOT / "docs" / "reference" / "configuration.md").read_text()
