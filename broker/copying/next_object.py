@@ -67,6 +67,7 @@ async def read_next_object(
         return None
     parts, aborts, position = await _read(replica, offset, end_offset, max_bytes)
     was_compacted = log.config.compacts or log.compaction.clean_end_offset > 0
+    later_end_offset = max(end_offset, log.readable_end_offset(committed_only=True)) if was_compacted else end_offset
 
     def build() -> NextObject:
         batch, records_count = _survey(parts, offset, aborts)
@@ -80,7 +81,9 @@ async def read_next_object(
         )
         is_cleaned = was_compacted and records_count < position - offset
         last_crc = -1 if batch is None else batch.crc
-        return NextObject(stored, start_offset, end_offset, last_crc, is_cleaned, high_watermark, producer_id)
+        # The cleaner may have run during the read, and replaced a record by one that came after `end_offset`.
+        stable_offset = later_end_offset if is_cleaned else end_offset
+        return NextObject(stored, start_offset, stable_offset, last_crc, is_cleaned, high_watermark, producer_id)
 
     return await asyncio.to_thread(build) if sum(map(len, parts)) > LOOP_BYTES_MAX else build()
 

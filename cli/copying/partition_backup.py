@@ -82,6 +82,9 @@ class PartitionBackup:
     async def run(self, reader: PartitionReader, progress: CopyProgress, *, wait_until_s: float = 0.0) -> None:
         """Copy the partition up to the last stable offset in the leader's first answer. Raises Failure and StoreError.
 
+        Each answer from which compaction has removed a record moves that goal to its own last stable offset. The
+        record's successor may lie beyond the first goal, and the copy would then lack the key altogether (R5).
+
         If an open transaction leaves a `gap`, keep polling and copying until the gap is closed or the event loop's
         clock reaches `wait_until_s`.
         """
@@ -103,7 +106,8 @@ class PartitionBackup:
                     # copy in place.
                     replaces_copy = self.copy.manifest is not None
                 else:
-                    goal = min(found.last_stable_offset, found.last_stable_offset if goal is None else goal)
+                    if goal is None or found.is_cleaned or found.last_stable_offset < goal:
+                        goal = found.last_stable_offset
                     draft = await self._extend(draft, found, goal)
                     progress.add(found.stored.head.size_bytes)
                     self._note_end(found)

@@ -197,6 +197,8 @@ class Fetcher:
                     mirror.on_fetch(data, goal=feed.goal)
                 except StoppedError as error:
                     feed.stop(error)
+                if feed.goal is not None:
+                    feed.goal = max(feed.goal, mirror.goal_min)
                 has_more = mirror.position < data.last_stable_offset
                 is_behind = is_behind or (has_more and mirror.fetch_offset != one.offset)
                 if data.records or not has_more:

@@ -1,8 +1,8 @@
 """One run of the mirror: starts a feed for each partition and a fetcher for each broker, and follows the source.
 
 A run lasts until it is stopped. With `--once` or in a promotion, it ends when each partition has reached the end that
-the run first saw. A failure holds up only the partition, topic or group that it concerns. A bug in any task ends the
-command.
+the run first saw, or a later end if it is compacted (`PartitionMirror.goal_min`). A failure holds up only the
+partition, topic or group that it concerns. A bug in any task ends the command.
 """
 
 import asyncio

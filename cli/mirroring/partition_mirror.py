@@ -94,6 +94,11 @@ class PartitionMirror:
         """The size of the queued appends, including the append that is being written."""
         self.stable_offset: int | None = None
         """The source's last stable offset, or None until the source has shown that its log continues the copy."""
+        self.goal_min = 0
+        """The offset below which the successors of all records lie that compaction removed before they were fetched.
+
+        A copy that stopped earlier could lack a key altogether, although the source has had it all the time (M1).
+        """
         self.needs_bounds = False
         """Whether the caller must read the source's earliest and latest offset, and pass them to `on_bounds`."""
         self.needs_tail = False
@@ -118,8 +123,8 @@ class PartitionMirror:
     def on_fetch(self, data: PartitionData, *, goal: int | None = None) -> None:
         """Queue the new committed batches from the answer to a fetch at `fetch_offset`.
 
-        Batches that begin at `goal` or later are ignored. Raises StoppedError if the source's log has diverged from the
-        copy, or if its next batch can't be copied.
+        Batches that begin at `goal` or later are ignored, unless they are below `goal_min`. Raises StoppedError if the
+        source's log has diverged from the copy, or if its next batch can't be copied.
         """
         if (diverging := data.diverging_epoch).end_offset >= 0:
             offset = min(diverging.end_offset, self.position - 1)
@@ -138,6 +143,10 @@ class PartitionMirror:
         if self._unconfirmed is not None and not self._confirm(self._unconfirmed, batches, committed):
             return
         self.stable_offset = data.last_stable_offset
+        if goal is not None:
+            if _lacks_records(batches, self.position, goal):
+                self.goal_min = data.last_stable_offset
+            goal = max(goal, self.goal_min)
         self._queue_batches(
             [one for one in committed if one.next_offset > self.position and (goal is None or one.base_offset < goal)]
         )
@@ -330,6 +339,16 @@ class PartitionMirror:
         Returns None until the source has shown that its log continues the copy.
         """
         return None if self.stable_offset is None else min(group_offset, self.end_offset)
+
+
+def _lacks_records(batches: list[RecordBatch], offset: int, end_offset: int) -> bool:
+    """Whether the batches skip an offset in this range, or one of those that begin in it has lost a record."""
+    for batch in batches:
+        if offset < min(batch.next_offset, end_offset):
+            if batch.record_count < batch.next_offset - min(offset, batch.base_offset):
+                return True
+            offset = batch.next_offset
+    return False
 
 
 def _is_same(ours: Fingerprint, theirs: Fingerprint) -> bool:

@@ -1,0 +1,67 @@
+"""A copy that ends by itself has every key, although the source is written and compacted while it runs (M1, R5)."""
+
+import asyncio
+from base64 import b64decode
+
+import pytest
+
+from broker.copying import next_object
+from cli.mirroring import fetcher
+from cli.mirroring.source import Source
+from tests.cli.copying.sites import records
+from tests.waiting import until
+
+KEYS = [b"a", b"b", b"c", b"replaced", b"d"]
+
+
+@pytest.fixture
+async def replace_key(source):
+    """Fill the topic. The returned function writes one key again, and waits until its first record is gone."""
+    await source.create("t", cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
+    await source.http("PUT", "/broker-configs/log.cleaner.backoff.ms", json={"value": "15"})
+    for key in KEYS:
+        await source.write(records(b"first", key=key))
+
+    async def replace():
+        if source.replica().high_watermark == len(KEYS):
+            await source.write(records(b"second", key=b"replaced"))
+            source.replica().log.roll()
+            await source.write(records(b"last", key=b"e"))
+            await until(lambda: source.replica().log.compaction.clean_end_offset > len(KEYS))
+
+    return replace
+
+
+async def assert_has_every_key(site):
+    values = {b64decode(one["key"]["data"]): b64decode(one["value"]["data"]) for one in (await site.read())[2]}
+    assert dict.fromkeys(KEYS, b"first") | {b"replaced": b"second"} == {key: values.get(key) for key in KEYS}
+
+
+@pytest.mark.parametrize("fetch_bytes", [1, 1 << 20])
+async def test_m1_a_single_run_of_the_mirror_has_every_key(mirror, target, replace_key, monkeypatch, fetch_bytes):
+    loop, list_offsets = asyncio.get_running_loop(), Source.list_offsets
+
+    async def list_and_replace(*arguments, **keywords):
+        offsets = await list_offsets(*arguments, **keywords)
+        await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(replace_key(), loop))
+        return offsets
+
+    monkeypatch.setattr(Source, "list_offsets", list_and_replace)
+    monkeypatch.setattr(fetcher, "FETCH_BYTES", fetch_bytes)
+    await mirror()
+    await assert_has_every_key(target)
+
+
+@pytest.mark.parametrize("object_bytes", [1, 1 << 20])
+async def test_r5_a_backup_has_every_key(kraft, source, target, replace_key, tmp_path, monkeypatch, object_bytes):
+    read = next_object._read
+
+    async def replace_and_read(*arguments):
+        await replace_key()
+        return await read(*arguments)
+
+    monkeypatch.setattr(next_object, "_read", replace_and_read)
+    monkeypatch.setattr("api.http.copying.batches.OBJECT_BYTES", object_bytes)
+    await kraft(source, "backup", tmp_path / "backup")
+    await kraft(target, "restore", tmp_path / "backup")
+    await assert_has_every_key(target)
