@@ -260,7 +260,8 @@ class Uploads:
         """Upload the objects that are due, and return the draft with them.
 
         Usually it adds at most `OBJECTS_A_MANIFEST` objects. A fresh copy gets all stable records at once, because its
-        commit replaces the previous copy.
+        commit replaces the previous copy. It also gets the later records for which the cleaner removes others
+        meanwhile, because it would otherwise lack their keys (R5).
         """
         fresh_end, count = storable_end(led.log) if is_fresh else 0, 0
         while draft.end_offset < fresh_end or (count < OBJECTS_A_MANIFEST and _is_object_due(led, draft.end_offset)):
@@ -279,6 +280,8 @@ class Uploads:
                 self._memory.give_back(size_bytes)
             led.check_current()
             count += 1
+            if is_fresh:
+                fresh_end = max(fresh_end, led.log.compaction.basis.end_offset)
         return draft
 
     @asynccontextmanager

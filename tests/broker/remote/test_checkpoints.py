@@ -9,6 +9,7 @@ import pytest
 from archive.checkpoints import checkpoint_numbers, read_checkpoint
 from archive.folder_store import FolderStore
 from broker.remote import checkpoints, completeness
+from broker.remote.uploads import Uploads
 from cli.local.formation import check_local_settings
 from tests.broker.remote.sites import TIERED, files_in, stored_site
 from tests.cli.copying.sites import open_transaction, records, running_site
@@ -195,6 +196,35 @@ async def test_a_compacted_topic_stays_whole_and_its_copy_follows_the_cleaner(tm
         async with running_site(tmp_path / "other") as other:
             await kraft(other, "restore", folder)
             assert (await site.read())[2][-4:] == (await other.read())[2][-4:]
+
+
+async def test_r5_a_fresh_copy_has_the_records_for_which_the_cleaner_removed_others_meanwhile(site, monkeypatch):
+    await site.create(cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
+    await site.http("PUT", "/broker-configs/log.cleaner.backoff.ms", json={"value": "15"})
+    for key in (b"a", b"replaced", b"b"):
+        await site.write(records(b"first", key=key))
+    await site.checkpoint()
+    log, build, add_objects, end_offsets = site.replica().log, Uploads._build, Uploads._add_objects, []
+
+    async def replace_and_build(self, led, base_offset, max_bytes):
+        if log.log_end_offset == 3:
+            await site.write(records(b"second", key=b"replaced"))
+            log.roll()
+            await until(lambda: log.compaction.clean_end_offset == 4)
+        return await build(self, led, base_offset, max_bytes, 3 if base_offset < 3 else 4)
+
+    async def add_and_note(*arguments, **keywords):
+        draft = await add_objects(*arguments, **keywords)
+        end_offsets.append(draft.end_offset)
+        return draft
+
+    monkeypatch.setattr("broker.remote.uploads.OBJECTS_A_MANIFEST", 1)
+    monkeypatch.setattr("broker.remote.uploads.needs_fresh_copy", lambda *_: not end_offsets)
+    monkeypatch.setattr("broker.remote.leaders.is_manifest_due", lambda *_: not end_offsets)
+    monkeypatch.setattr(Uploads, "_build", replace_and_build)
+    monkeypatch.setattr(Uploads, "_add_objects", add_and_note)
+    await until(lambda: end_offsets)
+    assert [4] == end_offsets
 
 
 PROGRAM = """

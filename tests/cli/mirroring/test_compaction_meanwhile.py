@@ -61,6 +61,7 @@ async def test_r5_a_backup_has_every_key(kraft, source, target, replace_key, tmp
         return await read(*arguments)
 
     monkeypatch.setattr(next_object, "_read", replace_and_read)
+    monkeypatch.setattr(next_object, "STEP_BYTES", 1)
     monkeypatch.setattr("api.http.copying.batches.OBJECT_BYTES", object_bytes)
     await kraft(source, "backup", tmp_path / "backup")
     await kraft(target, "restore", tmp_path / "backup")
