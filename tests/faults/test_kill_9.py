@@ -71,8 +71,6 @@ def test_one_node_keeps_every_acknowledged_record(form: Form, chance: random.Ran
     judge(cluster, workload)
 
 
-@pytest.mark.long
-@pytest.mark.ci
 def test_three_nodes_keep_every_acknowledged_record_and_topic(form: Form, chance: random.Random):
     cluster = form(3)
     workload = begin(cluster, chance)
