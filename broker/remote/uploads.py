@@ -260,8 +260,8 @@ class Uploads:
         """Upload the objects that are due, and return the draft with them.
 
         Usually it adds at most `OBJECTS_A_MANIFEST` objects. A fresh copy gets all stable records at once, because its
-        commit replaces the previous copy. It also gets the later records for which the cleaner removes others
-        meanwhile, because it would otherwise lack their keys (R5).
+        commit replaces the previous copy. If the cleaner removes a record meanwhile, the copy goes on until it has the
+        newer record of that key, because it would otherwise lack the key (R5).
         """
         fresh_end, count = storable_end(led.log) if is_fresh else 0, 0
         while draft.end_offset < fresh_end or (count < OBJECTS_A_MANIFEST and _is_object_due(led, draft.end_offset)):

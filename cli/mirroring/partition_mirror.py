@@ -95,9 +95,10 @@ class PartitionMirror:
         self.stable_offset: int | None = None
         """The source's last stable offset, or None until the source has shown that its log continues the copy."""
         self.goal_min = 0
-        """The offset below which the successors of all records lie that compaction removed before they were fetched.
+        """The lowest offset at which copying may stop.
 
-        A copy that stopped earlier could lack a key altogether, although the source has had it all the time (M1).
+        If compaction has removed a record before it was fetched, the newer record of that key lies below this offset.
+        A copy that stopped earlier could lack the key altogether (M1).
         """
         self.needs_bounds = False
         """Whether the caller must read the source's earliest and latest offset, and pass them to `on_bounds`."""
