@@ -40,10 +40,14 @@ class Run:
 
     block: Block
     process: subprocess.Popen
-    log: Path
+    streams: tuple[Path, Path]
+    """The files for stdout and stderr. In one file, a thread's message could split a line of an unbuffered `print`."""
+
+    def printed(self) -> str:
+        return "\n".join(stream.read_text(errors="replace") for stream in self.streams)
 
     def error(self, problem: str) -> PageError:
-        printed = self.log.read_text(errors="replace")[-3000:]
+        printed = self.printed()[-3000:]
         return PageError(f"line {self.block.line}: {problem}\n\n{self.block.text}\nIt printed:\n\n{printed}")
 
 
@@ -89,17 +93,17 @@ class Terminal:
             text = re.sub(r"(?m)^scripts/test\b.*$", "", block.text)
             save = "" if block.mark == "keeps running" else f"env -0 > {self._saved}"
             command = ["bash", "-ae", "-o", "pipefail", "-c", f"{text}\n[ $? = 0 ]\n{save}"]
-        log = self._folder / f"{block.line}.log"
-        with log.open("ab") as output:
+        streams = (self._folder / f"{block.line}.out", self._folder / f"{block.line}.err")
+        with streams[0].open("ab") as output, streams[1].open("ab") as errors:
             process = subprocess.Popen(
                 command,
                 cwd=self._environment["PWD"],
                 env=self._environment,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
-                stderr=output,
+                stderr=errors,
             )
-        return Run(block, process, log)
+        return Run(block, process, streams)
 
     def finish(self, run: Run) -> None:
         try:
@@ -126,7 +130,7 @@ def check_output(run: Run, shown: Block) -> None:
     deadline = time.monotonic() + OUTPUT_DEADLINE_S
     while True:
         has_ended = run.process.poll() is not None
-        missing = missing_lines(shown, run.log.read_text(errors="replace"))
+        missing = missing_lines(shown, run.printed())
         if not missing:
             return
         if has_ended or time.monotonic() > deadline:

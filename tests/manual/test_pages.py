@@ -70,6 +70,7 @@ def test_no_command_escapes_the_test_in_a_block_of_another_language(page):
         ("<!-- fails -->\n```sh\ntrue\n```", "exit code 0"),
         ("```sh\necho 41\n```\n<!-- output -->\n```text\n42\n```", "did not print: ['42']"),
         ("```sh\nA=1.5\n```\n```sh\necho $A s\n```\n<!-- output, numbers vary -->\n```text\n20 s\n```", None),
+        ("```sh\nprintf a; echo c >&2; echo b\n```\n<!-- output -->\n```text\nab\nc\n```", None),
         ("<!-- needs: another host -->\n```sh\nfalse\n```", None),
     ],
 )
