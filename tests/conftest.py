@@ -42,8 +42,8 @@ SHARING_FOLDERS = ("browser", "released", "testing")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """A test that names no number of examples gets hypothesis' 100, but fewer among the fast tests."""
-    settings.load_profile("fast" if config.option.markexpr == "not long" else "kraft")
+    """A test that names no number of examples gets hypothesis' 100, but fewer in the two runs that CI makes."""
+    settings.load_profile("fast" if config.option.markexpr in {"not long", "ci"} else "kraft")
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -107,6 +107,14 @@ FIRST_SEEDS = {
     "a_second_quorum_serves_on": 1,
     "compacted_logs_survive_a_cut": 2,
     "a_coordinator_trusts_its_session": 2,
+    "assignment_before_the_commit": 2,
+    "conversion_frees_partitions": 18,
+    "earlier_aborts_are_not_listed": 2,
+    "later_aborts_are_not_copied": 1,
+    "new_partitions_wait_for_young_polls": 1,
+    "no_epoch_start_check": 7,
+    "objects_without_aborts": 4,
+    "timeout_forgotten_after_failover": 1,
 }
 """Where the hunts begin that would otherwise run many seeds before one finds the bug."""
 PAGE = (PROJECT / "tests" / "simulation" / "README.md").read_text(encoding="utf-8")
@@ -152,7 +160,7 @@ def test_no_promise_is_broken_whatever_fails(record_property: RecordProperty) ->
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("kind", [REPLICATION, OPERATOR, TRANSACTIONS, GROUPS])
 def test_no_promise_is_broken_in_the_runs_that_continuous_integration_has_time_for(kind: str) -> None:
-    """The whole series below take ten minutes more. These seeds lie beyond theirs, so no run is made twice."""
+    """The whole series below take much longer. These seeds lie beyond theirs, so no run is made twice."""
     assert sum(checked(seed, kind).faults.total() for seed in CI_SEEDS) >= len(CI_SEEDS)
 
 
