@@ -60,10 +60,12 @@ def failure_of(*command, cwd):
 
 
 @pytest.mark.parametrize("folder", [".", "kraft_log"])
-def test_both_distributions_have_the_version_of_the_release_a_readme_and_valid_classifiers(folder):
+def test_both_distributions_have_the_version_of_the_release_a_readme_the_licence_and_valid_classifiers(folder):
     metadata = WheelBuilder(str(PROJECT / folder)).metadata
     assert kraft_log.__version__ == metadata.version
     assert "Kraft" in metadata.core.readme
+    licences = [(PROJECT / folder / name).read_text() for name in metadata.core.license_files]
+    assert [(PROJECT / "LICENSE").read_text()] == licences
     assert "Typing :: Typed" in metadata.core.classifiers
 
 
