@@ -376,6 +376,7 @@ class Reconciler:
         leader = self._image.leader_of(topic, replica.partition)
         self.comparisons.cancel(replica.key)
         replica.is_electable = self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas)
+        replica.cut_epoch = max(topic.cuts_of(replica.partition), default=-1)
         replica.doubtful_epoch = (topic.doubtful_epochs or {}).get(replica.partition, -1)
         if self._directories.is_offline(*replica.key):
             leader = None

@@ -389,7 +389,7 @@ class LeaderFetcher:
                 self._due[key] = None
             case StartAt(offset):
                 self._log.info("log truncated fully", log=log.name, offset=offset, log_end=log.log_end_offset)
-                followed.replica.truncate_fully_and_start_at(offset)
+                followed.replica.skip_to_leaders_start(offset, has_agreed=followed.core.leader_high_watermark >= 0)
                 self._due[key] = None
             case BackOff(delay_ms, error_code):
                 self._log.info("retrying fetch", log=log.name, error=_name(error_code), delay_ms=delay_ms)

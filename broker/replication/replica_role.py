@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from uuid import UUID
 
 from broker.event_log import logger
+from broker.replication.divergence import last_record_epoch
 from broker.replication.incomplete_logs import lacks_records_after_cut
 from broker.replication.leader import FollowerState, PartitionLeader
 from broker.replication.replica_context import Leadership, ReplicaContext
@@ -67,6 +68,7 @@ class ReplicaRole:
         "bytes_in",
         "bytes_out",
         "counts",
+        "cut_epoch",
         "doubtful_epoch",
         "high_watermark_key",
         "is_electable",
@@ -94,6 +96,8 @@ class ReplicaRole:
         """Whether the store may have records before this leader's log that the metadata has forgotten (R4)."""
         self.is_electable = False
         """Whether the image has this replica in sync or eligible. The reconciler keeps it up to date."""
+        self.cut_epoch = NO_EPOCH
+        """The first leader epoch after the partition's last cut (G4). The reconciler keeps it up to date."""
         self.doubtful_epoch = NO_EPOCH
         """The leader may lack committed records from before this epoch (S29). The reconciler keeps it up to date."""
         self.must_be_copied = False
@@ -381,6 +385,19 @@ class ReplicaRole:
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
         place = tail_place(self._context.clock.wall_ms()) if keeps_as_tail else None
         return self.log.truncate_fully_and_start_at(offset, place=place)
+
+    def skip_to_leaders_start(self, offset: int, *, has_agreed: bool) -> None:
+        """Empty a follower's log, because the leader's disk has none of its offsets, and start at `offset`.
+
+        The records have usually expired, or are in the store. But if a cut came after them, the store may have other
+        records at their offsets, and the leader no longer has the epochs that would show that. The log is then set
+        aside (S21), unless it `has_agreed` with this leader's log at an earlier fetch.
+        """
+        is_before_cut = NO_EPOCH < last_record_epoch(self.log) < max(self.cut_epoch, self.doubtful_epoch)
+        if self.log.config.is_tiered and is_before_cut and not has_agreed:
+            self.start_at_stored_end(offset, start_offset=self.store.stored(self.log).start_offset)
+        else:
+            self.truncate_fully_and_start_at(offset)
 
     def start_at_stored_end(self, offset: int, *, start_offset: int) -> None:
         """Give up a log that does not continue the records in the store, and start an empty log at `offset`.

@@ -4,11 +4,14 @@ import shutil
 
 import pytest
 
+from api.http.settings import HttpSettings
 from broker.replication.replica import ACKS_ALL
 from metadata.requests import ElectLeadersRequest, PartitionReassignment, ReassignPartitionsRequest
-from tests.broker.nodes import PATIENT
-from tests.broker.remote.sites import TIERED, stored_site
+from tests.broker.cut_replicas import elect_the_first
+from tests.broker.nodes import PATIENT, set_aside, three_nodes
+from tests.broker.remote.sites import TIERED, StoredSite, stored_site
 from tests.cli.copying.sites import records
+from tests.clusters import create
 from tests.waiting import until
 from wire.record_batch import build_batch
 
@@ -57,6 +60,42 @@ async def test_r2_a_leader_whose_log_ends_below_the_store_sets_it_aside(site):
     await site.write(records(b"next"))
     await site.checkpoint()
     assert 11 == site.stored().end_offset
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("new_count", [pytest.param(2, marks=pytest.mark.ci), 3, 5])
+async def test_s21_records_that_a_cut_gave_up_are_set_aside_although_their_offsets_are_stored(
+    tmp_path, folder, new_count
+):
+    """The new leader has freed its disk up to an offset below, at or beyond the end of the returning log."""
+    settings = (f"remote.storage.url={folder}", "auto.leader.rebalance.enable=false")
+    (tmp_path / "site").mkdir()
+    async with three_nodes(tmp_path / "site", *settings, http=HttpSettings()) as three, three.cluster.client:
+        topic_id = await create(three.nodes[1], "t", replication_factor=3)
+        await three.send(topic_id, b"first")
+        await three.stop(1)
+        for _ in range(3):
+            await three.send(topic_id, b"lost")
+        await until(lambda: three.nodes[2].replica(topic_id, 0).log.high_watermark == 4)
+        await elect_the_first(three, topic_id)
+        site = StoredSite(three.cluster)
+        await site.configure(**TIERED)
+        await site.fill(new_count)
+        await site.free()
+        await three.start(2)
+        await three.all_in_sync(topic_id)
+        data = three.cluster.directories[2] / "data"
+        assert [b"first", b"lost", b"lost", b"lost"] == sorted(set_aside(data))
+
+        await site.configure(local_retention_bytes="-2")
+        await site.fill(1)
+        await three.stop(2)
+        await site.configure(**TIERED)
+        await site.fill(2)
+        await site.free()
+        await three.start(2)
+        await three.all_in_sync(topic_id)
+        assert 4 == len(set_aside(data)), "a log that has only fallen behind is not set aside"
 
 
 @pytest.mark.long
