@@ -48,6 +48,11 @@ class Ext4:
         finally:
             os.close(handle)
         _run("umount", self.place)
+        # A mount namespace that another test has made meanwhile keeps the dead file system alive, and `mount` would
+        # bring that one back. A copy of the image gets a loop device of its own.
+        copy = self._image.with_suffix(".copy")
+        _run("cp", "--sparse=always", self._image, copy)
+        copy.replace(self._image)
         self.mount()
 
 
