@@ -29,10 +29,6 @@ def linked(tmp_path_factory):
         for node in cluster.nodes.values():
             node.kill()
         with contextlib.closing(Links(cluster, seed=0)) as cluster.links:
-            # At their first start the nodes still call each other at the addresses that the quorum has stored.
-            cluster.restart_dead()
-            for node in cluster.nodes.values():
-                node.kill()
             yield cluster
 
 

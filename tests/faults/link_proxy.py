@@ -60,8 +60,8 @@ class LinkProxy:
     async def obey(self, order: dict) -> object:
         """Carry out one order: listen, nodes, weather or reset."""
         match order:
-            case {"listen": node_id, "to": port}:
-                return await self._listen(0, node_id, port)
+            case {"listen": node_id, "to": port, "at": own_port}:
+                return await self._listen(own_port, node_id, port)
             case {"nodes": processes}:
                 self._process_of = {int(node_id): pid for node_id, pid in processes.items()}
             case {"weather": now}:

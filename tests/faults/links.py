@@ -14,6 +14,7 @@ from typing import Any
 
 from tests.faults.harness import Cluster, Node
 from tests.faults.network import Direction, put_settings, setting
+from tests.ports import free_ports
 
 PROJECT = Path(__file__).resolve().parents[2]
 
@@ -39,9 +40,11 @@ class Links:
         self._peer_ports: dict[int, int] = {}
         """The proxy's port in front of each node's peer listener."""
         voters = []
-        for node in cluster.nodes.values():
-            peer = self._laid_before(node, "peer.listeners")
-            self._peer_ports[node.node_id] = int(peer.rsplit(":", 1)[1])
+        for node, hidden_port in zip(cluster.nodes.values(), free_ports(len(cluster.nodes)), strict=True):
+            # Voters dial the addresses that their log has. So the proxy takes over that port, and the node moves.
+            known_port = self._peer_ports[node.node_id] = int(setting(node, "peer.listeners").rsplit(":", 1)[1])
+            put_settings(node, {"peer.listeners": f"127.0.0.1:{hidden_port}"})
+            peer = self._laid_before(node, "peer.listeners", at_port=known_port)
             put_settings(node, {"advertised.peer.listeners": peer})
             voters.append(f"{node.node_id}@{peer}")
         for node in cluster.nodes.values():
@@ -103,9 +106,9 @@ class Links:
         with contextlib.suppress(OSError):
             self._process.communicate(timeout=5)
 
-    def _laid_before(self, node: Node, listener: str) -> str:
+    def _laid_before(self, node: Node, listener: str, at_port: int = 0) -> str:
         port = self._ports[node.node_id, listener] = int(setting(node, listener).rsplit(":", 1)[1])
-        return f"127.0.0.1:{self._order({'listen': node.node_id, 'to': port})}"
+        return f"127.0.0.1:{self._order({'listen': node.node_id, 'to': port, 'at': at_port})}"
 
     def _set(self, **weather: Any) -> None:
         self._weather |= weather
