@@ -224,7 +224,7 @@ class Node:
             Part("replicas", self._reconciler.on_image_change, close=self._reconciler.close),
             Part("in-sync replicas", run=self._in_sync_changes.run),
             Part("log comparisons", run=self._reconciler.comparisons.run),
-            Part("probes of ports", run=self._port_probes.run),
+            Part("probes of ports", run=self.port_probes.run),
             Part("handover by an unfit leader", run=self._unfit.run),
             Part("consumer groups", self.groups.on_image_change, self.groups.run, self.groups.close),
             Part("commits beyond cuts", run=self.coordinators.cut_watch.run),
@@ -252,7 +252,7 @@ class Node:
         self.handover = LeadershipHandover(self, self._reconciler)
         self._slow_disks = SlowDisks(self, self._directories, self._in_sync_changes.consider)
         self._unfit = UnfitHandover(self, self.handover, self._slow_disks)
-        self._port_probes = PortProbes(self, self._fetchers, self.coordinators.calls.records, self._send_heartbeat_soon)
+        self.port_probes = PortProbes(self, self._fetchers, self.coordinators.calls.records, self._send_heartbeat_soon)
 
     def _add_coordinators(self) -> None:
         parts = Coordinators(self, self.authorizer)
@@ -371,7 +371,7 @@ class Node:
         self._slow_disks.on_troubles(answer.troubles)
         self._rejoin_waits.on_troubles(answer.troubles)
         self._unfit.on_troubles(answer.troubles)
-        self._port_probes.on_troubles(answer.troubles)
+        self.port_probes.on_troubles(answer.troubles)
         if answer.may_hand_over:
             self.tasks.start(self.handover.relieve(), "overload handover")
 
@@ -486,7 +486,7 @@ class Node:
             directories=self._directories,
             coordinators=self.coordinators,
             remote=self.remote,
-            port_probes=self._port_probes,
+            port_probes=self.port_probes,
             unfit=self._unfit,
             refusal=self._refusal_of_registration,
         )

@@ -5,6 +5,7 @@ firewalls do. A cut lasts from its `begin` until its `end`, or until the cluster
 """
 
 from collections.abc import Callable
+from itertools import product
 from random import Random
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -67,7 +68,26 @@ class CutLinks(NamedTuple):
         return [link for other in self.other_ids for link in ((self.node_id, other), (other, self.node_id))]
 
 
-PartialCut = BlockedPort | CutLinks
+class OnlyQuorum(NamedTuple):
+    """A firewall lets only the quorum's connections pass between one node and the others, so the node is not fenced."""
+
+    node_id: int
+    rejects: bool
+
+    def begin(self, cluster: "SimulatedCluster") -> None:
+        for blocked in self._blocked_ports():
+            blocked.begin(cluster)
+
+    def end(self, cluster: "SimulatedCluster") -> None:
+        for blocked in self._blocked_ports():
+            blocked.end(cluster)
+
+    def _blocked_ports(self) -> list[BlockedPort]:
+        ways = product(("kafka", "http"), (True, False))
+        return [BlockedPort(self.node_id, port, is_inbound, self.rejects) for port, is_inbound in ways]
+
+
+PartialCut = BlockedPort | CutLinks | OnlyQuorum
 
 
 def draw_blocked_port(cluster: "SimulatedCluster", rng: Random, ports: tuple[str, ...] = ("kafka",)) -> BlockedPort:

@@ -84,10 +84,8 @@ class StreamReader:
             try:
                 batches = await self._fetch(at, max_bytes, max_records)
             except ApiError as error:
-                # A node that is out of touch would retry without effect. Ending the stream sends the client on (L6).
-                is_stuck = error.status in PASSING_STATUSES and self._context.node.lost_contact.is_out_of_touch
-                if is_stuck and self._has_sent_all_but(at):
-                    raise
+                if error.status in PASSING_STATUSES and self._is_stuck(at):
+                    raise  # the end of the stream sends the client on to another node (L6)
                 if (gap := self.on_error(at, error)) is not None:
                     return gap
                 continue
@@ -99,6 +97,16 @@ class StreamReader:
             self.offsets[at] = batches.start_offset
             self._watch(at, batches.start_offset)
         return None
+
+    def _is_stuck(self, failed: int) -> bool:
+        """Whether this node would retry the partition without effect, because it can't get through to its leader."""
+        node = self._context.node
+        if node.lost_contact.is_out_of_touch:
+            return self._has_sent_all_but(failed)
+        # A first failure does not count, because a leader that has just died is not reached either.
+        state = node.image.partition(self._topic.topic_id, failed)
+        unreached_ids = {port.owner_id for port in node.port_probes.unreached_ports()}
+        return bool(self._failures) and state is not None and state.leader in unreached_ids
 
     def _has_sent_all_but(self, failed: int) -> bool:
         """Whether every other partition fails too, or was at its end when it was last read."""

@@ -329,6 +329,7 @@ class FakeNode:
         return []
 
     clock_check = SimpleNamespace(is_new=False)
+    port_probes = SimpleNamespace(unreached_ports=tuple)
     lost_contact = SimpleNamespace(is_out_of_touch=False, is_beyond_reach=lambda _broker_id: False)
 
     def presumed_leader(self, image: Image, topic, partition: int):

@@ -17,7 +17,7 @@ from tests.simulation.clients import Client
 from tests.simulation.course import Course
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.nemesis import Nemesis
-from tests.simulation.partial_cuts import PORTS, BlockedPort, CutLinks, PartialCut
+from tests.simulation.partial_cuts import PORTS, BlockedPort, CutLinks, OnlyQuorum, PartialCut
 from tests.simulation.process import http_port_of
 from tests.simulation.progress.kafka_clients import FETCH_WAIT_MS, KafkaClient
 
@@ -41,7 +41,8 @@ BLOCKED_PORTS: Final = {
     for port in PORTS
     for is_inbound in (True, False)
 }
-CUTS: Final = (CUT_OFF, BESIDE, TO_CONTROLLER, *BLOCKED_PORTS)
+ONLY_QUORUM: Final = "all ports but the peer port"
+CUTS: Final = (CUT_OFF, BESIDE, TO_CONTROLLER, *BLOCKED_PORTS, ONLY_QUORUM)
 
 
 class LastingCut(Nemesis):
@@ -56,6 +57,8 @@ class LastingCut(Nemesis):
         assert controller_id is not None
         if self.kind in BLOCKED_PORTS:
             return BlockedPort(node_id, *BLOCKED_PORTS[self.kind], rejects)
+        if self.kind == ONLY_QUORUM:
+            return OnlyQuorum(node_id, rejects)
         if self.kind == CUT_OFF:
             return CutLinks(node_id, tuple(other for other in cluster.node_ids if other != node_id), rejects)
         node_id, other_id = rng.sample([other for other in cluster.node_ids if other != controller_id], 2)
