@@ -392,6 +392,7 @@ class CheckSchemaRequest(TypedDict):
     schema: NotRequired[str]
     """The text of the schema. A Protobuf schema may also be given as a `FileDescriptorProto` in base64."""
     schemaType: NotRequired[str | None]
+    """The type of the schema: `AVRO` (the default), `JSON` or `PROTOBUF`."""
     references: NotRequired[Sequence[SchemaReference] | None]
     metadata: NotRequired[SchemaMetadata | None]
     """The schema's metadata. If it is left out, a new version inherits the last version's metadata. `{}` means none."""
@@ -654,6 +655,36 @@ NewInstance = TypedDict(
         "numbered.requests": NotRequired[bool | str],
     },
 )
+"""`name`: The instance's name within its group. By default the node generates a name.
+
+`format`: The format of records if `Accept` names none: `binary`, `json`, `avro`, `jsonschema` or `protobuf`.
+
+`auto.offset.reset`: Where to start without a valid committed offset: `earliest`, `latest`, or `none` (an error).
+
+`auto.commit.enable`: Whether the instance commits by itself.
+
+Every 5 s, a request for records then commits what earlier ones returned.
+
+`fetch.min.bytes`: How many bytes of records a request waits for, until its timeout.
+
+`consumer.request.timeout.ms`: How long a request for records waits, unless it has a `timeout`.
+
+`consumer.instance.timeout.ms`: How long the instance may get no request before it is deleted and its partitions
+go to the other members.
+
+`isolation.level`: `read_committed`, or `read_uncommitted` to get the records of open and aborted transactions
+too.
+
+`rebalance.timeout.ms`: How long a rebalance waits until the client has finished its records and has called
+`release`.
+
+An instance that takes longer is deleted. Without this setting, an instance gives up its partitions at once.
+
+`numbered.requests`: Whether the client numbers its requests, so that a lost, repeated or late request does no
+harm.
+
+Such an instance can also be resumed at the group's next coordinator. It needs `rebalance.timeout.ms`.
+"""
 
 
 class CreatedInstance(TypedDict):
@@ -742,7 +773,7 @@ class ScheduleReceipt(TypedDict):
     is_replacement: bool
     """Whether the topic had a pending schedule with this id, which will not write its record any more."""
     missed_count: int
-    """How many times a repeating schedule has left out, if it was declared again unchanged. Otherwise 0."""
+    """How many records a repeating schedule has skipped, if it was declared again unchanged. Otherwise 0."""
     next_times: NotRequired[list[str]]
     """The next three times of a repeating schedule, beginning with `due`."""
     cron: NotRequired[str]
@@ -840,6 +871,7 @@ class CurrentLevel(TypedDict):
     compatibilityLevel: NotRequired[
         Literal["NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"]
     ]
+    """The compatibility level. It is missing only for a subject that has no setting of its own except `normalize`."""
     normalize: NotRequired[bool]
 
 
@@ -930,7 +962,7 @@ class SchemaSource(TypedDict):
 
 
 class StoredSchema(TypedDict):
-    """A registered schema with its id. An id always names the same schema (C1)."""
+    """A registered schema with its id. An id always names the same schema."""
 
     schema_id: int
     guid: NotRequired[str | None]
@@ -953,7 +985,7 @@ class StoredVersion(TypedDict):
 
 
 class RetiredId(TypedDict):
-    """The id of a schema that was deleted permanently: no other schema may get it (C1)."""
+    """The id of a schema that was deleted permanently: no other schema may get it."""
 
     schema_id: int
     fingerprint: str
@@ -1848,7 +1880,7 @@ class ScheduleWithRecord(TypedDict):
     size_bytes: int
     """The size of the record's key, value and headers."""
     missed_count: int
-    """How many times a repeating schedule has left out, because a later time was already due."""
+    """How many records a repeating schedule has skipped, because a later time was already due."""
     obstacle: str | None
     """Why the record is not written although it is due, or null. The coordinator keeps trying."""
     next_times: list[str]
@@ -1950,7 +1982,7 @@ class ShareGroupData(TypedDict):
     expired_count: int
     expired_count_min: int
     presets: dict[str, str]
-    """The settings that the group got at its first acquire over HTTP. The group's own settings override them."""
+    """The settings that the group got when its first worker started. The group's own settings override them."""
     settings: dict[str, str]
     """The settings that apply to the group."""
     http_workers: list[HttpWorkerData]
@@ -2280,7 +2312,7 @@ class ScheduleData(TypedDict):
     size_bytes: int
     """The size of the record's key, value and headers."""
     missed_count: int
-    """How many times a repeating schedule has left out, because a later time was already due."""
+    """How many records a repeating schedule has skipped, because a later time was already due."""
     obstacle: str | None
     """Why the record is not written although it is due, or null. The coordinator keeps trying."""
 
@@ -2340,9 +2372,10 @@ class JobData(TypedDict):
     partition_id: int
     offset: int
     state: Literal["dead", "delayed", "dying", "ended", "finished", "gone", "running", "unwritten", "waiting"]
-    """A `dying` job waits for its dead letter to be written. The later states occur only for a given `offset`.
+    """A `dying` job waits for its dead letter to be written.
 
-    `ended` means finished or dead. `gone` means that the log has no job at this offset, and `unwritten` not yet.
+    `dead`, `finished`, `ended`, `gone` and `unwritten` occur only for a given `offset`. `ended` means finished or
+    dead. `gone` means that the log has no job at this offset, and `unwritten` not yet.
     """
     delivery_count: int | None
     """How often the job has been delivered so far, or null if that is no longer known."""
@@ -2504,6 +2537,7 @@ class RegisterSchemaRequest(TypedDict):
     schema: NotRequired[str]
     """The text of the schema. A Protobuf schema may also be given as a `FileDescriptorProto` in base64."""
     schemaType: NotRequired[str | None]
+    """The type of the schema: `AVRO` (the default), `JSON` or `PROTOBUF`."""
     references: NotRequired[Sequence[SchemaReference] | None]
     metadata: NotRequired[SchemaMetadata | None]
     """The schema's metadata. If it is left out, a new version inherits the last version's metadata. `{}` means none."""
@@ -2633,6 +2667,10 @@ ConsumedRange = TypedDict(
         "to": int,
     },
 )
+"""`from`: The offset of the first record that was read, or the group's committed offset.
+
+`to`: The offset to commit, which is the offset of the next record to read.
+"""
 
 
 class ConsumedOffsets(TypedDict):
@@ -3032,6 +3070,7 @@ class LevelUpdate(TypedDict):
     compatibility: NotRequired[str | None]
     """The level: `NONE`, `BACKWARD`, `FORWARD` or `FULL`. The last three may also have the suffix `_TRANSITIVE`."""
     compatibilityLevel: NotRequired[str | None]
+    """Another name for `compatibility`. It is the name that the answer to a GET uses."""
     normalize: NotRequired[bool | None]
     """This setting is stored but has no effect, because all spellings of a schema always count as the same schema."""
 

@@ -53,11 +53,17 @@ class KraftError(Exception):
 
 
 class Refused(KraftError):  # noqa: N818 - so that `except Refused` reads as a sentence
-    """The request was refused. Nothing has changed, and the same request would fail again."""
+    """The request was refused. Nothing has changed, and the same request would fail again.
+
+    `send_many` and `schedule_many` may have written other messages, which `progress` names.
+    """
 
 
 class Unavailable(KraftError):  # noqa: N818 - as above
-    """The cluster could not serve the request in time. Nothing has changed, and the request may succeed later."""
+    """The cluster could not serve the request in time. Nothing has changed, and the request may succeed later.
+
+    `send_many` and `schedule_many` may have written other messages, which `progress` names.
+    """
 
 
 class OutcomeUnknown(KraftError):  # noqa: N818 - as above

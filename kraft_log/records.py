@@ -64,7 +64,7 @@ class Schedule(Struct, frozen=True, kw_only=True, gc=False):
     is_replacement: bool = False
     """Whether this call of `schedule` has replaced a pending schedule, which will write no further record."""
     missed_count: int = 0
-    """How many times a repeating schedule has left out, because a later time was already due."""
+    """How many records a repeating schedule has skipped, because a later time was already due."""
     obstacle: str | None = None
     """Why the record is not written although it is due, or None. The cluster keeps trying."""
 

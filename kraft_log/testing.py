@@ -92,7 +92,7 @@ class Cluster:
     http_servers: str
     """`host:port,...` of all HTTP listeners, for `Client` and `AsyncClient`."""
     data_directory: Path
-    """The temporary folder with the nodes' data and log files, such as `node-1/kraft.log`. It goes with the cluster."""
+    """The temporary folder with the nodes' data and log files, such as `node-1/kraft.log`. `close` deletes it."""
 
     def __init__(self, process: "subprocess.Popen[str]", description: Mapping[str, Any]) -> None:
         """Do not create a cluster yourself, but call `cluster` or use the fixture `kraft_cluster`."""
@@ -276,7 +276,10 @@ class Cluster:
 
 
 class AsyncCluster:
-    """The methods of `Cluster` as coroutines. They wait in a thread, so that clients in the event loop keep running."""
+    """The methods of `Cluster` as coroutines, except `client` and `close`.
+
+    They wait in a thread, so that clients in the event loop keep running.
+    """
 
     def __init__(self, blocking: Cluster) -> None:
         """Do not create this object yourself, but use `async_cluster` or `Cluster.aio`."""

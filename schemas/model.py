@@ -130,7 +130,7 @@ class SchemaSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class StoredSchema(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A registered schema with its id. An id always names the same schema (C1)."""
+    """A registered schema with its id. An id always names the same schema."""
 
     schema_id: Number
     guid: UUID | None = None
@@ -157,7 +157,7 @@ class StoredVersion(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fa
 
 
 class RetiredId(Struct, frozen=True, kw_only=True, gc=False):
-    """The id of a schema that was deleted permanently: no other schema may get it (C1)."""
+    """The id of a schema that was deleted permanently: no other schema may get it."""
 
     schema_id: Number
     fingerprint: bytes

@@ -125,8 +125,8 @@ class Types:
             has_default = field.default is not NODEFAULT or field.default_factory is not NODEFAULT
             is_sent = has_default and not is_input and not kind.cls.__struct_config__.omit_defaults
             fields[field.encode_name] = annotation if field.required or is_sent else f"NotRequired[{annotation}]"
+        texts = texts_of_fields(kind.cls)
         if all(key.isidentifier() and not keyword.iskeyword(key) for key in fields):
-            texts = texts_of_fields(kind.cls)
             lines = [f"class {name}(TypedDict):", *_docstring(vars(kind.cls).get("__doc__"), 4)]
             for key, annotation in fields.items():
                 lines += [f"    {key}: {annotation}", *_docstring(texts.get(key), 4)]
@@ -134,6 +134,8 @@ class Types:
             lines = [
                 f"{name} = TypedDict({name!r}, {{{''.join(f'{key!r}: {text},' for key, text in fields.items())}}})"
             ]
+            # In this form the keys can't have docstrings, so the type's docstring has their meanings.
+            lines += _docstring("\n\n".join(f"`{key}`: {text}" for key, text in texts.items()), 0)
         self.definitions[name] = "\n".join(lines)
         return name
 

@@ -68,7 +68,7 @@ def _keep(text: str) -> Keep:
     *("--check-cluster", "checks_cluster"),
     is_flag=True,
     help="With --check-age, also ask the running cluster, and check that the checkpoint is a backup of that cluster, "
-    "by a release that knows all its kinds of state.",
+    "made by a release of Kraft that can back up everything the cluster stores.",
 )
 @click.option(
     *("--take-over", "takes_over"),

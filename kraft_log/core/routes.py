@@ -265,7 +265,7 @@ class Routes:
     ) -> Call[api_types.ConsumeResponse]:
         """Read records of several partitions.
 
-        The partition `-` means all partitions. Without a start, you get only their end offsets.
+        The partition `-` means all partitions. Without a start, reading begins at their ends.
         """
         return build(
             f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/records:consume",
@@ -288,7 +288,7 @@ class Routes:
     ) -> Call[api_types.CopyReceipt]:
         """Write record batches at their own offsets, to a topic with `mirror.source`.
 
-        The batches must have no producer id, rising offsets and well-formed records. The answer comes when all
+        The batches must have rising offsets, well-formed records and no producer id. The answer comes when all
         in-sync replicas have them.
         """
         return build(
@@ -1601,9 +1601,9 @@ class Routes:
     ) -> Call[api_types.PolledPartitions]:
         """Poll a consumer instance for its next records.
 
-        Waits for records up to `timeout`, and answers with an empty list if there are none. `Accept` selects the
-        format of keys and values, by default that of the instance. The next request continues after the records
-        of this one.
+        Waits for records up to `timeout`. With `format`, the answer is a `PolledPartitions`. Without it, the
+        answer is a list of records, which may be empty, and `Accept` selects the format of keys and values, by
+        default that of the instance. The next request continues after the records of this one.
         """
         return build(
             f"GET /consumers/{segment(group)}/instances/{segment(instance)}/records",

@@ -78,6 +78,8 @@ def types() -> str:
             case ast.Assign([ast.Name(name)], ast.Call(args=[_, ast.Dict(keys, values)])):  # its keys are no names
                 pairs = zip(keys, values, strict=True)
                 found[name] = [], [(ast.literal_eval(key), ast.unparse(kind), "") for key, kind in pairs if key]
+            case ast.Expr(ast.Constant(str(text))) if found:  # the docstring of such an assignment
+                found[name][0].append(prose(text.strip()))
 
     def shown(kind: str) -> str:
         if optional := re.fullmatch(r"NotRequired\[(.*)\]", kind):

@@ -12,16 +12,19 @@ import sys
 from functools import cache
 from typing import TYPE_CHECKING
 
+from msgspec import Struct, structs
+
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
 
 def texts_of_fields(kind: type) -> dict[str, str]:
-    """Return the docstring of each field of the class that has a docstring, including inherited fields."""
+    """Return the docstrings of the class's fields, including inherited fields, by the names that clients see."""
     texts: dict[str, str] = {}
     for base in reversed(kind.__mro__):
         texts |= _texts_of_module(base.__module__).get(base.__qualname__, {})
-    return texts
+    public_names = {field.name: field.encode_name for field in structs.fields(kind)} if issubclass(kind, Struct) else {}
+    return {public_names.get(name, name): text for name, text in texts.items()}
 
 
 @cache

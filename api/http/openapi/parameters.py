@@ -77,8 +77,8 @@ def _of_query(kind: type[Query]) -> Iterator[dict[str, Any]]:
         parameter: dict[str, Any] = {"name": name, "in": "query", "schema": schema}
         if field.required:
             parameter["required"] = True
-        if field.name in texts:
-            parameter["description"] = texts[field.name]
+        if field.encode_name in texts:
+            parameter["description"] = texts[field.encode_name]
         yield parameter
 
 

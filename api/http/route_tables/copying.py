@@ -56,7 +56,7 @@ def _batches() -> list[Route]:
             name="copyKraftBatches",
             second_copy=SecondCopy.FINDS_IT_DONE,
             summary="Write record batches at their own offsets, to a topic with `mirror.source`.",
-            about="The batches must have no producer id, rising offsets and well-formed records. The answer comes "
+            about="The batches must have rising offsets, well-formed records and no producer id. The answer comes "
             "when all in-sync replicas have them.",
             query=batches.CopyQuery,
             body={RECORD_BATCH: bytes},

@@ -28,9 +28,9 @@ def _instances() -> list[Route]:
             second_copy=SecondCopy.RECOGNIZED_BY_ID,
             summary="Poll a consumer instance for its next records.",
             about=(
-                "Waits for records up to `timeout`, and answers with an empty list if there are none. `Accept` selects"
-                " the format of keys and values, by default that of the instance. The next request continues after the"
-                " records of this one."
+                "Waits for records up to `timeout`. With `format`, the answer is a `PolledPartitions`. Without it, the"
+                " answer is a list of records, which may be empty, and `Accept` selects the format of keys and values,"
+                " by default that of the instance. The next request continues after the records of this one."
             ),
             query=instance_records.PollQuery,
             answers={200: polled_records.CONTENT},

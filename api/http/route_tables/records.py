@@ -206,7 +206,7 @@ def _reads() -> list[Route]:
             name="consumeRecords",
             second_copy=SecondCopy.HARMLESS,
             summary="Read records of several partitions.",
-            about="The partition `-` means all partitions. Without a start, you get only their end offsets.",
+            about="The partition `-` means all partitions. Without a start, reading begins at their ends.",
             query=consume.ConsumeQuery,
             body=consume.ConsumeRequest,
             body_is_optional=True,

@@ -95,7 +95,7 @@ class ScheduleReceipt(Answer):
     is_replacement: bool
     """Whether the topic had a pending schedule with this id, which will not write its record any more."""
     missed_count: int
-    """How many times a repeating schedule has left out, if it was declared again unchanged. Otherwise 0."""
+    """How many records a repeating schedule has skipped, if it was declared again unchanged. Otherwise 0."""
     next_times: list[str] | UnsetType = UNSET
     """The next three times of a repeating schedule, beginning with `due`."""
     cron: str | UnsetType = UNSET

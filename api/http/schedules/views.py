@@ -52,7 +52,7 @@ class ScheduleData(Resource, tag="KraftSchedule"):
     size_bytes: int
     """The size of the record's key, value and headers."""
     missed_count: int
-    """How many times a repeating schedule has left out, because a later time was already due."""
+    """How many records a repeating schedule has skipped, because a later time was already due."""
     obstacle: str | None
     """Why the record is not written although it is due, or null. The coordinator keeps trying."""
 

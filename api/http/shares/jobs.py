@@ -55,8 +55,9 @@ class JobData(Answer):
     partition_id: int
     offset: int
     state: Literal["running", "delayed", "waiting", "dying", "dead", "finished", "ended", "gone", "unwritten"]
-    """A `dying` job waits for its dead letter to be written. The later states occur only for a given `offset`.
+    """A `dying` job waits for its dead letter to be written.
 
+    `dead`, `finished`, `ended`, `gone` and `unwritten` occur only for a given `offset`.
     `ended` means finished or dead. `gone` means that the log has no job at this offset, and `unwritten` not yet.
     """
     delivery_count: int | None

@@ -80,7 +80,7 @@ class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
     expired_count: int
     expired_count_min: int
     presets: dict[str, str]
-    """The settings that the group got at its first acquire over HTTP. The group's own settings override them."""
+    """The settings that the group got when its first worker started. The group's own settings override them."""
     settings: dict[str, str]
     """The settings that apply to the group."""
     http_workers: list[HttpWorkerData]
