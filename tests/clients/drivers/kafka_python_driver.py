@@ -120,6 +120,10 @@ class KafkaPythonDriver(Driver):
             heartbeat_interval_ms=500,
             partition_assignment_strategy=[ASSIGNORS[strategy]],
         )
+        # If the metadata comes after the first assignment, kafka-python 3.0.12 joins again. It never completes such a
+        # join if that takes longer than one poll, and sends no heartbeats from then on.
+        for topic in topics:
+            self.member.partitions_for_topic(topic)
         self.records: list[Any] = []
         self.positions: dict[TopicPartition, int] = {}
         self.is_member = True
