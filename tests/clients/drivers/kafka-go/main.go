@@ -13,6 +13,7 @@ import (
 	"os"
 	"runtime/debug"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/segmentio/kafka-go"
@@ -153,7 +154,9 @@ func (d *driver) read(ctx context.Context, c call) (any, error) {
 	for len(found) < c.Count {
 		message, err := reader.FetchMessage(ctx)
 		var unreached *net.OpError
-		if errors.As(err, &unreached) && unreached.Op == "dial" && ctx.Err() == nil {
+		// The proxy of a dead node accepts a connection and resets it, which may show only after the dial.
+		isDown := errors.As(err, &unreached) && (unreached.Op == "dial" || errors.Is(err, syscall.ECONNRESET))
+		if isDown && ctx.Err() == nil {
 			continue // The Reader reports a leader that is down for more than a second, and keeps trying.
 		}
 		if err != nil {
