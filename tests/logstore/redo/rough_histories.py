@@ -65,6 +65,10 @@ class RoughHistory(History):
         self._echoes = 0
         super()._stop()
 
+    def _delete(self):
+        self._echoes = 0  # an append meanwhile would create the new log before the history expects it
+        super()._delete()
+
     def _put_aside(self):
         for log in self._owner.directory.logs.values():
             log.disk.storage._find(log.folder).sync()  # a real journal commits earlier renames with the folder's move
