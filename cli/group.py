@@ -370,7 +370,7 @@ _SEEK_COLUMNS: Final[Columns[ResetOffsetData]] = (
     metavar="WHERE",
     help="Move the offsets to start, end, an offset such as 47, or a time such as @-1h.",
 )
-@click.option("--by", "shift", type=int, metavar="N", help="Move the offsets forward by N, or back if N is negative.")
+@click.option("--by", "shift", type=int, metavar="N", help="Move the offsets forward by N, or back with -N.")
 @click.option(
     *("-t", "--topics", "topics_text"),
     metavar="TOPIC[:N,N][,...]",
