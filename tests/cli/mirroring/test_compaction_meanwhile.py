@@ -8,17 +8,23 @@ import pytest
 from broker.copying import next_object
 from cli.mirroring import fetcher
 from cli.mirroring.source import Source
-from tests.cli.copying.sites import records
+from tests.cli.copying.sites import records, running_site
 from tests.waiting import until
 
 KEYS = [b"a", b"b", b"c", b"replaced", b"d"]
 
 
 @pytest.fixture
+async def source(tmp_path):
+    """The setting comes with the start, because a change would apply only after the cleaner's first pause of 15 s."""
+    async with running_site(tmp_path / "source", settings=("log.cleaner.backoff.ms=15",)) as site:
+        yield site
+
+
+@pytest.fixture
 async def replace_key(source):
     """Fill the topic. The returned function writes one key again, and waits until its first record is gone."""
     await source.create("t", cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
-    await source.http("PUT", "/broker-configs/log.cleaner.backoff.ms", json={"value": "15"})
     for key in KEYS:
         await source.write(records(b"first", key=key))
 
