@@ -84,8 +84,10 @@ class StreamReader:
             try:
                 batches = await self._fetch(at, max_bytes, max_records)
             except ApiError as error:
-                if error.status in PASSING_STATUSES and self._is_stuck(at):
+                if self._is_stuck(at, error.status):
                     raise  # the end of the stream sends the client on to another node (L6)
+                if error.status == 503 and self._leader_id(at) in self._unreached_ids():
+                    self._unread = dict.fromkeys(self._untried()) | self._unread
                 if (gap := self.on_error(at, error)) is not None:
                     return gap
                 continue
@@ -98,15 +100,31 @@ class StreamReader:
             self._watch(at, batches.start_offset)
         return None
 
-    def _is_stuck(self, failed: int) -> bool:
+    def _is_stuck(self, failed: int, status: int) -> bool:
         """Whether this node would retry the partition without effect, because it can't get through to its leader."""
-        node = self._context.node
-        if node.lost_contact.is_out_of_touch:
-            return self._has_sent_all_but(failed)
-        # A first failure does not count, because a leader that has just died is not reached either.
-        state = node.image.partition(self._topic.topic_id, failed)
-        unreached_ids = {port.owner_id for port in node.port_probes.unreached_ports()}
-        return bool(self._failures) and state is not None and state.leader in unreached_ids
+        if self._context.node.lost_contact.is_out_of_touch:
+            return status in PASSING_STATUSES and self._has_sent_all_but(failed)
+        leader_id = self._leader_id(failed)
+        if status != 503 or leader_id not in self._unreached_ids():
+            return False
+        # A leader's first failure does not count, because one that has just died is not reached either.
+        return leader_id in map(self._leader_id, self._failures) and not self._untried()
+
+    def _untried(self) -> list[int]:
+        """Return the partitions that have not had a turn yet, although their leaders can be reached.
+
+        A stuck stream reads them before it ends, or a client that returns to this node would never get their records.
+        """
+        unreached_ids = self._unreached_ids()
+        new = (at for at in self._unread if at not in self.end_offsets and at not in self._failures)
+        return [at for at in new if self._leader_id(at) not in unreached_ids]
+
+    def _leader_id(self, at: int) -> int | None:
+        state = self._context.node.image.partition(self._topic.topic_id, at)
+        return None if state is None else state.leader
+
+    def _unreached_ids(self) -> set[int]:
+        return {port.owner_id for port in self._context.node.port_probes.unreached_ports()}
 
     def _has_sent_all_but(self, failed: int) -> bool:
         """Whether every other partition fails too, or was at its end when it was last read."""

@@ -1,8 +1,8 @@
 """`GET .../records:stream`: sends the records of a topic or a partition as they arrive, for browsers and `curl -N`.
 
 An error before the first byte is an HTTP error (but see `try_again_reply`). After the first byte, the last event says
-why the stream ends. A change of leader does not end a stream, unless this node is out of touch (L6). The stream waits
-for a client that reads slowly, and reads nothing more from the log meanwhile.
+why the stream ends. A change of leader does not end a stream, unless this node can't reach the leader (L6). The stream
+waits for a client that reads slowly, and reads nothing more from the log meanwhile.
 
 Invariant: the position in an event is the end of what has been sent, so a stream that resumes there neither skips nor
 repeats a record.
