@@ -37,6 +37,8 @@ from wire.errors import ErrorCode, RefusedError
 
 REST_S: Final = 0.0002
 """How long the cleaner's thread pauses after every 32 KiB. Otherwise the loop would get to run only every 5 ms."""
+PAUSE_STEP_MS: Final = 2_000
+"""How often a waiting cleaner looks whether the length of its pause has been changed."""
 THROTTLE_S: Final = 1.0
 WRITTEN_WITHIN_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8, 1.6)
 """The successive pauses in which the cleaner waits for a log's sync and checkpoint.
@@ -74,8 +76,15 @@ class LogCleaning:
     async def run(self) -> None:
         """Clean logs until cancelled."""
         while True:
-            await asyncio.sleep(self._settings().backoff_ms / 1000)
+            await self._pause()
             await self._clean_all()
+
+    async def _pause(self) -> None:
+        """Wait for `log.cleaner.backoff.ms`. An operator who lowers it need not wait out the former, longer pause."""
+        waited_ms = 0
+        while (step_ms := min(self._settings().backoff_ms - waited_ms, PAUSE_STEP_MS)) > 0:
+            await asyncio.sleep(step_ms / 1000)
+            waited_ms += step_ms
 
     async def _clean_all(self) -> None:
         """Clean all due logs, or stop at the first that fails for lack of space or descriptors."""

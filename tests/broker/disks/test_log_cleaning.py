@@ -10,6 +10,7 @@ from broker.disks import log_directories
 from broker.replication.replica import ACKS_ALL
 from logstore.log_directory import LogDirectory
 from tests.broker.nodes import leader_on, ready
+from tests.cli.copying.sites import running_site
 from tests.clusters import RealCluster, create
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
@@ -85,6 +86,16 @@ async def test_compaction_does_not_wait_for_a_checkpoint(tmp_path: Path, flush_m
             await until(lambda end=last_dirty_offset: replica.log.compaction.clean_end_offset >= end)
             point = replica.log.compaction.written_point
             assert last_dirty_offset <= point.segment_base_offset <= point.offset
+
+
+async def test_a_lower_backoff_ends_the_pause_that_has_begun(tmp_path: Path, monkeypatch):
+    monkeypatch.setattr("broker.disks.log_cleaning.PAUSE_STEP_MS", 20)
+    async with running_site(tmp_path, settings=["log.cleaner.backoff.ms=86400000"]) as site:
+        await site.create(cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
+        await put(site.replica(), b"k", b"v")
+        site.replica().log.roll()
+        await site.http("PUT", "/broker-configs/log.cleaner.backoff.ms", json={"value": "20"})
+        await until(lambda: site.replica().log.compaction.clean_end_offset == 1)
 
 
 async def test_a_record_without_a_key_is_refused_and_nothing_is_written(tmp_path: Path):

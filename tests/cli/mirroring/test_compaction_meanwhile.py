@@ -16,7 +16,6 @@ KEYS = [b"a", b"b", b"c", b"replaced", b"d"]
 
 @pytest.fixture
 async def source(tmp_path):
-    """The setting comes with the start, because a change would apply only after the cleaner's first pause of 15 s."""
     async with running_site(tmp_path / "source", settings=("log.cleaner.backoff.ms=15",)) as site:
         yield site
 
