@@ -29,6 +29,7 @@ HANDOVER_MS_MAX: Final = 100
 IDLE_RATIO_MAX: Final = 1.1
 IDLE_NODES: Final = 12
 SETTLED_S: Final = 10.0
+SETTLING_ROUNDS_MAX: Final = 12
 LARGE_NODES: Final = 30
 LARGE_TOPICS: Final = 10
 TOPIC_PARTITIONS: Final = 1000
@@ -108,7 +109,11 @@ def idle_with_partitions(directory: str | None, seconds: float) -> dict[str, obj
         for number in range(LARGE_TOPICS):
             with made.nodes[0].connect() as connection:
                 create_topic(connection, f"idle-{number}", TOPIC_PARTITIONS, 3)
-        time.sleep(SETTLED_S)
+        # The nodes starve each other while they create their logs, so some replicas must catch up first.
+        for _ in range(SETTLING_ROUNDS_MAX):
+            time.sleep(SETTLED_S)
+            if not _under_replicated(made):
+                break
         before_s = sum(map(Node.cpu_seconds, made.nodes))
         time.sleep(seconds)
         cores = (sum(map(Node.cpu_seconds, made.nodes)) - before_s) / seconds
