@@ -283,8 +283,7 @@ def test_the_backup_and_the_store_of_a_release_restore_whole(tmp_path, number, f
 
 
 @pytest.mark.long
-@pytest.mark.ci
-@pytest.mark.parametrize("number", FORMATS)
+@pytest.mark.parametrize("number", [*FORMATS[:-1], pytest.param(FORMATS[-1], marks=pytest.mark.ci)])
 def test_r8_the_backups_of_a_released_cluster_go_on_before_and_after_its_upgrade(tmp_path: Path, number: int):
     """The first two formats had no backups, so theirs begin after the upgrade."""
     released, url = Released(tmp_path, number), str(tmp_path / "backup")

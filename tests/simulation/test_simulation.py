@@ -295,7 +295,7 @@ def test_transactions_are_read_from_a_store_that_fails() -> None:
 @pytest.mark.long
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("kind", [TIERING, TIERED_TRANSACTIONS])
-@pytest.mark.parametrize("seeds", [pytest.param(range(1, 4), marks=pytest.mark.ci), range(4, 50)], ids=str)
+@pytest.mark.parametrize("seeds", [pytest.param(range(1, 3), marks=pytest.mark.ci), range(3, 50)], ids=str)
 def test_no_record_is_lost_between_the_disks_and_a_store_that_fails(kind: str, seeds: range) -> None:
     assert sum(checked(seed, kind).faults.total() for seed in seeds) >= 4 * len(seeds)
 
