@@ -3,7 +3,8 @@
 #
 #     . "$(dirname "${BASH_SOURCE[0]}")/environment.sh"
 #     environment run            # what a node and the command line need
-#     environment development    # also what scripts/test and scripts/check need
+#     environment test           # also what the fast tests need
+#     environment development    # also what the long tests, scripts/check and the other scripts need
 #     exec "$ENVIRONMENT_BIN/kraft" ...
 #
 # It sets PROJECT (the checkout) and ENVIRONMENT_BIN (.venv/bin). Later calls are instant and need no network: a stamp in
@@ -15,6 +16,7 @@ ENVIRONMENT_BIN="$PROJECT/.venv/bin"
 
 # The scripts always run in .venv, whatever environment is active.
 unset PYTHONPATH PYTHONHOME VIRTUAL_ENV PIP_USER PIP_TARGET PIP_PREFIX PIP_REQUIRE_VIRTUALENV
+unset PYTHONDONTWRITEBYTECODE # or each process would compile the sources and the libraries again
 
 environment() {
     local purpose="$1"
@@ -30,10 +32,10 @@ environment_stamp() {
 }
 
 environment_is_ready() {
-    # The development environment includes that of a run.
+    # Each environment includes the smaller ones.
     local purpose
     [ -x "$ENVIRONMENT_BIN/python" ] || return 1
-    for purpose in "$1" development; do
+    for purpose in "$1" "${1/run/test}" development; do
         [ "$(cat "$PROJECT/.venv/.kraft-$purpose" 2>/dev/null)" = "$(environment_stamp)" ] && return
     done
     return 1
@@ -55,17 +57,18 @@ environment_make() {
 
 environment_install() {
     local install=("$ENVIRONMENT_BIN/python" -m pip install --quiet --disable-pip-version-check)
-    # An editable install compiles nothing, so it needs no packages for that: scripts/build is for checkouts.
-    environment_is_ready run || KRAFT_COMPILED=no "${install[@]}" --editable '.[protobuf,s3]' || return 1
+    environment_is_ready run || install+=(--editable '.[protobuf,s3]')
     # Most modules of the tools are never imported, and making their bytecode would take half of the installation's time.
-    [ "$1" = run ] || "${install[@]}" --no-compile --requirement .venv/.kraft-requirements.txt
+    [ "$1" = run ] || install+=(--no-compile --requirement .venv/.kraft-requirements.txt)
+    # An editable install compiles nothing, so it needs no packages for that: scripts/build is for checkouts.
+    KRAFT_COMPILED=no "${install[@]}"
 }
 
 environment_interpreter_ready() {
     # Replace an environment of these scripts if it is incomplete, or from another place (a copied checkout). Use any other
     # one if possible, and never delete it.
     local python stamp clear=""
-    for stamp in "$PROJECT"/.venv/.kraft-{making,run,development}; do
+    for stamp in "$PROJECT"/.venv/.kraft-{making,run,test,development}; do
         if [ -f "$stamp" ] && [ "$(head -n 1 "$stamp")" != "$PROJECT" ]; then clear="--clear"; fi
     done
     if [ -z "$clear" ] && [ -e "$ENVIRONMENT_BIN/python" ]; then
@@ -103,12 +106,14 @@ environment_find_python() {
 }
 
 environment_requirements() {
-    # Read the dependency group here, since the pip of Python 3.11 to 3.13 has no --group.
-    [ "$1" = development ] || return 0
-    "$ENVIRONMENT_BIN/python" - "$PROJECT/pyproject.toml" <<'PYTHON'
+    # Read the dependency groups here, since the pip of Python 3.11 to 3.13 has no --group.
+    [ "$1" != run ] || return 0
+    "$ENVIRONMENT_BIN/python" - "$PROJECT/pyproject.toml" "$1" <<'PYTHON'
 import sys, tomllib
 
 with open(sys.argv[1], "rb") as file:
-    print(*tomllib.load(file)["dependency-groups"]["dev"], sep="\n")
+    groups = tomllib.load(file)["dependency-groups"]
+entries = groups["test"] + (groups["dev"] if sys.argv[2] == "development" else [])
+print(*(entry for entry in entries if isinstance(entry, str)), sep="\n")
 PYTHON
 }

@@ -62,8 +62,8 @@ def test_the_steps_of_the_build_install_just_the_locked_versions(python, tmp_pat
 @pytest.mark.ci
 @pytest.mark.timeout(1200)
 def test_tls_works_on_the_python_of_the_image(python, tmp_path):
-    development = tomllib.loads((PROJECT / "pyproject.toml").read_text())["dependency-groups"]["dev"]
+    libraries = tomllib.loads((PROJECT / "pyproject.toml").read_text())["dependency-groups"]["test"]
     options = ["--quiet", "--no-compile"]  # the tests import few of the installed modules
-    run(python, "-m", "pip", "install", *options, "-e", PROJECT, *filter(NEEDED.match, development), cwd=tmp_path)
+    run(python, "-m", "pip", "install", *options, "-e", PROJECT, *filter(NEEDED.match, libraries), cwd=tmp_path)
     options = ["-q", "-m", "not long", "-p", "no:cacheprovider", f"--basetemp={tmp_path / 'tests'}"]
     run(python, "-m", "pytest", *options, *TLS_TESTS, cwd=PROJECT)
