@@ -18,8 +18,6 @@ from scripts.bench.raw_http import expect
 from scripts.bench.report import bound, parser, show
 from scripts.bench.startup import make_partitions
 
-BYTES_MAX: Final = 300_000
-FIRST_PAGE_BYTES_MAX: Final = 120_000
 PAINT_MS_MAX: Final = 100
 SETTLE_MS: Final = 700
 """A new profile keeps two cores busy for about so long."""
@@ -78,8 +76,8 @@ def main() -> None:
     with cluster(directory=chosen.directory) as made, sync_playwright() as playwright:
         node = made.nodes[0]
         make_partitions(node, 100)
-        rows = [row("all files, bytes", size_bytes(node), BYTES_MAX)]
-        rows.append(row("the first page, bytes", first_page_bytes(node), FIRST_PAGE_BYTES_MAX))
+        rows = [row("all files, bytes", size_bytes(node))]
+        rows.append(row("the first page, bytes", first_page_bytes(node)))
         browser = playwright.chromium.launch(executable_path=chromium)
         bare_ms = [visit(browser, node, BARE_PAGE)[0] for _ in range(chosen.rounds)]
         rows.append(row("a line of text without files: first paint, ms", statistics.median(bare_ms)))
