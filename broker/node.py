@@ -204,6 +204,7 @@ class Node:
             machine=self.machine,
             clock_check=self.clock_check,
         )
+        clean = cleaning.run if config.cleaning.is_enabled else None
         elections, counts = AutomaticElections(self), directories.set_aside_counts
         preferred = PreferredHandover(self, self.handover, self._reconciler)
         parts = [
@@ -218,7 +219,7 @@ class Node:
             Part("loading of pages", close=self._page_loader.close),
             Part("tokens", close=None if self.tokens is None else self.tokens.close),
             Part("passwords", close=self.passwords.close),
-            Part("log cleaning", run=cleaning.run if config.cleaning.is_enabled else None, close=cleaning.close),
+            Part("log cleaning", cleaning.on_image_change, clean, cleaning.close),
             Part("waits of brokers that flap", self._rejoin_waits.on_image_change),
             Part("fetchers", self._fetchers.on_image_change),
             Part("replicas", self._reconciler.on_image_change, close=self._reconciler.close),

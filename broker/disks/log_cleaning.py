@@ -33,12 +33,11 @@ from logstore.compaction.cleaning import Cleaning, DamagedSegmentError, StepProg
 from logstore.partition_log import PartitionLog
 from logstore.storage import TRANSIENT_ERRORS
 from metadata.image import Image
+from runtime.background.backoff import wait_for_event
 from wire.errors import ErrorCode, RefusedError
 
 REST_S: Final = 0.0002
 """How long the cleaner's thread pauses after every 32 KiB. Otherwise the loop would get to run only every 5 ms."""
-PAUSE_STEP_MS: Final = 2_000
-"""How often a waiting cleaner looks whether the length of its pause has been changed."""
 THROTTLE_S: Final = 1.0
 WRITTEN_WITHIN_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8, 1.6)
 """The successive pauses in which the cleaner waits for a log's sync and checkpoint.
@@ -72,19 +71,20 @@ class LogCleaning:
         self._log = logger()
         self._throttle_from_ms = 0.0
         self._throttled_bytes = 0
+        self._pause_ms = 0
+        self._is_pause_too_long = asyncio.Event()
 
     async def run(self) -> None:
         """Clean logs until cancelled."""
         while True:
-            await self._pause()
+            self._pause_ms = self._settings().backoff_ms
+            await wait_for_event(self._is_pause_too_long, self._pause_ms / 1000)
             await self._clean_all()
 
-    async def _pause(self) -> None:
-        """Wait for `log.cleaner.backoff.ms`. An operator who lowers it need not wait out the former, longer pause."""
-        waited_ms = 0
-        while (step_ms := min(self._settings().backoff_ms - waited_ms, PAUSE_STEP_MS)) > 0:
-            await asyncio.sleep(step_ms / 1000)
-            waited_ms += step_ms
+    def on_image_change(self, *_: object) -> None:
+        """End the pause if `log.cleaner.backoff.ms` has been lowered, because the former value may be days."""
+        if self._settings().backoff_ms < self._pause_ms:
+            self._is_pause_too_long.set()
 
     async def _clean_all(self) -> None:
         """Clean all due logs, or stop at the first that fails for lack of space or descriptors."""

@@ -88,8 +88,7 @@ async def test_compaction_does_not_wait_for_a_checkpoint(tmp_path: Path, flush_m
             assert last_dirty_offset <= point.segment_base_offset <= point.offset
 
 
-async def test_a_lower_backoff_ends_the_pause_that_has_begun(tmp_path: Path, monkeypatch):
-    monkeypatch.setattr("broker.disks.log_cleaning.PAUSE_STEP_MS", 20)
+async def test_a_lower_backoff_ends_the_pause_that_has_begun(tmp_path: Path):
     async with running_site(tmp_path, settings=["log.cleaner.backoff.ms=86400000"]) as site:
         await site.create(cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
         await put(site.replica(), b"k", b"v")
