@@ -11,6 +11,7 @@ Invariant: the secret (symmetric) keys of a set are never used, so a client can'
 import asyncio
 import json
 import time
+import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Callable
@@ -204,6 +205,9 @@ def read_key_set(url: str) -> bytes:
                 content = _checked(content + chunk)
                 if time.monotonic() > deadline_s:
                     raise TimeoutError(f"not complete after {READ_DEADLINE_S} s")
+    except urllib.error.HTTPError as refusal:
+        refusal.close()  # it holds the connection
+        raise
     except HTTPException as error:
         raise OSError(f"no valid answer: {error!r}") from None
     return content
