@@ -1,6 +1,7 @@
 """Generates the page with every command and option from the declarations that `--help` prints too."""
 
 import inspect
+import re
 import textwrap
 from collections.abc import Iterator
 from typing import Final
@@ -27,6 +28,7 @@ def text() -> str:
     ]
     for one in _commands_below(context):
         usage = " ".join([one.command_path, *one.command.collect_usage_pieces(one)])
+        usage = re.sub(r"\[(\[[^]]*])]", r"\1", usage)  # older releases of click double the brackets of a choice
         blocks += [
             f"{'#' * len(one.command_path.split())} `{one.command_path}`",
             fenced("text", f"Usage: {usage}"),
