@@ -157,8 +157,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
         handle = super().call_at(when, callback, *args, context=context)
         return handle if (os_process := context.get(CURRENT_PROCESS)) is None else os_process.own(handle)
 
-    def create_task(self, coro: Any, *, name: str | None = None, context: Context | None = None) -> asyncio.Task[Any]:
-        task: asyncio.Task[Any] = super().create_task(coro, name=name, context=context)
+    def create_task(self, coro: Any, *, context: Context | None = None, **options: Any) -> asyncio.Task[Any]:
+        task: asyncio.Task[Any] = super().create_task(coro, context=context, **options)
         os_process = CURRENT_PROCESS.get() if context is None else context.get(CURRENT_PROCESS)
         if os_process is not None:
             os_process.has(task)
