@@ -17,7 +17,7 @@ __all__ = ["folder", "kraft"]
 
 @pytest.fixture
 async def site(tmp_path):
-    async with running_site(tmp_path / "site", 3, ("auto.replica.moves.max.disk.percent=100",)) as running:
+    async with running_site(tmp_path / "site", 3) as running:
         await running.node.admin(CreateTopicRequest(name="t", replicas_assignments=((1, 2),) * 6), timeout_s=30)
         for partition in range(6):
             await running.read("t", partition)

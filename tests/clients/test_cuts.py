@@ -11,6 +11,7 @@ from tests.clients.members import PATIENCE_S, Member
 from tests.clients.observer import OFFSETS, TRANSACTIONS, Observer
 from tests.clients.records import numbered, values
 from tests.clients.transactions import Series, Setup
+from tests.faults.battlefield import SHORT_REJOIN_WAIT
 from tests.faults.harness import Cluster, Deadline
 from tests.faults.links import Links
 from tests.progress.standstills import PROGRESS_WITHIN_S
@@ -25,7 +26,8 @@ REQUESTS = "kafka_network_requestmetrics_requests_total"
 @pytest.fixture(scope="module")
 def linked(tmp_path_factory):
     """Three nodes that reach each other through proxies."""
-    with contextlib.closing(Cluster(tmp_path_factory.mktemp("cuts") / "cluster", 3, SETTINGS)) as cluster:
+    settings = (*SETTINGS, SHORT_REJOIN_WAIT)  # the tests cut the same nodes off again and again
+    with contextlib.closing(Cluster(tmp_path_factory.mktemp("cuts") / "cluster", 3, settings)) as cluster:
         for node in cluster.nodes.values():
             node.kill()
         with contextlib.closing(Links(cluster, seed=0)) as cluster.links:

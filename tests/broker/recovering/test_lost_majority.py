@@ -36,7 +36,7 @@ async def start_again(three: Three, node_id: int) -> None:
 async def test_v11_what_only_the_lost_nodes_had_is_set_aside(tmp_path: Path, monkeypatch, has_bug) -> None:
     if has_bug:
         monkeypatch.setattr(LogDirectories, "set_unknown_aside", LogDirectories.delete)
-    async with three_nodes(tmp_path, "auto.replica.moves.max.disk.percent=100") as three:
+    async with three_nodes(tmp_path) as three:
         pay = await create(three.nodes[1], "pay", 2, 3, 1)
         await three.send(pay, b"on all")
         with pytest.raises(RefusedError, match="nothing to recover"):

@@ -73,6 +73,8 @@ async def test_s21_records_that_a_cut_gave_up_are_set_aside_although_their_offse
     async with three_nodes(tmp_path / "site", *settings, http=HttpSettings()) as three, three.cluster.client:
         topic_id = await create(three.nodes[1], "t", replication_factor=3)
         await three.send(topic_id, b"first")
+        # A leader frees its disk only if every replica has seen the store, also one that is down by then (R1).
+        await until(lambda: len(three.nodes[1].image.remote.brokers_with_same_store) == 3)
         await three.stop(1)
         for _ in range(3):
             await three.send(topic_id, b"lost")
