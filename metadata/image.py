@@ -30,7 +30,9 @@ PROGRESS_METADATA_VERSION = 6
 """From this version on every node runs release 0.4.0 or a later one, and reads what that release stores and sends."""
 CONTINUITY_METADATA_VERSION = 7
 """From this version on every node runs release 0.5.0 or a later one, and reads what that release stores and sends."""
-LATEST_METADATA_VERSION = 7
+LONGEVITY_METADATA_VERSION = 8
+"""From this version on every node runs release 0.6.0 or a later one, and reads what that release stores and sends."""
+LATEST_METADATA_VERSION = 8
 LATEST_TRANSACTION_VERSION = 2
 SESSION_TIMEOUT_MS = 3_000
 """The default session timeout of a cluster that this release forms. It spans six heartbeats and a quorum election."""

@@ -22,12 +22,14 @@ RELEASE_OF_VERSION_3 = "36f1a8e"
 RELEASE_OF_VERSION_4 = "dac14f40"
 RELEASE_OF_VERSION_5 = "5b8633d5"
 RELEASE_OF_VERSION_6 = "0d7b48e3"
+RELEASE_OF_VERSION_7 = "ef2c725c"
 METADATA_VERSIONS = {
     RELEASE_OF_VERSION_1: 1,
     RELEASE_OF_VERSION_3: 3,
     RELEASE_OF_VERSION_4: 4,
     RELEASE_OF_VERSION_5: 5,
     RELEASE_OF_VERSION_6: 6,
+    RELEASE_OF_VERSION_7: 7,
 }
 """That of a cluster which the release has formed."""
 PROJECT = Path(__file__).resolve().parents[2]

@@ -2,7 +2,8 @@
 
 The second format also has transactions, a user, ACLs and a quota. The third adds a queue, a group of KIP-848, schemas,
 a topic whose older records are only in the store, and a backup. The fourth has the same as the third. The fifth
-adds schedules, and records that a power cut has left only in the redo logs.
+adds schedules, and records that a power cut has left only in the redo logs. The sixth adds a group of
+the Python client, which numbered its requests.
 """
 
 import contextlib
@@ -32,10 +33,11 @@ from tests.ports import free_ports
 pytestmark = pytest.mark.sampled(1)  # the latest format, so that the fast tests share one cluster
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2, 3, 4, 5)
+FORMATS = (1, 2, 3, 4, 5, 6)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
     4: record_batches.Producer(2, 0, 117),
     5: record_batches.Producer(800251003, 0, 117),
+    6: record_batches.Producer(498737001, 0, 117),
 }
 """Where the last producer of orders-0 stopped, by format."""
 
@@ -263,6 +265,13 @@ def test_schedules_and_the_records_of_the_redo_logs_are_there(started, number):
     assert_schedules_are_whole(released)
     redone = released.manifest["redone"]
     assert redone["records"] == len(released.kraft("consume", redone["topic"], "--from-beginning").splitlines())
+
+
+@pytest.mark.parametrize("number", FORMATS[5:])
+def test_a_group_that_numbered_its_requests_continues_at_its_offset(started, number):
+    released = started(number)
+    group = released.manifest["own_group"]
+    assert group["next"] == released.kraft("consume", group["topic"], "-g", group["group"], "-n", "1").strip()
 
 
 @pytest.mark.long
