@@ -1,6 +1,6 @@
 """The URL at which a client sees this API, which differs from the node's own URL behind a proxy.
 
-A proxy announces it in `X-Forwarded-Proto`, `X-Forwarded-Host` and `X-Forwarded-Prefix`, or in `Forwarded` (RFC 7239).
+A proxy announces it in `X-Forwarded-Proto`, `-Host`, `-Port` and `-Prefix`, or in `Forwarded` (RFC 7239).
 Any client can send these headers. So they change only the links in that client's own answer, and no check of a host, an
 origin, a login or a right reads them. A value that could not be part of a URL is ignored.
 """
@@ -12,6 +12,9 @@ from aiohttp import web
 
 _SCHEME: Final = re.compile(r"https?", re.IGNORECASE | re.ASCII)
 _HOST: Final = re.compile(r"(?:[\w.-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::\d{1,5})?", re.ASCII)
+_PORT: Final = re.compile(r"[1-9]\d{0,4}", re.ASCII)
+_ENDING_PORT: Final = re.compile(r":\d+$")
+_DEFAULT_PORTS: Final = {"http": "80", "https": "443"}
 _PREFIX: Final = re.compile(r"(?=.{1,256}$)(?:/[\w.~%:@+=-]+)+/?", re.ASCII)
 """A prefix is short, because a list repeats it in each of its links."""
 
@@ -32,6 +35,7 @@ def address_headers(request: web.Request) -> dict[str, str]:
         "Host": request.host,
         "X-Forwarded-Proto": _scheme(request),
         "X-Forwarded-Host": _host(request),
+        "X-Forwarded-Port": _announced(request, "Port", _PORT),
         "X-Forwarded-Prefix": public_prefix(request),
     }
 
@@ -41,7 +45,11 @@ def _scheme(request: web.Request) -> str:
 
 
 def _host(request: web.Request) -> str:
-    announced = _announced(request, "Host", _HOST)
+    announced, port = _announced(request, "Host", _HOST), _announced(request, "Port", _PORT)
+    # A port in the announced host is the one that the client has used, which a port mapping may hide from the proxy.
+    if port and int(port) <= 65535 and not _ENDING_PORT.search(announced):
+        name = announced or _ENDING_PORT.sub("", request.host)
+        return name if port == _DEFAULT_PORTS[_scheme(request)] else f"{name}:{port}"
     # Many proxies announce the name without its port, while they pass `Host` on with the port.
     return announced if announced and not request.host.startswith(f"{announced}:") else request.host
 

@@ -16,6 +16,12 @@ ANNOUNCED = {"Host": "node:1", "X-Forwarded-Proto": "https", "X-Forwarded-Host":
         ({"X-Forwarded-Proto": "javascript", "X-Forwarded-Host": "a@b", "X-Forwarded-Prefix": "//b"}, "http://node:1"),
         ({"X-Forwarded-Prefix": "/a?b", "Forwarded": '";='}, "http://node:1"),
         ({"X-Forwarded-Prefix": "/a" * 200}, "http://node:1"),
+        (ANNOUNCED | {"X-Forwarded-Port": "8443, 80"}, "https://front:8443/a/b"),
+        (ANNOUNCED | {"X-Forwarded-Port": "443"}, "https://front/a/b"),
+        ({"X-Forwarded-Port": "443", "X-Forwarded-Host": "front:30443"}, "http://front:30443"),
+        ({"X-Forwarded-Port": "8", "Host": "[::1]"}, "http://[::1]:8"),
+        ({"X-Forwarded-Port": "80"}, "http://node"),
+        *(({"X-Forwarded-Port": port}, "http://node:1") for port in ("0", "65536", "8/a", "")),
     ],
 )
 async def test_links_begin_with_the_announced_url_if_it_is_valid(api, headers, root):
@@ -34,7 +40,10 @@ async def test_the_api_document_names_the_prefix_as_its_server(api):
 
 
 async def test_an_instance_has_the_public_url_whichever_node_is_asked(tmp_path):
+    default_port = {"Host": "node:1", "X-Forwarded-Port": "80"}
     async with group_cluster(tmp_path, replicas=1) as api:
         for node in (1, 2):
             answer = await api("POST", "/consumers/g", json={"name": f"i{node}"}, headers=ANNOUNCED, node=node)
             assert f"https://front/a/b/consumers/g/instances/i{node}" == answer.body["base_uri"]
+            answer = await api("POST", "/consumers/g", json={"name": f"p{node}"}, headers=default_port, node=node)
+            assert f"http://node/consumers/g/instances/p{node}" == answer.body["base_uri"]
