@@ -16,11 +16,11 @@ CLUSTERS = pytest.StashKey[list[Cluster]]()
 
 @pytest.fixture
 def form(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Form]:
-    """`form(nodes, *settings, directory=...)`: a running cluster, killed when the test is over."""
+    """`form(nodes, *settings, directory=..., secure=...)`: a running cluster, killed when the test is over."""
     clusters = request.node.stash[CLUSTERS] = []
 
-    def make(nodes: int, *settings: str, directory: Path | None = None) -> Cluster:
-        cluster = Cluster(directory or tmp_path / f"cluster-{len(clusters)}", nodes, settings)
+    def make(nodes: int, *settings: str, directory: Path | None = None, secure: bool = False) -> Cluster:
+        cluster = Cluster(directory or tmp_path / f"cluster-{len(clusters)}", nodes, settings, secure=secure)
         clusters.append(cluster)
         return cluster
 

@@ -157,7 +157,7 @@ class Node:
 class Cluster:
     """Nodes on this machine, formed in an empty `directory`."""
 
-    def __init__(self, directory: Path, nodes: int, settings: Iterable[str] = ()) -> None:
+    def __init__(self, directory: Path, nodes: int, settings: Iterable[str] = (), *, secure: bool = False) -> None:
         self.directory = directory
         self.settings = tuple(settings)
         """The settings of every node, besides its addresses."""
@@ -165,6 +165,7 @@ class Cluster:
         self.login: tuple[str, ...] = ()
         """The options with which `kraft` logs in."""
         command = [str(KRAFT), "up", "-n", str(nodes), "--any-port", "--data-dir", str(directory), "--format", "json"]
+        command += ["--secure", "--host", "localhost"] if secure else []
         command += [option for setting in self.settings for option in ("--set", setting)]
         answer = subprocess.run(command, capture_output=True, text=True, check=False, timeout=OPERATION_S + 15)
         assert answer.returncode == 0, answer.stderr

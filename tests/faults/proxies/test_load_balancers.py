@@ -1,4 +1,4 @@
-"""The manual's configurations work in real nginx and HAProxy: nothing is lost while a node dies or freezes."""
+"""The manual's configurations work in real nginx and HAProxy, with TLS and logins, while a node dies or freezes."""
 
 import contextlib
 import os
@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from kraft_log import Client
+from tests.api.secure_cluster import Authority
 from tests.faults.harness import KRAFT
 from tests.faults.proxies.ledger import PATIENCE_S, Ledger
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
@@ -38,21 +39,28 @@ def is_listening(port):
 
 @contextlib.contextmanager
 def load_balancer(program, cluster):
-    """Run the manual's configuration with this cluster's ports, and yield the public URL."""
+    """Run the manual's configuration with this secure cluster's ports, and yield the public URL.
+
+    Clients must trust `public-ca.pem` in the cluster's folder.
+    """
+    folder = cluster.directory
+    public = Authority(folder, "public-ca").certify("public")
+    (folder / "public.pem").write_bytes(public.certificate.read_bytes() + public.key.read_bytes())
+    shutil.copy(folder / "security/ca.pem", folder)
     text = re.search(rf"```{program.name}\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)[1]
-    ports = {"8080": free_ports(1)[0], "8082": cluster[1].port, "8092": cluster[2].port, "8102": cluster[3].port}
+    ports = {"8443": free_ports(1)[0], "8082": cluster[1].port, "8092": cluster[2].port, "8102": cluster[3].port}
     text = re.sub(rf"[\d.:]*\b({'|'.join(ports)})\b", lambda found: f"127.0.0.1:{ports[found[1]]}", text)
-    file = cluster.directory / "balancer.conf"
+    text, file = text.replace("/etc/proxy", str(folder)), folder / "balancer.conf"
     if program.name == "nginx":
         folders = "".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-        text, options = NGINX % (folders, text), ("-e", "stderr", "-p", cluster.directory, "-c", file)
+        text, options = NGINX % (folders, text), ("-e", "stderr", "-p", folder, "-c", file)
     else:
         options = ("-db", "-n", "200", "-f", file)
     file.write_text(text)
     with subprocess.Popen([program, *options]) as process:
         try:
-            wait_until(lambda: is_listening(ports["8080"]), f"{program.name} listens")
-            yield f"http://127.0.0.1:{ports['8080']}/kafka"
+            wait_until(lambda: is_listening(ports["8443"]), f"{program.name} listens")
+            yield f"https://127.0.0.1:{ports['8443']}/kafka"
         finally:
             process.kill()
 
@@ -68,11 +76,13 @@ def load_balancer(program, cluster):
     indirect=["program"],
 )
 def test_one_address_outlasts_a_node(program, form, blow):
-    cluster = form(3, *SMALL_INTERNAL_TOPICS)
+    cluster = form(3, *SMALL_INTERNAL_TOPICS, secure=True)
+    password_file, public_ca = cluster.directory / "security/admin-password", cluster.directory / "public-ca.pem"
+    login = {"user": "admin", "password": password_file.read_text().strip(), "timeout_s": PATIENCE_S}
     with (
         load_balancer(program, cluster) as url,
-        Client(url, timeout_s=PATIENCE_S) as kraft,
-        Client(cluster.servers, timeout_s=PATIENCE_S) as direct,
+        Client(url, ca_file=public_ca, **login) as kraft,
+        Client(cluster.servers, ca_file=cluster.directory / "ca.pem", **login) as direct,
     ):
 
         def waves():
@@ -87,4 +97,6 @@ def test_one_address_outlasts_a_node(program, form, blow):
             yield from range(2)
 
         assert {} == Ledger(kraft, direct, "ledger").run(waves())
-        assert b"ledger" in subprocess.check_output([KRAFT, "-b", url, "topic", "list"], timeout=PATIENCE_S)
+        command = [KRAFT, "-b", url, "--user", "admin", "--password-file", password_file, "topic", "list"]
+        trusting = os.environ | {"SSL_CERT_FILE": str(public_ca)}
+        assert b"ledger" in subprocess.check_output(command, env=trusting, timeout=PATIENCE_S)
