@@ -1,17 +1,24 @@
 """Does long work on the event loop in short steps, so that other requests get their turn between the steps.
 
 What the work iterates over must not change during a pause. So take a copy of any list or dict that other code changes.
+Even a short list can pause, because earlier work may have used up the step. So check a condition after the last pause,
+and act on it without another.
 """
 
 import asyncio
 import heapq
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator, Sequence
+from contextvars import Context
 from itertools import islice
 from time import perf_counter
 from typing import Any, Final, TypeVar
 
 STEP_S: Final = 0.005
 """The length of a step: far below what a client notices, and long enough that the pauses cost next to nothing."""
+FULL_STEPS_MAX: Final = 4
+"""Once a turn of the loop has lasted as long as this many steps, further tasks in that turn get only a short step."""
+SHORT_STEP_SHARE: Final = 0.05
+"""The length of a short step, as a share of `STEP_S`. A hundred busy tasks then make a turn of 44 ms, not of 500 ms."""
 STEP_BYTES: Final = 512 << 10
 """Work that reads, checks, copies or sends records ends a step once it has handled this many bytes.
 
@@ -33,13 +40,52 @@ Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 
+class _StepClock:
+    """Knows when the running task must pause. All `Pace` objects of a task share its step until the task yields.
+
+    asyncio does not say when a task has yielded. So the first step in a turn of the loop queues a callback, which runs
+    before any task of this turn can resume. Callbacks that belong to no task count as one task.
+    """
+
+    __slots__ = ("_due_s", "_loop", "_task", "_turn_began_s")
+
+    def __init__(self) -> None:
+        self._loop: asyncio.AbstractEventLoop | None = None
+        """The loop whose turn is being timed, or None between turns."""
+        self._task: asyncio.Task[Any] | None = None
+        self._turn_began_s = self._due_s = 0.0
+
+    def due_s(self) -> float:
+        """Return the end of the running task's step, by `perf_counter`. Begin a step if the task has none."""
+        loop = asyncio.get_running_loop()
+        task = asyncio.current_task(loop)
+        if loop is not self._loop:
+            loop.call_soon(self._on_next_turn, context=Context())
+            self._loop, self._task, self._turn_began_s = loop, task, perf_counter()
+            self._due_s = self._turn_began_s + STEP_S
+        elif task is not self._task:
+            now_s = perf_counter()
+            is_crowded = now_s - self._turn_began_s >= FULL_STEPS_MAX * STEP_S
+            self._task, self._due_s = task, now_s + (SHORT_STEP_SHARE * STEP_S if is_crowded else STEP_S)
+        return self._due_s
+
+    def _on_next_turn(self) -> None:
+        self._loop = self._task = None
+
+
+_CLOCK: Final = _StepClock()
+
+
 class Pace:
-    """Times the steps of one piece of long work, and pauses the work whenever a step has lasted `STEP_S`."""
+    """Pauses long work whenever its task has run for `STEP_S`. Create it on the event loop.
+
+    A new `Pace` continues the step that its task is in, so many short pieces of work pause as one long piece does.
+    """
 
     __slots__ = ("_due_s",)
 
     def __init__(self) -> None:
-        self._due_s = perf_counter() + STEP_S
+        self._due_s = _CLOCK.due_s()
 
     @property
     def is_due(self) -> bool:
@@ -49,7 +95,7 @@ class Pace:
     async def pause_if_due(self) -> None:
         if perf_counter() >= self._due_s:
             await asyncio.sleep(0)
-            self._due_s = perf_counter() + STEP_S
+            self._due_s = _CLOCK.due_s()
 
     async def collect(self, items: Iterable[Item]) -> list[Item]:
         """Return the items as a list, and pause between items when that is due. Pass a generator that computes them."""

@@ -6,6 +6,8 @@ from typing import Any
 import msgspec
 
 from broker.calls.messages import BrokerCall, Request
+from broker.errors import OutcomeUnknownError
+from broker.steps import Pace
 from wire.errors import ErrorCode, RefusedError
 
 Handler = Callable[[Any], Awaitable[Any]]
@@ -19,9 +21,19 @@ class CallHandlers:
         """Register `handler` for calls of `call_type`. It may raise RefusedError and OutcomeUnknownError."""
         self._handlers[call_type.__name__] = msgspec.msgpack.Decoder(call_type), handler
 
-    def handle(self, call: BrokerCall[Any]) -> Awaitable[Any]:
-        """Start the handler for a call that this broker makes to itself, and return the awaitable answer."""
-        return self._handlers[type(call).__name__][1](call)
+    async def handle(self, call: BrokerCall[Any]) -> Any:
+        """Run the handler for a call that this broker makes to itself, and return its answer.
+
+        Many handlers never wait, so a series of such calls would block the event loop. The pause that prevents this
+        comes after the handler, so that calls still begin in the order in which they were made (T1).
+        """
+        try:
+            answer = await self._handlers[type(call).__name__][1](call)
+        except (RefusedError, OutcomeUnknownError):
+            await Pace().pause_if_due()
+            raise
+        await Pace().pause_if_due()
+        return answer
 
     def handle_request(self, request: Request) -> Awaitable[Any]:
         """Decode another broker's call and start its handler. Refuse a call that this release can't read."""
