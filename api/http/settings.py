@@ -61,7 +61,7 @@ class HttpSettings:
     fetch_timeout_s: float = 1.5
     """How long after its own timeout a fetch is answered at the latest, whatever happens to the leader (L1)."""
     admin_timeout_s: float = 30.0
-    """How long an admin request waits for the controller.
+    """How long an admin request waits for the controller, unless this node is out of touch (L6).
 
     The default is that of Kafka's `request.timeout.ms`. An election in the quorum takes one or two seconds of it.
     """

@@ -27,7 +27,7 @@ from broker.calls.messages import (
     failure_of,
     raw,
 )
-from broker.calls.record_links import RecordLinks
+from broker.calls.record_links import RecordLinks, check_within_reach
 from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
 from broker.replication.fetchers import replication_endpoint
@@ -134,6 +134,7 @@ class BrokerCalls:
         return answer_in(await self._call_directly(third_id, relay, timeout_s + RELAY_S), call)
 
     async def _call_directly(self, broker_id: int, call: BrokerCall[Answer], timeout_s: float) -> Answer:
+        check_within_reach(self._node, broker_id)
         request = self._request(call)
         return answer_in(await self._link_to(broker_id).ask(request, timeout_s), call)
 

@@ -46,6 +46,12 @@ class NoLinkError(RefusedError):
         super().__init__(ErrorCode.NETWORK_EXCEPTION, f"broker {broker_id} is not reachable: {reason}")
 
 
+def check_within_reach(node: NodeContext, broker_id: int) -> None:
+    """Raise NoLinkError if the node is out of touch and has no peer link to the broker, so a call would hang (L6)."""
+    if node.is_out_of_touch and broker_id not in node.quorum.connected_ids:
+        raise NoLinkError(broker_id, f"node {node.broker_id} does not reach the controller either: ask another node")
+
+
 class RecordLinks:
     """This broker's record links to other brokers. A link is opened for its first call. Use it on the node's loop."""
 
@@ -70,6 +76,7 @@ class RecordLinks:
         if broker.broker_id == self._broker_id:
             answer: Answer = await self.incoming.handle(call)
             return answer
+        check_within_reach(self._node, broker.broker_id)
         deadline_s = self._loop.time() + timeout_s
         try:
             reply = await self._link_to(broker).ask(type(call).__name__, call, timeout_s)

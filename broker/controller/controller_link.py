@@ -14,6 +14,7 @@ from typing import Final
 
 from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
+from broker.retry_budget import RetryBudget
 from kraft.errors import OutcomeUnknown, PeerUnavailable
 from kraft.status import RoleChange
 from metadata import codec
@@ -47,7 +48,9 @@ class ControllerLink:
         self._leadership_moved = asyncio.Event()
         quorum.on_role_change(self._on_role_change)
 
-    async def ask(self, request: AdminRequest, *, timeout_s: float, command_id: CommandId | None = None) -> AdminAnswer:
+    async def ask(
+        self, request: AdminRequest, *, timeout_s: float, command_id: CommandId | None = None, is_patient: bool = True
+    ) -> AdminAnswer:
         """Send a request to the active controller, retrying for up to `timeout_s`, and return the answer.
 
         Raises RefusedError if nothing has changed, and OutcomeUnknownError if the request may have taken effect. After
@@ -55,10 +58,11 @@ class ControllerLink:
         request, and the first copy may still arrive and take effect (S2).
 
         Without a `command_id`, the request must be safe to repeat. The answer may be ahead of this node's image, so
-        wait for its `index` before answering a client.
+        wait for its `index` before answering a client. Without `is_patient`, the retries also end with a `RetryBudget`.
         """
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
+        budget = None if is_patient else RetryBudget(self._node, timeout_s)
         envelope = Envelope(request=request, command_id=command_id)
         patient_until_s: float | None = None
         in_doubt = False
@@ -79,6 +83,8 @@ class ControllerLink:
             else:
                 if answer is not None:
                     return answer
+            if budget is not None and budget.is_spent:
+                break
             await self._pause(deadline_s - loop.time())
         if in_doubt:
             raise _outcome_unknown(reason)

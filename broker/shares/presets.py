@@ -8,6 +8,7 @@ from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.groups.share.settings import Presets, presets_are_for_all, safe_presets
 from broker.node_context import NodeContext
+from broker.retry_budget import RetryBudget
 from broker.shares.calls import EnlistWorkers
 from broker.shares.context import ShareContext
 from metadata.group_configs import DEAD_LETTER_TOPIC
@@ -15,12 +16,9 @@ from metadata.image import OPERATIONS_METADATA_VERSION, Image
 from metadata.requests import ConfigChange, CreateTopicRequest
 from metadata.topic_configs import TAKES_DEAD_LETTERS
 from metadata.topic_names import check_name
-from runtime.background.backoff import Backoff
 from wire.errors import ErrorCode, RefusedError
 
 CREATE_TIMEOUT_S: Final = 5.0
-FIRST_PAUSE_S: Final = 0.05
-LONGEST_PAUSE_S: Final = 0.5
 _TOPIC_CONFIGS: Final = {
     "retention.ms": "-1",
     TAKES_DEAD_LETTERS: "true",
@@ -61,7 +59,7 @@ async def make_dead_letter_topic(node: NodeContext, group_id: str) -> None:
     if creation is None or node.image.topic(creation.name) is not None:
         return
     try:
-        await node.admin(creation, timeout_s=CREATE_TIMEOUT_S)
+        await node.admin(creation, timeout_s=CREATE_TIMEOUT_S, is_patient=False)
     except (RefusedError, OutcomeUnknownError) as error:
         if isinstance(error, OutcomeUnknownError) or error.code in _WITHOUT_CONTROLLER:
             reason = f"topic {creation.name} can't be created yet: {error.message}"
@@ -84,7 +82,7 @@ async def read_presets(context: ShareContext, group_id: str, timeout_s: float) -
 
 
 async def _ask_coordinator(context: ShareContext, group_id: str, timeout_s: float) -> Presets | None:
-    backoff, failure = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S, alarm=context.node.leader_changes), "it does not answer"
+    budget, failure = RetryBudget(context.node, timeout_s), "it does not answer"
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             while True:
@@ -94,6 +92,8 @@ async def _ask_coordinator(context: ShareContext, group_id: str, timeout_s: floa
                     if error.code is ErrorCode.GROUP_ID_NOT_FOUND:  # release 0.2.0 says so of a group of another type
                         return None
                     failure = error.message
-                await backoff.pause()
+                if budget.is_spent:
+                    break
+                await budget.pause()
     reason = f"only the group's coordinator knows whether it has presets, and is not available ({failure}): try again"
     raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)

@@ -26,6 +26,7 @@ def stand_in_node(**attributes: object) -> SimpleNamespace:
         "loop": asyncio.get_running_loop(),
         "tasks": Tasks(raise_bug),
         "leader_changes": Alarm(),
+        "is_out_of_touch": False,
         "counts": BrokerCounts(),
         "unserved": UnservedClients(),
     }

@@ -72,7 +72,7 @@ async def post_atomic_batch(request: web.Request) -> web.StreamResponse:
 def _should_give_up(context: Context, request: web.Request) -> bool:
     """Whether a failed step is not worth repeating: the client is gone, or should go to another node."""
     is_disconnected = request.transport is None or request.transport.is_closing()
-    return is_disconnected or context.is_draining or context.node.lost_contact.is_out_of_touch
+    return is_disconnected or context.is_draining or context.node.is_out_of_touch
 
 
 async def _encode_by_schemas(context: Context, batch: AtomicBatch) -> int:

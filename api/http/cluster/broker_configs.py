@@ -23,6 +23,7 @@ from api.http.protocol.replies import body_reply, json_reply
 from api.http.routing.config_routes import ConfigRoutes
 from api.http.routing.context import context_of
 from api.http.routing.forwarding import RelayedRequest
+from api.http.routing.leading import check_within_reach
 from api.http.routing.other_brokers import check_receiver
 from api.http.routing.paths import check_cluster
 from api.http.routing.public_url import address_headers
@@ -158,6 +159,7 @@ async def _relay(request: web.Request, broker: Broker, path: str) -> bytes:
     Raise 503 if the broker does not answer, or if the request was already forwarded here and was meant for that broker.
     """
     check_receiver(request, broker)
+    check_within_reach(context_of(request), broker)
     relayed = RelayedRequest("GET", path, address_headers(request), b"", ASK_TIMEOUT_S, is_repeatable=True)
     return (await context_of(request).forwarder.relay(broker, relayed)).body
 

@@ -275,7 +275,7 @@ class FakeNode:
         self.groups = SimpleNamespace(groups=self._no_coordinator)
         self.transactions = SimpleNamespace(has_topic=False)
         registry = RegistryCoordinator(NoLog(), WorkerProcess("registry", self.tasks), now_ms=lambda: 0)
-        self.schemas = SchemaClient(registry.answer, self.tasks, self.leader_changes)
+        self.schemas = SchemaClient(registry.answer, self.tasks, self)
         self.reporter = SimpleNamespace(full_broker_ids=set(), pending_reasons=list)
         self.not_ready: list[str] = []
         self.failure: BaseException | None = None
@@ -303,7 +303,7 @@ class FakeNode:
     def fail(self, error: BaseException) -> None:
         self.failure = error
 
-    async def admin(self, request, *, timeout_s: float):
+    async def admin(self, request, *, timeout_s: float, is_patient=True):
         assert timeout_s > 0
         await asyncio.sleep(0)
         if self.admin_failures:
@@ -330,7 +330,8 @@ class FakeNode:
 
     clock_check = SimpleNamespace(is_new=False)
     port_probes = SimpleNamespace(unreached_ports=tuple)
-    lost_contact = SimpleNamespace(is_out_of_touch=False, is_beyond_reach=lambda _broker_id: False)
+    is_out_of_touch = False
+    lost_contact = SimpleNamespace(is_beyond_reach=lambda _broker_id: False)
 
     def presumed_leader(self, image: Image, topic, partition: int):
         return image.leader_of(topic, partition)

@@ -282,7 +282,7 @@ async def test_a_bug_is_logged_and_answered_with_500(api, cluster):
 async def test_a_broken_invariant_of_the_broker_stops_the_node_and_a_bug_of_the_api_does_not(
     api, cluster, monkeypatch, module_name
 ):
-    code = compile("async def admin(request, *, timeout_s):\n    assert not request, 'broken'", "<module>", "exec")
+    code = compile("async def admin(request, **_):\n    assert not request, 'broken'", "<module>", "exec")
     module = {"__name__": module_name}
     exec(code, module)
     monkeypatch.setattr(cluster.nodes[0], "admin", module["admin"])

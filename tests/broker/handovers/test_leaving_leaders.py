@@ -41,11 +41,11 @@ async def test_writes_are_answered_or_refused_while_the_leader_leaves(tmp_path):
 
 
 async def test_a_leader_whose_move_does_not_end_takes_writes_again(tmp_path, monkeypatch):
-    async def without_reports(request, *, timeout_s):
+    async def without_reports(request, **options):
         if isinstance(request, AlterPartitionRequest):
             reports.append(request)
             raise RefusedError(ErrorCode.NOT_CONTROLLER, "there is no controller")
-        return await admin(request, timeout_s=timeout_s)
+        return await admin(request, **options)
 
     monkeypatch.setattr(leaving_leaders, "HELD_S", 0.0)
     async with three_nodes(tmp_path, *PATIENT) as three:
