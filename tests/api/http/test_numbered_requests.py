@@ -2,10 +2,13 @@
 
 import asyncio
 import random
+from functools import partial
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
+from api.http.consumers.request_order import RequestOrder
 from metadata.image import Image
 from tests.api.http.instance_client import Client, NumberedClient, instance_of, reload_coordinator
 from tests.api.http.real_groups import C, group_cluster
@@ -173,3 +176,19 @@ async def test_no_position_is_resumed_in_another_log(api, member, monkeypatch):
     await api.ready("t", 1)
     assert GONE == failure(await member.resume(2))
     assert 1 == len(group_of(api).members)
+
+
+@pytest.mark.parametrize("waiting", [(1,), (2, 3)], ids=["a copy of the running request", "an overtaken request"])
+async def test_p3_a_request_whose_number_is_used_up_while_it_waits_for_its_turn_does_not_run(waiting):
+    order, may_end, ran = RequestOrder(None, take_back=Mock(), wake=Mock()), asyncio.Event(), []
+
+    async def work(sequence):
+        ran.append(sequence)
+        await may_end.wait()
+
+    # The tasks begin in this order, so all requests have arrived when the first one ends.
+    requests = [asyncio.create_task(order.run(sequence, 0, partial(work, sequence))) for sequence in (1, *waiting)]
+    asyncio.get_running_loop().call_soon(may_end.set)
+    _, refusal, *_ = await asyncio.gather(*requests, return_exceptions=True)
+    assert [1, *waiting[1:]] == ran
+    assert USED_UP == (refusal.status, refusal.error_code)
