@@ -411,7 +411,7 @@ def test_a_node_that_does_not_trust_the_leader_says_so_and_ends_in_good_order(
         assert 200 == status, "records take the replication listener, whose authorities are right"
         status, refusal, _ = two.ask("GET", f"{TOPICS}/distrust/partitions/{partition}/offset")
         assert 503 == status
-        assert "broker 1 presents a certificate" in refusal["message"]
+        assert "presents a certificate" in refusal["message"]
         assert "http.ssl.authorities" in refusal["message"]
         with (
             socket.create_connection(("127.0.0.1", two.port)) as connection,

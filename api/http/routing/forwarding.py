@@ -6,6 +6,8 @@ builds the batch, and sends it in the form in which the leader stores it. A fetc
 Invariant (S15, P5): each call sends its request at most once. A failure before the connection is established raises
 `StaleRouteError`, because nothing was sent and a retry is safe. After any later failure the outcome is unknown, unless
 the leader reports the outcome.
+
+Every failure to reach the other node is noted for health, with the node's address (H2).
 """
 
 from __future__ import annotations
@@ -45,6 +47,7 @@ if TYPE_CHECKING:
 
     from api.http.access.node_signature import NodeSignature
     from api.http.settings import HttpSettings
+    from broker.node import Node
     from metadata.image import Broker, Topic
 
 
@@ -142,10 +145,10 @@ class _WatchedRequest(aiohttp.ClientRequest):
 class Forwarder:
     """Sends signed HTTP requests to other nodes over pooled connections, and raises their errors as ApiError."""
 
-    def __init__(self, settings: HttpSettings, *, broker_id: int, cluster_id: str, signature: NodeSignature) -> None:
+    def __init__(self, node: Node, settings: HttpSettings, signature: NodeSignature) -> None:
         self._settings = settings
-        self._broker_id = broker_id
-        self._cluster_path = f"/v3/clusters/{cluster_id}"
+        self._node = node
+        self._cluster_path = f"/v3/clusters/{node.cluster_id}"
         self._signature = signature
         self._session: aiohttp.ClientSession | None = None
 
@@ -172,8 +175,8 @@ class Forwarder:
                 error.outcome = Outcome.UNKNOWN
             raise
         except (aiohttp.ClientError, OSError) as error:  # TimeoutError is an OSError
-            message = f"the connection to broker {leader.broker_id} failed after records may have reached it"
-            raise ApiError(503, RETRIABLE, f"{message}: {_error_text(error)}", outcome=Outcome.UNKNOWN) from None
+            message = self._note_failure(leader, f"did not answer, and may have the records: {_error_text(error)}")
+            raise ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN) from None
 
     async def get(
         self,
@@ -201,10 +204,10 @@ class Forwarder:
                 call = Call("GET", self._cluster_path + path, query or {}, headers, None, timeout, as_node)
                 return await self._call(leader, call, on_head=lambda: until_head.reschedule(None))
         except TimeoutError:
-            message = f"broker {leader.broker_id} did not answer within {timeout_s:.1f} s"
+            message = self._note_failure(leader, f"did not answer within {timeout_s:.1f} s")
             raise StaleRouteError(503, RETRIABLE, message) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:  # ValueError: its advertised host is no host name
-            message = f"broker {leader.broker_id} did not answer: {_error_text(error)}"
+            message = self._note_failure(leader, f"did not answer: {_error_text(error)}")
             raise StaleRouteError(503, RETRIABLE, message) from None
 
     async def relay(self, broker: Broker, relayed: RelayedRequest) -> ForwardedAnswer:
@@ -219,7 +222,7 @@ class Forwarder:
         try:
             return await self._call(broker, call)
         except (aiohttp.ClientError, OSError) as error:
-            message = f"broker {broker.broker_id} did not answer: {_error_text(error)}"
+            message = self._note_failure(broker, f"did not answer: {_error_text(error)}")
             if relayed.is_repeatable:
                 outcome = None if relayed.method in ("GET", "HEAD") else Outcome.UNKNOWN
                 raise StaleRouteError(503, RETRIABLE, message, outcome=outcome) from None
@@ -231,10 +234,9 @@ class Forwarder:
             self._session = None
 
     async def _call(self, broker: Broker, call: Call, *, on_head: Callable[[], None] | None = None) -> ForwardedAnswer:
-        where = f"{url_host(broker.http.host)}:{broker.http.port}"
-        url = URL(f"{self._settings.scheme}://{where}{call.path}", encoded=True)
+        url = URL(f"{self._settings.scheme}://{_address_of(broker)}{call.path}", encoded=True)
         url = url.with_query(call.query) if call.query else url
-        headers = {FORWARDED: str(self._broker_id), **call.headers}
+        headers = {FORWARDED: str(self._node.broker_id), **call.headers}
         headers |= self._signature.sign(broker, call.method, url.raw_path_qs, headers, as_node=call.as_node)
         try:
             async with self._pooled_session().request(
@@ -251,17 +253,43 @@ class Forwarder:
                 answer = await _read(response, call)
                 if response.status < 300:
                     return ForwardedAnswer(answer, response.headers, response.status)
-                error = _refusal_error(response.status, answer, broker, is_about_a_leader=call.is_about_a_leader)
+                error = self._refusal_error(response.status, answer, broker, is_about_a_leader=call.is_about_a_leader)
                 if (challenge := response.headers.get("WWW-Authenticate")) is not None:
                     error.headers["WWW-Authenticate"] = challenge
                 raise error
         except aiohttp.ClientConnectorCertificateError as error:
-            message = f"broker {broker.broker_id} presents a certificate at {where} that this node does not trust"
-            raise StaleRouteError(503, RETRIABLE, f"{message}: {_certificate_error_text(error)}") from None
+            problem = f"presents a certificate that this node does not trust: {_certificate_error_text(error)}"
+            raise StaleRouteError(503, RETRIABLE, self._note_failure(broker, problem)) from None
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
-            raise StaleRouteError(
-                503, RETRIABLE, f"broker {broker.broker_id} at {where} {_connect_error_text(error)}"
-            ) from None
+            raise StaleRouteError(503, RETRIABLE, self._note_failure(broker, _connect_error_text(error))) from None
+
+    def _refusal_error(self, status: int, answer: bytes, broker: Broker, *, is_about_a_leader: bool) -> ApiError:
+        """Rebuild the ApiError from another node's error answer, as a StaleRouteError if a retry may succeed."""
+        try:
+            body: dict[str, Any] = msgspec.json.decode(answer, type=dict[str, Any])
+            error_code, message = int(body.pop("error_code")), str(body.pop("message"))
+            outcome = Outcome(body.pop("outcome")) if "outcome" in body else None
+        except (msgspec.DecodeError, KeyError, ValueError, TypeError):
+            # This is the page of a proxy between the nodes, which may have passed the request on (P1).
+            message = self._note_failure(broker, f"answered {status} without an error code")
+            return ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN if status >= 500 else None)
+        if error_code == NODE_ONLY:  # the request was signed for another node than the one that has got it
+            self._note_failure(broker, "is another node, or does not accept this node's signature")
+        # This node knows the topic and the partition, so a leader that lacks them has other metadata for the moment.
+        is_news = is_about_a_leader and status == 404 and error_code in (TOPIC_NOT_FOUND, PARTITION_NOT_FOUND)
+        stale_route_error = body.pop("stale_route", False) or is_news or error_code == NODE_ONLY
+        # An unknown outcome must not become a StaleRouteError, because that would allow a retry (S15).
+        if stale_route_error and outcome is not Outcome.UNKNOWN:
+            return StaleRouteError(503, RETRIABLE, message, outcome=outcome)
+        return ApiError(status, error_code, message, outcome=outcome, details=body)
+
+    def _note_failure(self, broker: Broker, problem: str) -> str:
+        """Note for health that a request did not get through to the broker, and return the message for the client."""
+        message, node = f"broker {broker.broker_id} at {_address_of(broker)} {problem}", self._node
+        advice = "open that port to the other nodes, or correct that broker's advertised.http.listeners"
+        reason = f"it can't forward HTTP requests, because {message}; {advice}"
+        node.unserved.on_refusal(f"forwarding to {broker.broker_id}", reason, now_ms=node.clock.monotonic_ms())
+        return message
 
     def _pooled_session(self) -> aiohttp.ClientSession:
         if self._session is None:
@@ -300,6 +328,10 @@ async def _read(response: aiohttp.ClientResponse, call: Call) -> bytes:
         held.release()
 
 
+def _address_of(broker: Broker) -> str:
+    return f"{url_host(broker.http.host)}:{broker.http.port}"
+
+
 def url_host(host: str) -> str:
     return f"[{host}]" if ":" in host else host
 
@@ -324,22 +356,3 @@ def _certificate_error_text(error: aiohttp.ClientConnectorCertificateError) -> s
     """
     said = getattr(error.certificate_error, "verify_message", "") or str(error.certificate_error)
     return f"{said}; see http.ssl.authorities here, advertised.http.listeners there"
-
-
-def _refusal_error(status: int, answer: bytes, broker: Broker, *, is_about_a_leader: bool) -> ApiError:
-    """Rebuild the ApiError from another node's error answer, as a StaleRouteError if a retry may succeed."""
-    try:
-        body: dict[str, Any] = msgspec.json.decode(answer, type=dict[str, Any])
-        error_code, message = int(body.pop("error_code")), str(body.pop("message"))
-        outcome = Outcome(body.pop("outcome")) if "outcome" in body else None
-    except (msgspec.DecodeError, KeyError, ValueError, TypeError):
-        # This is the page of a proxy between the nodes, which may have passed the request on (P1).
-        message = f"broker {broker.broker_id} answered {status} without an error code"
-        return ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN if status >= 500 else None)
-    # This node knows the topic and the partition, so a leader that lacks them has other metadata for the moment.
-    is_news = is_about_a_leader and status == 404 and error_code in (TOPIC_NOT_FOUND, PARTITION_NOT_FOUND)
-    stale_route_error = body.pop("stale_route", False) or is_news or error_code == NODE_ONLY
-    # An unknown outcome must not become a StaleRouteError, because that would allow a retry (S15).
-    if stale_route_error and outcome is not Outcome.UNKNOWN:
-        return StaleRouteError(503, RETRIABLE, message, outcome=outcome)
-    return ApiError(status, error_code, message, outcome=outcome, details=body)

@@ -34,6 +34,7 @@ from broker.health.trouble_reasons import NodeView
 from broker.metrics import BrokerCounts, TopicCounts
 from broker.replication.replica import Fetched
 from broker.replication.replica_role import ReplicaRole
+from broker.replication.unserved_clients import UnservedClients
 from broker.schemas.client import SchemaClient
 from broker.schemas.coordinator import NoLog, RegistryCoordinator
 from broker.schemas.worker_process import WorkerProcess
@@ -271,6 +272,7 @@ class FakeNode:
         self.replication_tls = None
         self.tasks = Tasks(self.fail)
         self.leader_changes = Alarm()
+        self.unserved = UnservedClients()
         self.calls = SimpleNamespace(incoming=CallHandlers(), records=RecordLinks(self, ReceiveBuffers(0), self._link))
         self.groups = SimpleNamespace(groups=self._no_coordinator)
         self.transactions = SimpleNamespace(has_topic=False)

@@ -1,6 +1,7 @@
 """Any node accepts any request: the leader gets it once, or the answer says that the outcome is unknown (S15)."""
 
 import asyncio
+import re
 from collections.abc import AsyncIterator
 
 import msgspec
@@ -284,7 +285,7 @@ class TestSlowLeader:
             answer = await asked
             assert loop.time() - began_s < timeout_ms / 1000 + 10
             assert (503, 50003) == (answer.status, answer.body["error_code"])
-            assert "broker 2 did not answer within" in answer.body["message"]
+            assert re.match(r"broker 2 at \S+ did not answer within", answer.body["message"])
 
 
 class TestSlowLink:
