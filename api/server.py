@@ -25,6 +25,7 @@ from api.kafka.context import KafkaContext
 from api.kafka.listener import KafkaListener
 from api.kafka.registry import SERVED
 from api.kafka.settings import KafkaSettings
+from api.loop_stalls import LoopStalls
 from api.node_identity import ALONE_S, format_node, identity_of, name_metadata_directory
 from api.node_tls import NodeTls, admit_older_brokers, read_node_tls
 from api.served_node import FIRST_USERS_S, READY_POLL_S, ServedNode
@@ -270,6 +271,7 @@ class _Process:
         self._tasks.start(self._certificates.run(), "certificate renewal")
         self._tasks.start(create_first_user(config.node_directory, admin, after=creating_users), "first user")
         self._tasks.start(self._systemd.keep_alive(), "watchdog")
+        self._tasks.start(LoopStalls().run(), "stalls of the loop")
 
     def _on_config_change(self, config: NodeConfig) -> None:
         """Apply the connection limits that an operator has changed while the node runs.

@@ -1,0 +1,122 @@
+"""Logs which code was running when the node's event loop stalled.
+
+A task wakes regularly and postpones an alarm (SIGALRM), so the alarm rings only while that task is late. Python runs
+the signal's handler on the loop's thread, in the middle of the slow code, and the handler notes the stack.
+
+Compiled code has no Python frames, and delays the handler until it calls or returns to Python code. The stack then ends
+at its caller, which may be asyncio itself. So the log also names the loop's callback, with its task or protocol.
+"""
+
+import asyncio
+import signal
+import threading
+from collections import Counter
+from pathlib import PurePath
+from time import monotonic, thread_time
+from types import FrameType
+from typing import Final, NamedTuple
+
+from broker.event_log import logger
+
+CHECK_S: Final = 0.1
+STALL_S: Final = 0.1
+"""How late the task must be to log a stall. A stall can begin up to `CHECK_S` before the task is due."""
+SAMPLE_S: Final = 0.05
+HANG_S: Final = 5.0
+"""After this time a stall is logged although it has not ended, because it may never end."""
+QUIET_S: Final = 60.0
+"""For this time after a line, only a stall that is twice as long gets another line."""
+FRAMES_MAX: Final = 12
+_RUN_CALLBACK: Final = asyncio.Handle._run.__code__  # noqa: SLF001 - asyncio has no hook
+
+
+class _Place(NamedTuple):
+    """The code that the loop's thread runs. It has only names, because values could be records or passwords."""
+
+    callback: str | None
+    """The loop's callback, or None if the loop was waiting: then the process was paused, or another thread ran."""
+    stack: tuple[str, ...]
+    """The Python frames within the callback, innermost first."""
+
+
+class LoopStalls:
+    """Watches the event loop of the main thread, and owns the process's SIGALRM while it runs."""
+
+    def __init__(self) -> None:
+        self._due_s = self._sampled_s = self._cpu_s = 0.0
+        self._places = Counter[_Place]()
+        """The milliseconds that the present stall has spent in each place."""
+        self._is_hang_logged = False
+        self._quiet_until_s = self._logged_s = 0.0
+        self._left_out = 0
+
+    async def run(self) -> None:
+        """Log stalls until the task is cancelled."""
+        earlier_handler = signal.signal(signal.SIGALRM, self._on_alarm)
+        signal.siginterrupt(signal.SIGALRM, False)  # noqa: FBT003 - the kernel restarts interrupted system calls
+        try:
+            while True:
+                self._due_s = self._sampled_s = monotonic() + CHECK_S
+                self._cpu_s, self._is_hang_logged = thread_time(), False
+                self._places.clear()
+                signal.setitimer(signal.ITIMER_REAL, CHECK_S + SAMPLE_S, SAMPLE_S)
+                await asyncio.sleep(CHECK_S)
+                if self._places:
+                    signal.setitimer(signal.ITIMER_REAL, 0)
+                    self._on_late()
+        finally:
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            signal.signal(signal.SIGALRM, earlier_handler)
+
+    def _on_alarm(self, _number: int, frame: FrameType | None) -> None:
+        now_s = monotonic()
+        self._places[_place_of(frame)] += round(1000 * (now_s - self._sampled_s))
+        self._sampled_s = now_s
+        if now_s - self._due_s >= HANG_S and not self._is_hang_logged:
+            self._is_hang_logged = True
+            # The interrupted code may hold the log's lock, so this thread must not wait for that lock.
+            fields = self._fields(now_s)
+            threading.Thread(target=logger().error, args=("event loop hangs",), kwargs=fields, daemon=True).start()
+
+    def _on_late(self) -> None:
+        now_s = monotonic()
+        if (late_s := now_s - self._due_s) < STALL_S:
+            return
+        if now_s < self._quiet_until_s and late_s < 2 * self._logged_s:
+            self._left_out += 1
+            return
+        logger().warning("event loop stalled", **self._fields(now_s), left_out=self._left_out)
+        self._quiet_until_s, self._logged_s, self._left_out = now_s + QUIET_S, late_s, 0
+
+    def _fields(self, now_s: float) -> dict[str, object]:
+        """Return the stall's length, and the place in which it has spent most of its time."""
+        ((place, _),) = self._places.most_common(1)
+        late_ms, cpu_ms = round(1000 * (now_s - self._due_s)), round(1000 * (thread_time() - self._cpu_s))
+        return {"late_ms": late_ms, "cpu_ms": cpu_ms, "callback": place.callback, "stack": list(place.stack)}
+
+
+def _place_of(frame: FrameType | None) -> _Place:
+    stack: list[str] = []
+    while frame is not None:
+        if (code := frame.f_code) is _RUN_CALLBACK:
+            return _Place(_name_of(frame.f_locals.get("self")), tuple(stack))
+        if len(stack) < FRAMES_MAX:
+            stack.append(f"{'/'.join(PurePath(code.co_filename).parts[-3:])}:{frame.f_lineno} {code.co_qualname}")
+        frame = frame.f_back
+    return _Place(None, tuple(stack[:1]))
+
+
+def _name_of(handle: object) -> str:
+    """Return the name of the function that an `asyncio.Handle` calls, or of the task or protocol that it serves."""
+    callback = getattr(handle, "_callback", None)
+    callback = getattr(callback, "func", callback)  # a `functools.partial`
+    owner = getattr(callback, "__self__", None)
+    if isinstance(owner, asyncio.Task):
+        return f"{_qualified_name(owner.get_coro())} in the task {owner.get_name()!r}"
+    if isinstance(owner, asyncio.BaseTransport):
+        return f"{_qualified_name(callback)} for {_qualified_name(getattr(owner, '_protocol', None))}"
+    return _qualified_name(callback)
+
+
+def _qualified_name(thing: object) -> str:
+    return str(getattr(thing, "__qualname__", type(thing).__qualname__))

@@ -1,0 +1,98 @@
+"""A stall of the event loop is logged with the code that caused it."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+from structlog.testing import capture_logs
+
+from api import loop_stalls
+
+PROJECT = Path(__file__).resolve().parents[2]
+# The watch needs the main thread and SIGALRM, which pytest's timeout uses too. So it runs in a process of its own.
+PROGRAM = """
+import asyncio, functools, hashlib, signal, sys, time
+from api import loop_stalls
+from broker import event_log
+
+event_log.configure(node_id=1, level="info", log_format="json", stream=sys.stdout)
+loop_stalls.CHECK_S = loop_stalls.SAMPLE_S = 0.01
+loop_stalls.STALL_S, loop_stalls.QUIET_S = 0.02, 0
+
+def block(seconds, password="hunter2"):
+    time.sleep(seconds)
+
+def in_c():
+    '''A call in C that runs no signal handler, like a compiled module, and takes about 0.2 s.'''
+    began_s = time.thread_time()
+    hashlib.pbkdf2_hmac("sha256", b"hunter2", b"", 10_000)
+    rounds = int(10_000 * 0.2 / (time.thread_time() - began_s))
+    return functools.partial(hashlib.pbkdf2_hmac, "sha256", b"hunter2", b"", rounds)
+
+async def slow_request(seconds):
+    block(seconds)
+
+async def watched(*steps):
+    watch = loop_stalls.LoopStalls()
+    task = asyncio.create_task(watch.run())
+    await asyncio.sleep(0)
+    for step in steps:
+        step()
+        for _ in range(5):
+            await asyncio.sleep(0)
+    task.cancel()
+    await asyncio.wait([task])
+    assert (signal.SIG_DFL, (0, 0)) == (signal.getsignal(signal.SIGALRM), signal.getitimer(signal.ITIMER_REAL))
+
+def request(seconds):
+    return lambda: asyncio.create_task(slow_request(seconds), name="a request")
+"""
+
+
+def events_of(statements):
+    command = [sys.executable, "-c", PROGRAM + statements]
+    output = subprocess.run(command, cwd=PROJECT, stdout=subprocess.PIPE, text=True, check=True, timeout=60).stdout
+    assert "hunter2" not in output
+    return [json.loads(line) for line in output.splitlines()]
+
+
+def test_a_stall_is_logged_with_its_task_and_stack():
+    event = max(events_of("asyncio.run(watched(request(0.2)))"), key=lambda event: event["late_ms"])
+    assert ("event loop stalled", "slow_request in the task 'a request'") == (event["event"], event["callback"])
+    assert ["block", "slow_request"] == [line.split()[-1] for line in event["stack"]]
+    assert event["cpu_ms"] < 100 < event["late_ms"]
+
+
+def test_code_without_python_frames_is_named_by_its_callback():
+    statements = "work = in_c(); asyncio.run(watched(lambda: asyncio.get_running_loop().call_soon(work)))"
+    event = max(events_of(statements), key=lambda event: event["cpu_ms"])
+    assert ("pbkdf2_hmac", []) == (event["callback"], event["stack"])
+    assert event["cpu_ms"] >= 50
+
+
+def test_a_loop_that_hangs_for_good_is_logged():
+    statements = """
+import os
+def exit_after_line(line):
+    os.write(1, line.encode())
+    if "hangs" in line:
+        os._exit(0)
+event_log._Lines.write = staticmethod(exit_after_line)
+loop_stalls.HANG_S = 0.3
+asyncio.run(watched(request(600)))
+"""
+    event = events_of(statements)[-1]
+    assert ("event loop hangs", "block") == (event["event"], event["stack"][0].split()[-1])
+
+
+def test_repeated_stalls_get_a_line_only_if_they_are_much_longer_or_a_minute_later(monkeypatch):
+    watch, now_s = loop_stalls.LoopStalls(), 1000.0
+    monkeypatch.setattr(loop_stalls, "monotonic", lambda: now_s)
+    with capture_logs() as events:
+        for pause_s, late_s in [(0, 0.06), (0, 0.2), (1, 0.3), (1, 0.2), (1, 0.5), (1, 0.2), (61, 0.2)]:
+            watch._due_s = now_s + pause_s
+            now_s += pause_s + late_s
+            watch._on_alarm(0, None)
+            watch._on_late()
+    assert [(200, 0), (500, 2), (200, 1)] == [(event["late_ms"], event["left_out"]) for event in events]
