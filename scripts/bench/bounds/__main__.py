@@ -65,7 +65,10 @@ class Target:
         return f"{answer.status}, {size_bytes:,} B"
 
     def call(self, method: str, path: str, document: object) -> None:
-        outcome = self.http(HttpCase("", method, path), json.dumps(document).encode())
+        """Send a request that prepares the node. Retry a 503, which comes while the node opens many partitions."""
+        case, body, deadline_s = HttpCase("", method, path), json.dumps(document).encode(), time.monotonic() + TIMEOUT_S
+        while (outcome := self.http(case, body)).startswith("503") and time.monotonic() < deadline_s:
+            time.sleep(1)
         if not outcome.startswith("2"):
             sys.exit(f"bench: {method} {path}: {outcome}")
 
