@@ -23,7 +23,7 @@ from broker.groups.log_events import EVENTS
 from broker.groups.offset_audit import OffsetAudit, moves_back
 from broker.groups.rebalance_log import RebalanceLog
 from broker.now_or_later import NowOrLater, settle, then
-from broker.steps import keep
+from broker.steps import collect, keep
 from metadata import topic_names
 from runtime.background.backoff import wait_for_event
 from wire.errors import ErrorCode, RefusedError
@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from broker.groups.coordinator import GroupCoordinator
     from broker.groups.cuts import Move
     from broker.groups.offsets import ChangeResult, OffsetsToCommit, StableOffsets, TopicPartition
+    from broker.groups.prepared_offsets import PreparedOffsets
     from broker.groups.shard import GroupShard
     from broker.node_context import NodeContext
     from broker.producer import Producer
@@ -49,6 +50,8 @@ if TYPE_CHECKING:
     from metadata.delta import Delta
     from metadata.image import Image
 
+UNPREPARED_OFFSETS_MAX: Final = 500
+"""The most offsets that a commit encodes without a pause, which takes a few milliseconds."""
 OFFSETS_TOPIC: Final = topic_names.OFFSETS_TOPIC
 EXPIRING_AT_ONCE: Final = 20
 TOMBSTONES_RETRY_S: Final = 1.0
@@ -256,18 +259,40 @@ class GroupHost(CoordinatorHost["GroupShard"]):
             if (held := self._held.pop(partition, None)) is not None:
                 held.release()
 
-    def commit(self, commit: OffsetsToCommit, producer: Producer | None = None) -> NowOrLater[ChangeResult]:
+    async def prepare(self, commit: OffsetsToCommit) -> PreparedOffsets | None:
+        """Encode a large commit in steps, for `commit` or `set_offsets`. For a small one, return None without a pause.
+
+        This changes and checks nothing, so call it before the checks on which the commit depends.
+        """
+        if len(commit.offsets) <= UNPREPARED_OFFSETS_MAX:
+            return None
+        from broker.groups.prepared_offsets import prepare  # noqa: PLC0415 - only a node with groups needs it
+
+        prepared = dict(await collect(prepare(commit, self._node.image, self._node.clock.wall_ms())))
+        await asyncio.sleep(0)  # the commit gets a step to itself
+        return prepared
+
+    def commit(
+        self, commit: OffsetsToCommit, producer: Producer | None = None, *, prepared: PreparedOffsets | None = None
+    ) -> NowOrLater[ChangeResult]:
         """Commit offsets, and answer when the log has committed them.
 
         With a `producer`, the offsets stay pending until the producer's transaction ends.
         """
         call: Call[ChangeResult] = Call()
-        return self._ask(commit.group_id, call, lambda core, now: core.offsets.commit(call, commit, now, producer))
+        return self._ask(
+            commit.group_id, call, lambda core, now: core.offsets.commit(call, commit, now, producer, prepared)
+        )
 
     # ---- changes from outside of a group: these are audited
 
     def set_offsets(
-        self, commit: OffsetsToCommit, requester: Identity | None, *, connection: Hashable | None = None
+        self,
+        commit: OffsetsToCommit,
+        requester: Identity | None,
+        *,
+        connection: Hashable | None = None,
+        prepared: PreparedOffsets | None = None,
     ) -> NowOrLater[ChangeResult]:
         """Commit offsets that do not come from a member of the group, and write the change to the audit log.
 
@@ -280,7 +305,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         def question(core: GroupCoordinator, now: Now) -> None:
             nonlocal is_back
             is_back = moves_back(commit, core.offsets.committed(commit.group_id))
-            core.offsets.commit(call, commit, now)
+            core.offsets.commit(call, commit, now, prepared=prepared)
 
         answer = self._ask(commit.group_id, call, question)
         self.audit.commit(answer, commit, requester, series=None if connection is None else (connection, is_back))

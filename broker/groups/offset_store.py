@@ -14,13 +14,12 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from itertools import chain, islice
 from typing import Final
-from uuid import UUID
 
 from broker.coordination.effects import Call, LogRecord, Now, Write
 from broker.groups.context import GroupContext
 from broker.groups.cuts import Cut, Cuts
 from broker.groups.group import CONSUMER, Group, GroupState, GroupType
-from broker.groups.mirrored_offsets import is_mirror, marks_own_offsets
+from broker.groups.mirrored_offsets import is_mirror
 from broker.groups.offsets import (
     ChangeResult,
     Codes,
@@ -31,9 +30,9 @@ from broker.groups.offsets import (
     TopicPartition,
 )
 from broker.groups.pending_records import PendingRecords
+from broker.groups.prepared_offsets import PreparedOffsets, Stamp, stamp_of, stamped, storable_topic_ids
 from broker.groups.records import OffsetRecord, offset_record
 from broker.producer import Producer
-from metadata.image import PROGRESS_METADATA_VERSION
 from wire.errors import ErrorCode
 
 NO_OFFSETS: Final = GroupOffsets()
@@ -120,13 +119,18 @@ class OffsetStore:
     # ---- commits
 
     def commit(
-        self, call: Call[ChangeResult], commit: OffsetsToCommit, now: Now, producer: Producer | None = None
+        self,
+        call: Call[ChangeResult],
+        commit: OffsetsToCommit,
+        now: Now,
+        producer: Producer | None = None,
+        prepared: PreparedOffsets | None = None,
     ) -> None:
         """Write the offsets, and answer with an error code for each partition once the log has committed them.
 
         With a `producer`, the offsets stay pending until the producer's transaction ends. A commit for an unknown group
         creates the group, unless the commit names a generation. Outside of a transaction, the error is then
-        GROUP_ID_NOT_FOUND.
+        GROUP_ID_NOT_FOUND. `prepared` has offsets of this group that were encoded in advance.
         """
         # This comes first, because a later tombstone would delete this commit if its topic was deleted and created
         # again.
@@ -139,30 +143,34 @@ class OffsetStore:
         group.renew_session(commit.member_id, now)
         if self.owed_tombstones:
             self.repeat_tombstones([group.group_id], now)
-        limit = self._settings.offset_metadata_bytes_max
-        codes = dict.fromkeys(commit.offsets, ErrorCode.NONE)
-        accepted = {}
-        expires_at_ms = None if commit.retention_ms is None else now.wall_ms + commit.retention_ms
-        topic_ids = self._storable_topic_ids()
-        for partition, offset in commit.offsets.items():
-            if len(offset.metadata.encode()) > limit:
-                codes[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
-            else:
-                position, topic_id = offset[:3], topic_ids.get(partition.topic)
-                new = CommittedOffset(*position, now.wall_ms, expires_at_ms, topic_id=topic_id)
-                if not commit.is_copy and marks_own_offsets(self._image(), partition.topic):
-                    new = new._replace(is_own=True)
-                accepted[partition] = self.cuts.dated(group.group_id, partition, new, group.offsets.get(partition), now)
+        codes, accepted = self._accept(group, commit, prepared or {}, now)
         if not accepted:
             self._effects.answer(call, codes)
             self.remove_if_unused(group)
             return
-        self._write_offsets(group, accepted, answer=self._answer_once(call, codes), producer=producer)
+        self._write_offsets(
+            group, accepted, answer=self._answer_once(call, codes), producer=producer, prepared=prepared
+        )
 
-    def _storable_topic_ids(self) -> Mapping[str, UUID]:
-        """Return the ids that offsets are stored with, by topic name. There are none before metadata version 6."""
-        image = self._image()
-        return image.topic_ids if image.cluster_metadata_version >= PROGRESS_METADATA_VERSION else {}
+    def _accept(
+        self, group: Group, commit: OffsetsToCommit, prepared: PreparedOffsets, now: Now
+    ) -> tuple[Codes, dict[TopicPartition, CommittedOffset]]:
+        """Return an error code for each partition of the commit, and the valid offsets as they must be stored."""
+        limit, image = self._settings.offset_metadata_bytes_max, self._image()
+        codes = dict.fromkeys(commit.offsets, ErrorCode.NONE)
+        accepted, stamps = {}, dict[str, Stamp]()
+        for partition, offset in commit.offsets.items():
+            if len(offset.metadata.encode()) > limit:
+                codes[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
+                continue
+            if (stamp := stamps.get(partition.topic)) is None:
+                stamp = stamps[partition.topic] = stamp_of(commit, partition.topic, image)
+            if (ready := prepared.get(partition)) is not None and ready.wanted == offset and ready.stamp == stamp:
+                new = ready.stored
+            else:
+                new = stamped(offset, stamp, now.wall_ms)
+            accepted[partition] = self.cuts.dated(group.group_id, partition, new, group.offsets.get(partition), now)
+        return codes, accepted
 
     def _answer_once(self, call: Call[ChangeResult], codes: Codes) -> Callable[[ErrorCode], None]:
         """Return a function that takes the outcome of a write and answers `call`, at most once.
@@ -194,6 +202,7 @@ class OffsetStore:
         answer: Callable[[ErrorCode], None],
         more: Iterable[LogRecord] = (),
         producer: Producer | None = None,
+        prepared: PreparedOffsets | None = None,
     ) -> None:
         """Write offsets to the log, and apply them to the group once they are committed. An offset of None deletes.
 
@@ -232,7 +241,12 @@ class OffsetStore:
             answer(code)
             self.remove_if_unused(group)
 
-        records = [offset_record(group.group_id, partition, offset) for partition, offset in offsets.items()]
+        records = [
+            ready.record
+            if prepared and (ready := prepared.get(partition)) is not None and ready.stored is offset
+            else offset_record(group.group_id, partition, offset)
+            for partition, offset in offsets.items()
+        ]
         self._effects.writes.append(Write([*records, *more], committed, failed, appended, producer))
 
     def _set_offsets(self, group: Group, offsets: Mapping[TopicPartition, CommittedOffset | None]) -> None:
@@ -443,7 +457,7 @@ class OffsetStore:
     def _renew(self, group: Group, partitions: Iterable[TopicPartition], now: Now) -> None:
         """Store old offsets of mirrored topics again with the current time, so that they outlast a promotion."""
         due_ms = now.wall_ms - self._settings.offsets_retention_ms // RENEWALS_PER_RETENTION
-        topic_ids = self._storable_topic_ids()
+        topic_ids = storable_topic_ids(self._image())
         renewed = {
             partition: committed._replace(commit_timestamp_ms=now.wall_ms, topic_id=topic_ids.get(partition.topic))
             for partition in partitions
@@ -457,7 +471,7 @@ class OffsetStore:
 
         The topics in `but` are left to `_renew`.
         """
-        topic_ids, under_way = self._storable_topic_ids(), self.changing_partitions(group.group_id)
+        topic_ids, under_way = storable_topic_ids(self._image()), self.changing_partitions(group.group_id)
         identified = {
             partition: committed._replace(topic_id=topic_ids[partition.topic])
             for partition, committed in (group.offsets if topic_ids else ())

@@ -126,8 +126,8 @@ class GroupRecord(NamedTuple):
 def offset_record(group_id: str, partition: TopicPartition, committed: CommittedOffset | None) -> LogRecord:
     """Return the log record for a committed offset, or its tombstone if `committed` is None.
 
-    The usual values are packed directly instead of with the codec, which is slower. That matters because a commit of
-    10,000 offsets is encoded without a pause.
+    The usual values are packed directly instead of with the codec, which is slower. That matters because a commit can
+    have 10,000 offsets.
     """
     group, topic = group_id.encode(), partition.topic.encode()
     start = _VERSION_AND_LENGTH.pack(OFFSET_KEY_VERSION, len(group))

@@ -41,7 +41,7 @@ from broker.groups.membership import Identity, Membership
 from broker.groups.offsets import ChangeResult, Codes, CommittedOffset, OffsetsToCommit, TopicPartition, first_error
 from broker.groups.stored_members import Claim, StoredMember
 from broker.now_or_later import result_of
-from broker.steps import gather
+from broker.steps import Pace, gather
 from wire.errors import ErrorCode
 from wire.identifiers import NO_GENERATION, NO_MEMBER
 
@@ -51,6 +51,7 @@ if TYPE_CHECKING:
 
     from api.http.consumers.instance_settings import InstanceSettings
     from api.http.routing.context import Context
+    from broker.groups.prepared_offsets import PreparedOffsets
 
 AUTO_COMMIT_INTERVAL_S: Final = 5.0
 """The shortest time between the automatic commits of polls. It is the default of Kafka's `auto.commit.interval.ms`."""
@@ -452,12 +453,13 @@ class ConsumerInstance:
         starts |= {one: self.first_positions[one] for one in new if one in self.first_positions}
         starts |= await self._find_start([one for one in new if one not in starts])
         errors = {one: error for one, error in starts.items() if isinstance(error, ApiError)}
+        prepared = await self._prepare({one: CommittedOffset(at) for one, at in starts.items() if isinstance(at, int)})
         # Check again, because the partitions may have moved or got a commit while their leaders were asked.
         still_new = without_commit(self.assignment & starts.keys()) if self._generation == generation else []
         offsets = {
             one: CommittedOffset(at) for one in still_new if isinstance(at := starts[one], int) and self._exists(one)
         }
-        if offsets and (code := first_error(await self._commit_at_coordinator(offsets))):
+        if offsets and (code := first_error(await self._commit_at_coordinator(offsets, prepared))):
             message = f"group {self.group_id!r} could not commit where it starts ({code.name}): try again"
             errors |= dict.fromkeys(offsets, ApiError(503, RETRIABLE, message))
         return errors
@@ -565,8 +567,10 @@ class ConsumerInstance:
         """Commit the consumed offsets. A failure is ignored, because the next commit repeats them, as in Kafka."""
         self._committed_s = asyncio.get_running_loop().time()
         fresh = self._uncommitted(self._consumed)
+        if (prepared := await self._prepare(fresh)) is not None:
+            fresh = self._uncommitted(self._consumed)  # a seek or a rebalance may have come between the steps
         if fresh and not self.is_lost:
-            codes = await self._commit_at_coordinator(fresh)
+            codes = await self._commit_at_coordinator(fresh, prepared)
             self._committed |= {one: fresh[one].offset for one in fresh if codes.get(one) is ErrorCode.NONE}
 
     def _uncommitted(self, positions: Mapping[TopicPartition, int]) -> dict[TopicPartition, CommittedOffset]:
@@ -585,6 +589,8 @@ class ConsumerInstance:
 
         If `offsets` is None, commit the current positions, which cover all delivered records.
         """
+        if prepared := await self._prepare(self._uncommitted(self.positions) if offsets is None else offsets):
+            self.check()
         if not await self.wait_until_assigned(REBALANCE_WAIT_S):
             message = f"group {self.group_id!r} is rebalancing: try again; only a partition's new owner can commit it"
             raise ApiError(503, RETRIABLE, message)
@@ -596,7 +602,7 @@ class ConsumerInstance:
             self.check_owned(offsets)
         if not offsets:
             return
-        refused = first_error(await self._commit_at_coordinator(offsets))
+        refused = first_error(await self._commit_at_coordinator(offsets, prepared))
         if refused in (ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION):
             raise ApiError(503, RETRIABLE, f"group {self.group_id!r} has begun to rebalance: try again")
         if refused is ErrorCode.UNKNOWN_MEMBER_ID and self._membership is not None:
@@ -615,8 +621,14 @@ class ConsumerInstance:
             who = (member.member_id, None, member.generation_id)
         return OffsetsToCommit(self.group_id, *who, offsets)
 
-    async def _commit_at_coordinator(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> Codes:
-        codes: ChangeResult = await result_of(self._context.node.groups.commit(self.commit_of(offsets)))
+    async def _prepare(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> PreparedOffsets | None:
+        return await self._context.node.groups.prepare(self.commit_of(offsets))
+
+    async def _commit_at_coordinator(
+        self, offsets: Mapping[TopicPartition, CommittedOffset], prepared: PreparedOffsets | None = None
+    ) -> Codes:
+        answer = self._context.node.groups.commit(self.commit_of(offsets), prepared=prepared)
+        codes: ChangeResult = await result_of(answer)
         return dict.fromkeys(offsets, codes) if isinstance(codes, ErrorCode) else codes
 
     async def committed_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:

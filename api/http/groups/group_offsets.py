@@ -11,7 +11,7 @@ import asyncio
 import datetime as dt
 from collections.abc import Callable, Iterable, Mapping
 from itertools import starmap
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar
 
 from aiohttp import web
 from msgspec import Meta, Struct
@@ -49,6 +49,9 @@ from metadata.topic_names import check_name
 from metadata.versions import check_groups, check_version
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_GENERATION, NO_MEMBER
+
+if TYPE_CHECKING:
+    from broker.groups.prepared_offsets import PreparedOffsets
 
 OFFSETS_MAX: Final = 10_000
 """How many offsets one request may have. They become a single write to the coordinator's log."""
@@ -225,7 +228,7 @@ async def commit_forward(
     Return the offsets that were committed. They are compared and committed in one step of the loop (M4). They count as
     copies, not as offsets that the group has set itself.
     """
-    await asyncio.sleep(0)
+    prepared = await received.context.node.groups.prepare(_to_commit(received, offsets, is_copy=True))
     try:
         present = received.context.node.groups.stable_offsets(received.group_id, offsets)
     except RefusedError as refused:
@@ -234,7 +237,7 @@ async def commit_forward(
         raise coordinator_unavailable("another commit of these offsets is under way: try again")
     ahead = {one: new for one, new in offsets.items() if (old := present[one]) is None or replaces(one, old)}
     if ahead:
-        await _commit_now(received, ahead, is_copy=True)
+        await _commit_now(received, _to_commit(received, ahead, is_copy=True), prepared)
     else:
         # Nothing is written, so confirm that the offsets are current: a successor may have moved the group back.
         await confirm_coordinator(received)
@@ -243,21 +246,23 @@ async def commit_forward(
 
 async def commit(received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
     """Commit the offsets without a member id, as a consumer without a subscription does. The group must be empty."""
-    # Let other requests run first, because the coordinator handles all offsets without a pause.
-    await asyncio.sleep(0)
-    await _commit_now(received, offsets)
+    to_commit = _to_commit(received, offsets)
+    await _commit_now(received, to_commit, await received.context.node.groups.prepare(to_commit))
 
 
-async def _commit_now(
+def _to_commit(
     received: GroupRequest, offsets: Mapping[TopicPartition, CommittedOffset], *, is_copy: bool = False
-) -> None:
+) -> OffsetsToCommit:
+    return OffsetsToCommit(received.group_id, NO_MEMBER, None, NO_GENERATION, offsets, is_copy=is_copy)
+
+
+async def _commit_now(received: GroupRequest, to_commit: OffsetsToCommit, prepared: "PreparedOffsets | None") -> None:
     """Hand the offsets to the coordinator without yielding to the loop first, and raise ApiError if it refuses them."""
     if received.context.node.groups.is_share_group(received.group_id):
         raise ApiError(409, OTHER_PROTOCOL, "a share group has no committed offsets: move it with offsets:reset")
-    to_commit = OffsetsToCommit(received.group_id, NO_MEMBER, None, NO_GENERATION, offsets, is_copy=is_copy)
     # Copies share their lines in the audit log, because a mirror sends a copy every second.
-    series = "only forward" if is_copy else None
-    answer = received.context.node.groups.set_offsets(to_commit, REQUESTER.get(), connection=series)
+    series = "only forward" if to_commit.is_copy else None
+    answer = received.context.node.groups.set_offsets(to_commit, REQUESTER.get(), connection=series, prepared=prepared)
     refused = first_error(await result_of(answer))
     if refused is not ErrorCode.NONE:
         raise coordinator_error(refused, received.group_id, members_count=_members_count(received))
