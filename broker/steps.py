@@ -168,7 +168,9 @@ async def gather(coroutines: Iterable[Coroutine[Any, Any, Result]]) -> list[Resu
             if tasks:
                 await asyncio.sleep(0)
             tasks += map(asyncio.create_task, run)
-        return await asyncio.gather(*tasks)
+        # `asyncio.gather` would queue a callback for each task that has succeeded already, all in the same turn.
+        await asyncio.gather(*(task for task in tasks if not task.done() or task.cancelled() or task.exception()))
+        return [task.result() for task in tasks]
     except BaseException:
         _cancel(tasks)
         raise

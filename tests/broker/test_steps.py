@@ -134,3 +134,17 @@ def test_many_busy_tasks_share_a_turn_and_all_make_progress(work):
     work.run(steps.gather(map(busy, range(100))))
     assert work.longest_turn_s < 0.1
     assert min(done) >= 10
+
+
+@pytest.mark.parametrize("failing", [None, 0, 499])
+async def test_gather_returns_all_results_or_the_error_of_a_task_that_ended_early_or_late(failing):
+    async def square(number):
+        if number == failing:
+            raise ValueError(number)
+        return number * number
+
+    if failing is None:
+        assert [number * number for number in range(500)] == await steps.gather(map(square, range(500)))
+    else:
+        with pytest.raises(ValueError, match=str(failing)):
+            await steps.gather(map(square, range(500)))
