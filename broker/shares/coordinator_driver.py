@@ -192,8 +192,9 @@ class ShareCoordinatorDriver:
 
     async def reset(self, group_id: str, offsets: Mapping[SharedPartition, int], requester: Identity | None) -> None:
         """Make the group start again at these offsets. The group is created if it does not exist."""
-        image, states = self._context.node.image, {}
+        image, states, pace = self._context.node.image, {}, Pace()
         for partition, offset in offsets.items():
+            await pace.pause_if_due()
             topic = image.topics.get(partition.topic_id)
             is_own = topic is not None and marks_own_offsets(image, topic.name)
             states[partition] = ShareState(next_offset=offset, copied_offset=SET_HERE if is_own else NOT_COPIED)
@@ -239,22 +240,25 @@ class ShareCoordinatorDriver:
         With `only_forward`, a partition keeps its state if the group has already reached the new start offset (M4), or
         if `is_kept` returns True for it.
         """
-        topics = self._context.node.image.topics
-        named = {
-            TopicPartition(topics[key].name, one): CommittedOffset(state.start_offset)
+        topics, pace = self._context.node.image.topics, Pace()
+        named = await pace.collect(
+            (TopicPartition(topics[key].name, one), CommittedOffset(state.start_offset))
             for (key, one), state in states.items()
             if key in topics
-        }
-        commit = OffsetsToCommit(group_id, NO_MEMBER, None, NO_GENERATION, named)
+        )
+        commit = OffsetsToCommit(group_id, NO_MEMBER, None, NO_GENERATION, dict(named))
         shares, position = self._groups.shard(group_id).core.shares, self._position(group_id)
-        plans = await Pace().collect(shares.plan_reset(group_id, *one, position) for one in states.items())
+        plans = dict(
+            await pace.collect((one[0], shares.plan_reset(group_id, *one, position)) for one in states.items())
+        )
 
         def reset(core: ShareCoordinator, now: Now) -> None:
             group = core.groups.get(group_id) if only_forward else None
             starts = {} if group is None else {one: state.start_offset for one, state in group.partitions()}
             if core is not shares:  # another broker has coordinated meanwhile, and may have given out later epochs
-                plans[:] = [core.plan_reset(group_id, *one, self._position(group_id)) for one in states.items()]
-            ahead = dict(zip(states, plans, strict=True))
+                for partition, state in states.items():
+                    plans[partition] = core.plan_reset(group_id, partition, state, self._position(group_id))
+            ahead = plans
             if group is not None:
                 ahead = {
                     key: plan
@@ -362,13 +366,14 @@ class ShareCoordinatorDriver:
         for shares, answer in zip(by_leader.values(), answers, strict=True):
             found.update(zip(((one.group_id, one.partition) for one in shares), answer or (), strict=False))
             await pace.pause_if_due()
-        return await pace.collect(self._views(shard, group, found) for shard, group in groups)
+        return [await self._views(shard, group, found) for shard, group in groups]
 
-    def _views(
+    async def _views(
         self, shard: GroupShard, group: ShareGroup, found: Mapping[tuple[str, SharedPartition], ShareProgress | None]
     ) -> list[PartitionView]:
-        topics, now, views = self._context.node.image.topics, shard.now(), []
+        topics, now, views, pace = self._context.node.image.topics, shard.now(), [], Pace()
         for partition, state in group.partitions():
+            await pace.pause_if_due()
             progress = found.get((group.group_id, partition))
             if progress is not None:
                 group.note_http_use(partition, progress.http_use, now)

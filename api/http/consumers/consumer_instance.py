@@ -492,7 +492,9 @@ class ConsumerInstance:
                 " is none: seek (POST positions), or reset the group's offsets"
             )
         found: dict[TopicPartition, int | ApiError] = {}
-        for one, bounds in (await self._bounds_of(partitions)).items():
+        all_bounds, pace = await self._bounds_of(partitions), Pace()
+        for one, bounds in all_bounds.items():
+            await pace.pause_if_due()
             if isinstance(bounds, ApiError):
                 found[one] = bounds
             else:

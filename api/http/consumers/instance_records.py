@@ -47,6 +47,7 @@ from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import context_of
 from api.http.routing.coordinating import while_connected
 from api.http.routing.declared_input import query_of
+from broker.steps import Pace
 from metadata.access.acls import ResourceType
 
 if TYPE_CHECKING:
@@ -211,7 +212,9 @@ async def _pull(
     """
     positions: dict[TopicPartition, Position] = {}
     pulled: PullResult = {}
+    pace = Pace()
     for partition, offset in offsets.items():
+        await pace.pause_if_due()
         if (topic := context.node.image.topic(partition.topic)) is None:
             pulled[partition] = topic_not_found(partition.topic)
         else:
@@ -251,8 +254,9 @@ async def _sort_out(
     """Convert the pulled records into the requested format, and find the partitions that are blocked."""
     if not shape.auto_reset:
         _check_in_range(instance, pulled, positions)
-    result = PollResult([], {})
+    result, pace = PollResult([], {}), Pace()
     for partition, batches in pulled.items():
+        await pace.pause_if_due()
         if instance.positions.get(partition) != positions[partition] or taken.records_left == 0:
             continue  # the position has changed meanwhile, or the answer is full
         if isinstance(batches, ApiError):

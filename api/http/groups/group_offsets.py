@@ -366,14 +366,16 @@ async def _share_offsets(received: GroupRequest) -> dict[TopicPartition, Committ
     """Return the first unfinished offset of each partition in which the share group has started."""
     with share_errors(received.group_id, creates=True):
         views = await received.context.node.shares.coordinator.inspect(received.group_id)
-    return {one.named: CommittedOffset(one.start_offset) for one in views if one.is_started}
+    return dict(await collect((one.named, CommittedOffset(one.start_offset)) for one in views if one.is_started))
 
 
 async def _reset_share_group(received: GroupRequest, moves: Mapping[TopicPartition, int]) -> None:
     context = received.context
     check_groups(context.node.image, "a share group")
     topic_ids = {name: topic_by_name(context, name).topic_id for name in {one.topic for one in moves}}
-    offsets = {SharedPartition(topic_ids[one.topic], one.partition): offset for one, offset in moves.items()}
+    offsets = dict(
+        await collect((SharedPartition(topic_ids[one.topic], one.partition), at) for one, at in moves.items())
+    )
     with share_errors(received.group_id, creates=True):
         await context.node.shares.coordinator.reset(received.group_id, offsets, REQUESTER.get())
 
