@@ -1,5 +1,8 @@
-# Alert rules for Prometheus: name this file under `rule_files`. They suppose one job for each cluster, and a scrape at
-# least every 30 s. The severity is `critical` (wake a person), `warning` (act today) or `notice` (read it).
+# Alert rules for Prometheus 2.42 or later: name this file under `rule_files`, and scrape at least every 30 s.
+# The severity is `critical` (wake a person), `warning` (act today) or `notice` (read it).
+#
+# The rules tell clusters apart by three labels: `job`, and in Kubernetes also `namespace` and the pods' label
+# `app_kubernetes_io_instance`. Two clusters must differ in at least one of them.
 groups:
   - name: kraft
     interval: 15s
@@ -8,29 +11,32 @@ groups:
 
       # A pod gets a new address at each start, so this series follows a node by its id.
       - record: node:kraft_start_time_seconds:max
-        expr: max by (job, node_id) (kraft_node_start_time_seconds)
+        expr: max by (job, namespace, app_kubernetes_io_instance, node_id) (kraft_node_start_time_seconds)
       # This series exists during a rolling restart: a node has just started, and it is not one that keeps restarting.
       - record: job:kraft_restarted_nodes:count
         expr: |
-          count by (job) (
+          count by (job, namespace, app_kubernetes_io_instance) (
             time() - last_over_time(node:kraft_start_time_seconds:max[10m]) < 600
             and changes(node:kraft_start_time_seconds:max[1h]) < 3
           )
       # A node that has just started is left out, because it still catches up with the metadata.
       - record: job:kraft_condition:max
         expr: |
-          max by (job, condition, severity) (
+          max by (job, namespace, app_kubernetes_io_instance, condition, severity) (
             kraft_health_condition unless on (job, instance) time() - kraft_node_start_time_seconds < 60
           )
       # A target that is down has only `up`, so it is known as a node by what it has reported in the last week.
       - record: instance:kraft_up:max
-        expr: max by (job, instance) (up and on (job, instance) last_over_time(kraft_quorum_term[7d]))
+        expr: max by (job, namespace, app_kubernetes_io_instance, instance) (up and on (job, instance) last_over_time(kraft_quorum_term[7d]))
 
       # ---- The cluster and its nodes
 
+      # When the last node dies, all series vanish. `keep_firing_for` keeps the other critical alerts firing until this
+      # alert has waited its two minutes.
       - alert: KraftClusterAbsent
         expr: |
-          (count by (job) (last_over_time(kraft_quorum_term[7d])) unless count by (job) (kraft_quorum_term))
+          count by (job, namespace, app_kubernetes_io_instance) (last_over_time(kraft_quorum_term[7d]))
+          unless count by (job, namespace, app_kubernetes_io_instance) (kraft_quorum_term)
           or absent_over_time(kraft_quorum_term[7d])
         for: 2m
         labels: {severity: critical}
@@ -49,7 +55,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.node_id }} has started {{ $value }} times in an hour: read its log"
       - alert: KraftCertificateExpires
-        expr: min by (job, instance) (kraft_certificate_expiry_time_seconds) - time() < 14 * 86400
+        expr: min by (job, namespace, app_kubernetes_io_instance, instance) (kraft_certificate_expiry_time_seconds) - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
           summary: "A certificate of {{ $labels.instance }}, or its authority, has {{ $value | humanizeDuration }} left"
@@ -63,19 +69,23 @@ groups:
             condition!~"node_down|node_hangs|not_known_yet|no_leader|too_few_in_sync|under_replicated|transaction_hangs|disk_slow"
           } > 0
         for: 2m
+        keep_firing_for: 3m
         annotations:
           summary: "The cluster has the condition {{ $labels.condition }}: `kraft status` says what helps"
       - alert: KraftNodeOutOfService
         expr: |
           job:kraft_condition:max{condition=~"node_down|node_hangs|not_known_yet"} > 0
-          unless on (job) job:kraft_restarted_nodes:count
+          unless on (job, namespace, app_kubernetes_io_instance) job:kraft_restarted_nodes:count
         for: 10m
         annotations:
           summary: "The cluster waits for a node ({{ $labels.condition }}): `kraft status` names it"
       - alert: KraftFaultKeepsReturning
         # A fault that comes and goes never lasts for the time in `for`. This alert counts how often it has ended.
         expr: |
-          resets((job:kraft_condition:max{severity!="notice"} unless on (job) job:kraft_restarted_nodes:count)[1h:15s]) >= 3
+          resets((
+            job:kraft_condition:max{severity!="notice"}
+            unless on (job, namespace, app_kubernetes_io_instance) job:kraft_restarted_nodes:count
+          )[1h:15s]) >= 3
         annotations:
           summary: "The condition {{ $labels.condition }} has come and gone {{ $value }} times in an hour"
       - alert: KraftNotice
@@ -86,38 +96,44 @@ groups:
       # ---- Partitions, disks and the store
 
       - alert: KraftPartitionsWithoutLeader
-        expr: sum by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        expr: sum by (job, namespace, app_kubernetes_io_instance) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m
+        keep_firing_for: 3m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions can neither be read nor written; `kraft status` names the brokers to start"
       - alert: KraftWritesRefused
-        expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount) > 0
+        expr: sum by (job, namespace, app_kubernetes_io_instance) (kafka_server_replicamanager_underminisrpartitioncount) > 0
         for: 1m
+        keep_firing_for: 3m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions refuse writes with acks=all: too few replicas are in sync"
       - alert: KraftNoController
-        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
+        expr: sum by (job, namespace, app_kubernetes_io_instance) (kafka_controller_kafkacontroller_activecontrollercount) != 1
         for: 1m
+        keep_firing_for: 3m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} active controllers instead of 1: see `kraft quorum status`"
       - alert: KraftLogDirectoryFailed
         expr: kafka_server_replicamanager_offlinereplicacount > 0
+        keep_firing_for: 3m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has lost {{ $value }} replicas with a log directory: mend the disk, then restart"
       - alert: KraftRecordsMayBeLost
         expr: |
           increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m]) > 0
-          or on (job) max by (job) (max_over_time(job:kraft_condition:max{condition="records_lost"}[5m])) > 0
+          or on (job, namespace, app_kubernetes_io_instance)
+          max by (job, namespace, app_kubernetes_io_instance) (max_over_time(job:kraft_condition:max{condition="records_lost"}[5m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "Partitions may lack acknowledged records: `kraft status` names the cause"
       - alert: KraftTransactionsHang
-        expr: sum by (job, cause) (kraft_transactions_hanging) > 0
+        expr: sum by (job, namespace, app_kubernetes_io_instance, cause) (kraft_transactions_hanging) > 0
         for: 1m
+        keep_firing_for: 3m
         labels: {severity: critical}
         annotations:
           summary: "Readers wait for {{ $value }} transactions ({{ $labels.cause }}): see `kraft transaction list --hanging`"
@@ -130,8 +146,8 @@ groups:
           summary: "{{ $labels.path }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
       - alert: KraftUnderReplicated
         expr: |
-          sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
-          unless on (job) job:kraft_restarted_nodes:count
+          sum by (job, namespace, app_kubernetes_io_instance) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+          unless on (job, namespace, app_kubernetes_io_instance) job:kraft_restarted_nodes:count
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -140,8 +156,8 @@ groups:
         # It counts minutes and not replicas, because one failure takes out the replicas of many partitions at once.
         expr: |
           count_over_time((
-            count by (job) (kraft_replica_dropouts_total > kraft_replica_dropouts_total offset 1m)
-            unless on (job) job:kraft_restarted_nodes:count
+            count by (job, namespace, app_kubernetes_io_instance) (kraft_replica_dropouts_total > kraft_replica_dropouts_total offset 1m)
+            unless on (job, namespace, app_kubernetes_io_instance) job:kraft_restarted_nodes:count
           )[1h:1m]) >= 5
         labels: {severity: warning}
         annotations:
@@ -149,9 +165,9 @@ groups:
       - alert: KraftCheckpointOld
         # A node writes no checkpoint in its first interval, so a rolling restart delays the checkpoints.
         expr: |
-          max by (job) (max_over_time(kraft_store_checkpoint_age_seconds[5m]))
-          > 3 * max by (job) (kraft_store_checkpoint_interval_seconds) + 60
-          unless on (job) job:kraft_restarted_nodes:count
+          max by (job, namespace, app_kubernetes_io_instance) (max_over_time(kraft_store_checkpoint_age_seconds[5m]))
+          > 3 * max by (job, namespace, app_kubernetes_io_instance) (kraft_store_checkpoint_interval_seconds) + 60
+          unless on (job, namespace, app_kubernetes_io_instance) job:kraft_restarted_nodes:count
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -183,8 +199,8 @@ groups:
           summary: "Requests to {{ $labels.instance }} wait {{ $value | humanizeDuration }}: it has more work than it can do"
       - record: group:kraft_growing_lag:sum
         expr: |
-          sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 10000
-          and sum by (job, consumergroup, topic) (deriv(kafka_consumergroup_lag[15m])) > 0
+          sum by (job, namespace, app_kubernetes_io_instance, consumergroup, topic) (kafka_consumergroup_lag) > 10000
+          and sum by (job, namespace, app_kubernetes_io_instance, consumergroup, topic) (deriv(kafka_consumergroup_lag[15m])) > 0
       - alert: KraftConsumerFallsBehind
         expr: max_over_time(group:kraft_growing_lag:sum[5m])
         for: 20m
@@ -193,35 +209,34 @@ groups:
           summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}, and loses ground"
       - alert: KraftJobOld
         # Raise the 900 s if your jobs may run or wait for a retry that long.
-        expr: max by (job, sharegroup, topic) (max_over_time(kraft_share_group_oldest_job_age_seconds[5m])) > 900
+        expr: max by (job, namespace, app_kubernetes_io_instance, sharegroup, topic) (max_over_time(kraft_share_group_oldest_job_age_seconds[5m])) > 900
         labels: {severity: warning}
         annotations:
           summary: "A job of queue {{ $labels.sharegroup }} in {{ $labels.topic }} is {{ $value | humanizeDuration }} old: check its workers"
-      # A queue's counts move with its coordinator, and no node or two nodes may report them for a moment. The alerts
-      # compare this series with its past, because `increase` would miss the jobs that fail before the first scrape.
+      # A queue's counts move with its coordinator, and no node or two nodes may report them for a moment.
       - record: queue:kraft_failed_jobs:max
-        expr: max by (job, sharegroup, topic, end) (kraft_share_group_failed_jobs_total)
-      - alert: KraftNewDeadLetters
+        expr: max by (job, namespace, app_kubernetes_io_instance, sharegroup, topic, end) (kraft_share_group_failed_jobs_total)
+      # This series exists for a minute after jobs have failed. It compares the count with the last one before any gap in
+      # the scrapes. A queue's first count is new too, unless Prometheus has only just begun to scrape its cluster.
+      - record: queue:kraft_newly_failed_jobs:max
         expr: |
-          queue:kraft_failed_jobs:max{end="dead"} > 0
-          unless queue:kraft_failed_jobs:max <= max by (job, sharegroup, topic, end) (
-            last_over_time(kraft_share_group_failed_jobs_total[15m] offset 15m)
+          (
+            queue:kraft_failed_jobs:max > 0
+            unless queue:kraft_failed_jobs:max <= last_over_time(queue:kraft_failed_jobs:max[1d] offset 1m)
           )
+          and on (job, namespace, app_kubernetes_io_instance) max_over_time(instance:kraft_up:max[1d] offset 5m) > 0
+      - alert: KraftNewDeadLetters
+        expr: last_over_time(queue:kraft_newly_failed_jobs:max{end="dead"}[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "Queue {{ $labels.sharegroup }} has new dead letters: see `kraft group retry {{ $labels.sharegroup }} --dry-run`"
       - alert: KraftJobsLost
-        expr: |
-          queue:kraft_failed_jobs:max{end!="dead"} > 0
-          unless queue:kraft_failed_jobs:max <= max by (job, sharegroup, topic, end) (
-            last_over_time(kraft_share_group_failed_jobs_total[15m] offset 1h)
-          )
-        for: 1m
+        expr: last_over_time(queue:kraft_newly_failed_jobs:max{end!="dead"}[1h]) > 0
         labels: {severity: critical}
         annotations:
           summary: "Jobs of queue {{ $labels.sharegroup }} in {{ $labels.topic }} were {{ $labels.end }} without a dead letter: see `kraft status`"
       - alert: KraftDeadLettersWait
-        expr: sum by (job, sharegroup) (kraft_share_group_dead_letters) > 0
+        expr: sum by (job, namespace, app_kubernetes_io_instance, sharegroup) (kraft_share_group_dead_letters) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

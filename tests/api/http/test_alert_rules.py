@@ -35,6 +35,9 @@ class Story:
         self.is_down = lambda node, minute: False
         self.keeps_targets = True
         """Whether Prometheus keeps the target of a node that is down. In Kubernetes, the next pod is another target."""
+        self.release = {}
+        """The labels that Prometheus adds to the pods of a release of the chart."""
+        self.neighbours = []
         for node in NODES:
             self.add("up", 1, node).add("kraft_quorum_term", 1, node).add(CONTROLLER, node == 1, node)
             self.add(START, LONG_AGO_S, node, node_id=node)
@@ -51,7 +54,18 @@ class Story:
         self.is_down, self.keeps_targets = is_down, keeps_targets
         return self
 
+    def beside(self, other, **differences):
+        """Make both clusters releases of the chart in one job, whose labels have only these differences."""
+        self.release = {"namespace": "shop", "app_kubernetes_io_instance": "kraft"}
+        other.release, other.minutes = self.release | differences, self.minutes
+        self.neighbours.append(other)
+        return self
+
     def input_series(self):
+        another_program = {"series": 'up{job="c",instance="other"}', "values": f"0x{2 * self.minutes + 1}"}
+        return [another_program, *(row for at, one in enumerate([self, *self.neighbours]) for row in one.rows(at))]
+
+    def rows(self, cluster):
         steps, rows = range(2 * self.minutes + 1), {}
         for (name, node, *labels), value_at in self.series.items():
             for step in steps:
@@ -60,11 +74,11 @@ class Story:
                     value = 0 if name == "up" and self.keeps_targets else None
                 if not self.keeps_targets:
                     instance = f"{node}-{self.series[START, node, ('node_id', node)](minute)}"
-                pairs = ",".join(f'{key}="{text}"' for key, text in [("job", "c"), ("instance", instance), *labels])
+                target = {"job": "c", "instance": f"{cluster}.{instance}"} | self.release
+                pairs = ",".join(f'{key}="{text}"' for key, text in [*target.items(), *labels])
                 if value is not None:
                     rows.setdefault(f"{name}{{{pairs}}}", ["stale"] * len(steps))[step] = str(float(value))
-        another_program = {"series": 'up{job="c",instance="other"}', "values": f"0x{len(steps)}"}
-        return [another_program, *({"series": name, "values": " ".join(values)} for name, values in rows.items())]
+        return [{"series": name, "values": " ".join(values)} for name, values in rows.items()]
 
     def checks(self):
         for label, values in [("alertname", self.alerts), ("condition", self.conditions)]:
@@ -126,6 +140,10 @@ def at_times(minute):
     return minute % 2 == 0
 
 
+def appearing(minute):
+    return 1 if minute > 6 else None
+
+
 def lasting(alert, name, value=1, *, minutes=2, **labels):
     return Story(alert, minutes=minutes).add(name, value, **labels)
 
@@ -175,9 +193,25 @@ STORIES = {
         "kafka_consumergroup_lag", lambda minute: None if at_times(minute) else 20_000 * minute
     ),
     "workers stop": lasting("JobOld", "kraft_share_group_oldest_job_age_seconds", 901, **QUEUE),
-    "the first dead letter": lasting("NewDeadLetters", FAILED_JOBS, end="dead", **QUEUE),
+    "the first dead letter": lasting("NewDeadLetters", FAILED_JOBS, appearing, minutes=8, end="dead", **QUEUE),
     "another dead letter": Story("NewDeadLetters").add(FAILED_JOBS, lambda m: 5 + (m > 20), end="dead", **QUEUE),
-    "jobs expire": lasting("JobsLost", FAILED_JOBS, end="expired", **QUEUE),
+    "jobs expire": lasting("JobsLost", FAILED_JOBS, appearing, minutes=8, end="expired", **QUEUE),
+    "jobs are lost during a gap": lasting(
+        "JobsLost", FAILED_JOBS, lambda m: 1 if m < 9 else None if m < 40 else 2, minutes=45, end="dropped", **QUEUE
+    ),
+    "a recreated queue loses a job": lasting(
+        "JobsLost", FAILED_JOBS, lambda m: 7 if m < 9 else m > 15, minutes=20, end="dropped", **QUEUE
+    ),
+    "a new Prometheus finds old failures": Story().add(FAILED_JOBS, 7, end="dropped", **QUEUE),
+    "two healthy releases": Story()
+    .beside(Story(), namespace="staging")
+    .beside(Story(), app_kubernetes_io_instance="b"),
+    "one of two releases vanishes": Story("ClusterAbsent")
+    .down(lambda _, minute: minute > 1, keeps_targets=False)
+    .beside(Story(), namespace="staging"),
+    "a restart in another release hides nothing": lasting("UnderReplicated", UNDER_REPLICATED, minutes=12).beside(
+        Story().add(START, 300, node_id=1), app_kubernetes_io_instance="b"
+    ),
     "dead letters wait": lasting("DeadLettersWait", "kraft_share_group_dead_letters", minutes=16, **QUEUE),
 }
 
@@ -214,3 +248,31 @@ def test_old_failures_of_jobs_are_not_new_when_their_coordinator_moves(tmp_path)
         story.add(FAILED_JOBS, lambda minute: None if 62 < minute < 70 else 7, 1, end=end, **QUEUE)
         story.add(FAILED_JOBS, lambda minute: 7 if 65 < minute < 73 else None, 2, end=end, **QUEUE)
     run_promtool(tmp_path, story, [{"expr": "last_over_time(ALERTS[69m])", "eval_time": "130m", "exp_samples": []}])
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("gap_minutes", [30, 200])
+def test_old_failures_of_jobs_are_not_new_after_a_gap_in_the_scrapes(tmp_path, gap_minutes):
+    story = Story(minutes=gap_minutes + 100).down(lambda _, minute: 0 < minute - 20 < gap_minutes)
+    for end in ("dead", "dropped"):
+        story.add(FAILED_JOBS, 7, end=end, **QUEUE)
+    ever = 'last_over_time(ALERTS{sharegroup="q"}[1d])'
+    run_promtool(tmp_path, story, [{"expr": ever, "eval_time": f"{story.minutes}m", "exp_samples": []}])
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("keeps_targets", [True, False])
+def test_critical_alerts_do_not_resolve_when_the_last_node_dies(tmp_path, keeps_targets):
+    story = Story().down(lambda node, minute: minute > (10 if node == 3 else 1), keeps_targets=keeps_targets)
+    story.condition("no_controller", lambda minute: minute > 1, 3)
+    firing = 'group by (alertname) (ALERTS{alertstate="firing", severity="critical"})'
+
+    def check(minute, *names):
+        samples = [{"labels": f'{{alertname="Kraft{name}"}}', "value": 1} for name in names]
+        return {"expr": firing, "eval_time": f"{round(60 * minute)}s", "exp_samples": samples}
+
+    before = [check(half / 2, "NoController", "Unwell") for half in range(10, 25)]
+    between = [check(minute, "NoController", "Unwell", "ClusterAbsent") for minute in (12.5, 13)]
+    run_promtool(tmp_path, story, [*before, *between, check(20, "ClusterAbsent")])
