@@ -90,10 +90,13 @@ def _next_steps_after_adding(
     kraft, server, folder = _cluster_options(cluster, directory)
     server = "" if cluster.secure is not None else server
     ids = ",".join(str(node.node_id) for node in cluster.nodes)
+    balance = f"  {kraft} partition balance{server}"
     if voters is not None and len(voters) > 1:
         return [
             "",
             f"Topics without a stated number of replicas are copied to the new nodes now: {kraft} status{folder}",
+            "After that, to even out the traffic and the disk use of all nodes:",
+            balance,
         ]
     first, *others = [node.node_id for node in cluster.nodes if node.is_voter]
     alone = [
@@ -104,7 +107,9 @@ def _next_steps_after_adding(
     return [
         *([] if others else alone),
         "",
-        f"The new {'node has' if added == 1 else 'nodes have'} no partitions yet. To spread a topic over all nodes:",
+        f"The new {'node has' if added == 1 else 'nodes have'} no partitions yet. To even out the load of all nodes:",
+        balance,
+        "Or, to spread one topic over all nodes:",
         f"  {kraft} partition move TOPIC --to {ids}{server}",
     ]
 

@@ -22,6 +22,7 @@ from cli.terminal.setting_units import parse_seconds
 from kraft_log.api_types import PartitionData
 from metadata.balance_plan import TOLERANCE, BalancePlan, BrokerSpace, PartitionLoad, plan_balance
 from metadata.broker_settings import DISK_PERCENT_MAX
+from metadata.reassignment_plan import Move
 
 ATTEMPTS_MAX: Final = 10
 
@@ -136,14 +137,32 @@ def _lines(plan: BalancePlan, copied_bytes: int) -> Iterator[str]:
     ]
     yield from table_lines(["BROKER", "TRAFFIC", "TRAFFIC-AFTER", "DISK", "DISK-AFTER"], rows)
     if plan.moves:
-        leaders = count(sum(move.replicas[0] != move.before[0] for move in plan.moves), "leader")
+        yield ""
+        yield from table_lines(["PARTITION", "FROM", "TO", "COPIED-TO"], list(map(_move_cells, plan.moves)))
+        yield ""
+        leaders = count(_new_leaders_count(plan), "leader")
         copies = count(sum(len(move.copied) for move in plan.moves), "replica")
         yield f"The plan changes {leaders}, and copies {copies} with {size(copied_bytes)}."
     else:
         yield f"Nothing to move: {'the load is even enough' if plan.is_balanced else 'no move would help much'}."
 
 
+def _move_cells(move: Move) -> list[str]:
+    lists = (move.before, move.replicas, move.copied)
+    return [f"{move.topic}-{move.partition}", *(",".join(map(str, ids)) or "-" for ids in lists)]
+
+
+def _new_leaders_count(plan: BalancePlan) -> int:
+    return sum(move.replicas[0] != move.before[0] for move in plan.moves)
+
+
 def _notes(plan: BalancePlan, spaces: Mapping[int, BrokerSpace]) -> Iterator[str]:
+    # A kept leader is only the first replica, like any other preferred leader, so the warning can't name it.
+    if changed := _new_leaders_count(plan):
+        yield (
+            f"Warning: the plan changes the preferred leader (the first replica) of {count(changed, 'partition')}. "
+            "That overrides a leader that you have kept there with kraft partition transfer-leader --keep."
+        )
     for one in plan.too_hot:
         yield (
             f"{one.topic}-{one.partition} alone is too hot for an even load: its leader has "

@@ -1,6 +1,7 @@
 """`kraft partition balance`, a kept leader, and disks past the mark, against real nodes."""
 
 import json
+import re
 
 import pytest
 
@@ -57,7 +58,10 @@ async def test_the_measured_load_is_evened_out_and_the_json_is_a_plan(site, kraf
 
         filling.setattr(partition_balance, "read_spaces", shrinking_spaces)
         assert "no space for the plan" in (await kraft(site, *balance, "-y", code=4)).err
-    assert "copies 4 replicas" in (await kraft(site, *balance, "-y", "--throttle", "50MB")).out
+    shown = (await kraft(site, *balance, "-y", "--throttle", "50MB")).out
+    assert "copies 4 replicas" in shown
+    assert 4 == len(re.findall(r"(?m)^t-\d +\d,\d +\d,\d +3$", shown))
+    assert "overrides a leader that you have kept" in shown
     await until(lambda: [1, 1, 2, 2, 3, 3] == sorted(state.leader for state in states(site)))
     assert [] == await planned_moves()
 

@@ -146,6 +146,7 @@ def test_added_nodes_have_the_settings_of_the_others_and_do_not_vote(kraft, away
     assert 5 == len(up(kraft)["nodes"])
     ended = kraft("up", "--add", "1")
     assert ("Added node 6 in", True) == (ended.out[:15], "6 nodes in all." in ended.out)
+    assert "kraft partition balance" in ended.err
     assert "kraft partition move TOPIC --to 1,2,3,4,5,6" in ended.err
 
 
