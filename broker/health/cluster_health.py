@@ -130,6 +130,7 @@ def health_of(
         *clock_reasons(troubles, view),
         *loss_notices(image.losses),
         *survey.rack_notices(),
+        *voter_rack_notices(image, view.voters),
         *schedule_loss_notices(image),
         *set_aside_notices(troubles, view),
         *recovering_disk_notices(speeds),
@@ -159,6 +160,21 @@ def health_of(
             *growth_advice(image, voters=view.voters, wanted_voters=wanted_voters, generation=view.generation),
         ],
     )
+
+
+def voter_rack_notices(image: Image, voters: Collection[int]) -> Iterator[Finding]:
+    """Yield a notice if the loss of one rack would take a majority of several voters."""
+    by_rack: defaultdict[str, list[int]] = defaultdict(list)
+    for node_id in sorted(voters):
+        if (broker := image.brokers.get(node_id)) is not None and broker.rack:
+            by_rack[broker.rack].append(node_id)
+    for rack, node_ids in by_rack.items():
+        if len(node_ids) > 1 and 2 * len(node_ids) > len(voters):
+            yield Finding(
+                Condition.VOTERS_IN_ONE_RACK,
+                f"rack {rack} has {len(node_ids)} of the {len(voters)} voters ({name_nodes(node_ids)}), so its loss "
+                "stops the cluster; spread the voters over at least three racks",
+            )
 
 
 def _move_selection(partitions: Iterable[NamedPartition]) -> str:

@@ -53,6 +53,11 @@ class Condition(Enum):
         "Partitions are in fewer racks than they could be.",
         "operate/partition-moves.md#racks-and-machines",
     )
+    VOTERS_IN_ONE_RACK = (
+        "notice",
+        "One rack has a majority of the voters.",
+        "operate/partition-moves.md#racks-and-machines",
+    )
 
     # The network, load and clocks.
     LINK_CUT = ("warning", "Two nodes do not reach each other.", "operate/network-failures.md#a-link-is-cut")

@@ -7,8 +7,11 @@ image: ""
 # The number of nodes: 1, or 3 and more. Change it with `helm upgrade`, because `kubectl scale` does not drain.
 replicas: 3
 
-# Require an even spread of the pods over zones, and give each node its zone as `broker.rack`.
+# Give each node its zone as `broker.rack`, so that the replicas of a partition are in different zones.
 zones: false
+
+# Require an even spread of the pods over zones. A pod whose volume is in the wrong zone then stays Pending.
+requireZoneSpread: false
 
 storage:
   # The size of each node's volume. An upgrade alone can't change it: see docs/operate/kubernetes.md#volumes.

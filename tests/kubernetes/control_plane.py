@@ -15,7 +15,7 @@ from cli.security.authority import Authority
 from tests.waiting import wait_until
 
 CHART = Path(__file__).resolve().parents[2] / "scripts" / "kubernetes"
-PROGRAMS = ("helm", "kubectl", "etcd", "kube-apiserver", "kube-controller-manager")
+PROGRAMS = ("helm", "kubectl", "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
 NAMESPACE = "shop"
 GATEWAY = "10.77.0.1"
 PORT = 6443
@@ -54,9 +54,13 @@ class ControlPlane:
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
         self.request("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": labels}})
 
-    def start_controllers(self) -> None:
-        options = (f"--kubeconfig={self._kubeconfig}", f"--controllers={CONTROLLERS}", "--leader-elect=false")
-        self._start("kube-controller-manager", *options, "--secure-port=0")
+    def start_controllers(self, *, with_scheduler: bool = False) -> None:
+        """Without the scheduler and the binder of volumes, the stand-in for the kubelet does their work."""
+        options = (f"--kubeconfig={self._kubeconfig}", "--leader-elect=false", "--secure-port=0")
+        binder = ",persistentvolume-binder" if with_scheduler else ""
+        self._start("kube-controller-manager", *options, f"--controllers={CONTROLLERS}{binder}")
+        if with_scheduler:
+            self._start("kube-scheduler", *options)
         wait_until(lambda: self.get("serviceaccounts/default"), "the controllers run", timeout_s=PATIENCE_S)
 
     def _write_credentials(self) -> None:

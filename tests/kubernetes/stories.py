@@ -1,6 +1,6 @@
 """What an operator does with the chart. `python -m tests.kubernetes.stories NAME FOLDER` runs one as process 1.
 
-`second_day.py` has more stories.
+`second_day.py` and `scheduling.py` have more stories.
 """
 
 import json
@@ -12,7 +12,7 @@ import traceback
 from pathlib import Path
 
 from cli.security.authority import Authority
-from tests.kubernetes import second_day
+from tests.kubernetes import scheduling, second_day
 from tests.kubernetes.control_plane import CHART, NAMESPACE, PORT, ControlPlane
 from tests.kubernetes.release import Release, note
 from tests.kubernetes.writers import SERVICE, TOPIC, Writers
@@ -151,7 +151,6 @@ def zones(plane: ControlPlane) -> None:
     plane.run("helm", "install", "kraft", CHART, values)
     pod = plane.get("statefulsets/kraft", "apis/apps/v1")["spec"]["template"]["spec"]
     (first,), (node,), account = pod["initContainers"], pod["containers"], pod["serviceAccountName"]
-    assert "DoNotSchedule" == pod["topologySpreadConstraints"][0]["whenUnsatisfiable"]
     assert not pod["automountServiceAccountToken"]
     assert "zone-account" not in {mount["name"] for mount in node["volumeMounts"]}
     admitted = pod | {"volumes": [*pod["volumes"], {"name": "data", "emptyDir": {}}]}
@@ -172,7 +171,7 @@ def zones(plane: ControlPlane) -> None:
 if __name__ == "__main__":
     code = 0
     try:
-        (globals() | vars(second_day))[sys.argv[1]](ControlPlane(Path(sys.argv[2])))
+        (globals() | vars(second_day) | vars(scheduling))[sys.argv[1]](ControlPlane(Path(sys.argv[2])))
     except Exception:  # noqa: BLE001 - it is printed
         traceback.print_exc()
         code = 1

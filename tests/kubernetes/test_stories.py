@@ -21,6 +21,7 @@ FROM_LAST_RELEASE = ("upgrade_from_the_last_release", "subcharts")
     [
         pytest.param("dry_run", marks=pytest.mark.ci),
         pytest.param("zones", marks=pytest.mark.ci),
+        "restarts_after_zones_have_changed",
         "upgrade_and_losses",
         "three_five_three_five",
         "one_to_three_with_tls",

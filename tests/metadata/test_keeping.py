@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from broker.health.cluster_health import PartitionSurvey
+from broker.health.cluster_health import PartitionSurvey, voter_rack_notices
 from kraft.generations import INDEX_JUMP
 from metadata.broker_settings import CLUSTER_WIDE, throttle_bytes_per_s
 from metadata.codec import encode_snapshot
@@ -401,6 +401,16 @@ def zones_of(world, name):
 def rack_notices(world):
     (survey := PartitionSurvey(world.image)).finish()
     return [finding.text for finding in survey.rack_notices()]
+
+
+@pytest.mark.parametrize(
+    ("voters", "crowded"),
+    [({1}, ""), ({1, 2, 3}, ""), ({1, 2, 3, 4, 5}, ""), ({1, 2, 4}, "2 of the 3"), ({1, 4}, "2 of the 2")],
+)
+def test_health_has_a_notice_if_one_rack_has_a_majority_of_several_voters(voters, crowded):
+    notices = [finding.text for finding in voter_rack_notices(in_zones().image, voters)]
+    assert [True] * bool(crowded) == [text.startswith(f"rack a has {crowded} voters") for text in notices]
+    assert [] == list(voter_rack_notices(Kept(3).image, voters)), "nodes without racks"
 
 
 def test_v13_a_zone_that_returns_gets_its_replicas_back_but_an_operators_placement_stays():

@@ -70,7 +70,10 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 {{- end }}
 
-{{/* Without the value `zones`, both rules are wishes, so that the chart also runs on one machine. */}}
+{{/*
+By default both rules are preferences. The chart then also runs on one machine, and a restarted pod, which its volume ties
+to a zone, finds its machine although zones have come or gone.
+*/}}
 {{- define "kraft.spreading" -}}
 affinity:
   podAntiAffinity:
@@ -83,8 +86,8 @@ affinity:
 topologySpreadConstraints:
   - topologyKey: topology.kubernetes.io/zone
     maxSkew: 1
-    whenUnsatisfiable: {{ if .Values.zones }}DoNotSchedule{{ else }}ScheduleAnyway{{ end }}
-    {{- if .Values.zones }}
+    whenUnsatisfiable: {{ if .Values.requireZoneSpread }}DoNotSchedule{{ else }}ScheduleAnyway{{ end }}
+    {{- if or .Values.zones .Values.requireZoneSpread }}
     # The machines of a lost zone are tainted. If they counted, a pod of another zone could not start again.
     nodeTaintsPolicy: Honor
     {{- end }}
