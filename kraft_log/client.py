@@ -171,6 +171,8 @@ class Client(BaseClient):
 
         The iterator stops at the topic's present end. With `follow`, it keeps waiting for new records. The records of
         each partition come in their order, and `partition` restricts the read to one partition.
+        If the topic is recreated meanwhile, the iterator raises `Refused`. With `follow`, it logs a warning instead,
+        and reads the new topic from its start.
 
         `start` is `"earliest"`, `"latest"`, a datetime, `{partition: offset}`, or an offset if only one partition is
         read. The start and the end are looked up when you ask for the first record. With `schema`, a key or value that

@@ -5,6 +5,7 @@ each record to or from JSON. If such a fetch fails, the error is ignored, becaus
 
 Invariants: only records within the range are returned. A position moves only past records that were returned, or past
 records that the cluster has deleted or lost, which is reported. Positions are not stored, because there is no group.
+They belong to the topic's id, and never apply to a recreated topic (S17).
 """
 
 from __future__ import annotations
@@ -20,12 +21,14 @@ from cli.client.http_client import HttpClient, NoAnswer, RequestFailure
 from cli.records.record_format import ConsumedRecords, parse_records
 from cli.records.skipped_records import SkippedRecords
 from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.offsets import START, Span
 from kraft_log.core.error_codes import DAMAGED
+from kraft_log.core.reader import MAY_BE_RECREATED, TOPIC_ID
 from kraft_log.core.session import CALLS
 
 if TYPE_CHECKING:
     from cli.records.decoded_records import DecodedRecords
-    from cli.terminal.offsets import Point, Span
+    from cli.terminal.offsets import Point
     from kraft_log.api_types import ConsumedPartition, ConsumeRequest, ConsumeResponse, Error, PartitionData
 
 POLL_RECORDS: Final = 20_000
@@ -48,6 +51,10 @@ ISOLATIONS: Final = (READ_COMMITTED, "read_uncommitted")
 Notice = Callable[[str], None]
 
 
+class _RecreatedError(Exception):
+    """The topic has another id than the one to which the consumer's positions belong."""
+
+
 class TopicConsumer:
     """Reads one topic without a group. `positions` has the next offset of each partition that is not finished."""
 
@@ -68,19 +75,26 @@ class TopicConsumer:
         the records that exist.
         """
         self.topic = topic
-        self.positions: dict[int, int] = {}
-        self.unreadable: dict[int, str] = {}  # partitions that can't be read at the moment, and why
-        self._failing_since_s = math.inf  # since when the present node fails to read some partition
         self.skipped = SkippedRecords()
-        self.outside: dict[int, str] = {}  # partitions without records in the span, and why
         self._client = client
-        self._span = span
+        self._partitions = partitions
         self._waits = waits
         # A release without transactions refuses the parameter, so the default is left out.
         self._isolation: Literal["read_uncommitted"] | None = (
             None if isolation == READ_COMMITTED else "read_uncommitted"
         )
         self._decoded = decoded
+        self._begin(span)
+
+    def _begin(self, span: Span) -> None:
+        """Set all the state that belongs to the topic's present id."""
+        topic, partitions = self.topic, self._partitions
+        self._span = span
+        self._topic_id = self._client.api.get_topic(topic).get("topic_id")
+        self.positions: dict[int, int] = {}
+        self.unreadable: dict[int, str] = {}  # partitions that can't be read at the moment, and why
+        self._failing_since_s = math.inf  # since when the present node fails to read some partition
+        self.outside: dict[int, str] = {}  # partitions without records in the span, and why
         self._has_read: set[int] = set()  # partitions that have returned records
         self._ahead_since_s: dict[int, float] = {}
         self._floors: dict[int, int] = {}  # the first offset to return
@@ -111,9 +125,25 @@ class TopicConsumer:
     def pull(self, *, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
         """Yield the next records of each partition, waiting up to `wait_ms` for the first record.
 
-        `max_records` is the most records that the caller wants. It is only a hint, so the caller may get more.
+        `max_records` is the most records that the caller wants. It is only a hint, so the caller may get more. If
+        the topic was recreated, a consumer without an end starts again, and any other raises Failure.
         """
+        try:
+            yield from self._pull(wait_ms, max_records, notice)
+        except _RecreatedError:
+            event = f"topic {self.topic} was deleted and recreated"
+            if self._span.until is not None:
+                raise Failure(f"{event} before all records of the range were read") from None
+            notice(f"kraft: {event}; reading the new topic from its start")
+            self._begin(Span(START))
+
+    def _check_topic_id(self, topic_id: str | None) -> None:
+        if self._topic_id is not None and topic_id not in (None, self._topic_id):
+            raise _RecreatedError
+
+    def _pull(self, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
         if self._without_position:
+            self._check_topic_id(self._client.api.get_topic(self.topic).get("topic_id"))
             self._set_positions(self._list_partitions(), notice)
         has_moved = set[int]()
         for partition in self._with_backlog(max_records):
@@ -155,6 +185,7 @@ class TopicConsumer:
         )
         try:
             answer = self._client.request(call._replace(accept=RECORD_BATCH), retry=False, attempt_s=ATTEMPT_S)
+            self._check_topic_id(answer.headers.get(TOPIC_ID))
             for records in records_in(answer.body, self.topic, partition):
                 yield self._take(records, records.offsets[-1] + 1)
                 if self.positions[partition] >= self._ends.get(partition, self.positions[partition] + 1):
@@ -178,6 +209,8 @@ class TopicConsumer:
 
     def _handle_refusal(self, failure: RequestFailure, notice: Notice, *, retry: bool) -> bool:
         """Skip the records or the partition for which a poll was refused. Return False if it had another reason."""
+        if failure.error_code in MAY_BE_RECREATED:  # an error has no header with the id
+            self._check_topic_id(self._client.api.get_topic(self.topic).get("topic_id"))
         if failure.error_code == DAMAGED and "partition_id" in failure.document:
             self._skip_damaged(failure.document, notice)
         elif failure.status == OUT_OF_RANGE:
@@ -217,6 +250,7 @@ class TopicConsumer:
             if retry and not is_handled:
                 raise
             return []
+        self._check_topic_id(answer.headers.get(TOPIC_ID))
         pulled: list[ConsumedRecords] = []
         parse = parse_records if decoded is None else decoded.parse
         document: ConsumeResponse = answer.document() if decoded is None else decoded.document(answer.body)

@@ -19,7 +19,13 @@ import msgspec
 
 from kraft_log._clock import monotonic
 from kraft_log.core.calls import MSGPACK
-from kraft_log.core.error_codes import CONSUMER_CONFIG, INSTANCE_EXISTS, INSTANCE_NOT_FOUND, OLD_REQUEST
+from kraft_log.core.error_codes import (
+    CONSUMER_CONFIG,
+    INSTANCE_EXISTS,
+    INSTANCE_NOT_FOUND,
+    OLD_REQUEST,
+    TOPIC_NOT_FOUND,
+)
 from kraft_log.core.reader import partitions_in
 from kraft_log.core.retries import PAUSE_S
 from kraft_log.core.session import CALLS
@@ -123,11 +129,36 @@ class Instance:
         self._incarnation: str | None = None
         """The coordinator's id for the instance, or None if the cluster does not offer numbered requests."""
         self._sequence = self._received = 0
+        self._topic_ids: dict[str, str | None] = {}
 
     @property
     def is_numbered(self) -> bool:
         """Whether the requests are numbered, so that a request whose answer was lost can't act after the next one."""
         return self._incarnation is not None
+
+    async def find_recreated_topics(self) -> list[str]:
+        """Return the topics whose ids have changed since the last call. Call it before each new instance.
+
+        From then on, a partition without a committed offset starts at its first record. With `latest`, the group would
+        skip what was written to the new topic before the member noticed it (S17).
+        """
+        ids = dict(self._topic_ids)
+        for topic in self._reading.topics:
+            try:
+                ids[topic] = (await self._deliver(CALLS.get_topic(topic))).document().get("topic_id")
+            except Refused as error:
+                if error.code != TOPIC_NOT_FOUND:
+                    raise
+        recreated = [topic for topic, known in self._topic_ids.items() if known not in (None, ids[topic])]
+        self._topic_ids = ids
+        if recreated:
+            self._reading = self._reading._replace(start="earliest")
+        return recreated
+
+    @property
+    def start(self) -> str:
+        """Where a partition starts that has no valid committed offset: `earliest` or `latest`."""
+        return self._reading.start
 
     async def join(self, is_wanted: Callable[[], bool]) -> None:
         """Create an instance and subscribe it, unless there is one or `is_wanted` returns False."""

@@ -377,6 +377,9 @@ class Member:
             await self._join()
 
     async def _join(self) -> None:
+        if self._instance.name is None and not self.is_stopped:
+            for topic in await self._instance.find_recreated_topics():
+                self._notices.warn(f"topic {topic} was deleted and recreated; reading the new topic from its start")
         await self._instance.join(lambda: not self.is_stopped)
         if not self._instance.can_release:
             self._notices.warn_of_old_cluster()
@@ -441,7 +444,7 @@ class Member:
             for one in resets:
                 if one["offset"] < one["next_offset"]:
                     self._held.add_gap((one["topic"], one["partition"]), one["offset"])
-                self._notices.warn_of_reset(one, self._reading.start)
+                self._notices.warn_of_reset(one, self._instance.start)
 
     async def _seek(self, positions: dict[Partition, int]) -> bool:
         """Move past records that can't be read. Return False if that is now up to a partition's new owner."""

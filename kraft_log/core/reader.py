@@ -1,6 +1,7 @@
 """Implements `read`: reads a topic's committed records page by page, without a group. Also parses records in JSON.
 
-Invariant: the records of a partition come in their order, and no record is skipped without an error.
+Invariant: the records of a partition come in their order, and no record is skipped without an error. Positions belong
+to the topic's id: if the topic is recreated, a reader with `follow` warns and starts again, and any other raises (S17).
 
 While the application works on a page, the request for the next page is already at the node. That request changes
 nothing in the reader until the application asks for its page, and only a successful answer is used. After any failure
@@ -10,6 +11,7 @@ the reader asks again at that moment, so an error comes after the earlier record
 from __future__ import annotations
 
 import contextlib
+import logging
 import math
 from collections import deque
 from collections.abc import Mapping
@@ -21,7 +23,7 @@ from msgspec import Raw, Struct
 
 from kraft_log._clock import monotonic
 from kraft_log.core.calls import JSON, MSGPACK
-from kraft_log.core.error_codes import OFFSET_OUT_OF_RANGE, RETRIABLE
+from kraft_log.core.error_codes import OFFSET_OUT_OF_RANGE, PARTITION_NOT_FOUND, RETRIABLE, TOPIC_NOT_FOUND
 from kraft_log.core.retries import PAUSE_S
 from kraft_log.core.session import CALLS, TOPIC_AGE_S
 from kraft_log.errors import Refused, Unavailable
@@ -42,6 +44,10 @@ PAGE_BYTES: Final = 2**20
 PAGE_RECORDS: Final = 10_000
 STAY_S: Final = 3.0
 """How long a reader stays with a node that serves some partitions but not others."""
+TOPIC_ID: Final = "topic-id"
+"""The header with the id of the topic that a node has read. Nodes before release 0.6.0 do not send it."""
+MAY_BE_RECREATED: Final = frozenset({TOPIC_NOT_FOUND, PARTITION_NOT_FOUND, OFFSET_OUT_OF_RANGE})
+"""The errors that a read at the offsets of an earlier topic of the same name can get."""
 
 Item = TypeVar("Item")
 
@@ -140,6 +146,10 @@ def partitions_in(body: bytes) -> list[JsonPartition]:
     return _decode_partitions(body).partition_data_list
 
 
+class _RecreatedError(Exception):
+    """The topic has another id than the one to which the reader's positions belong."""
+
+
 class Reader:
     """The state of one call of `read`. It looks up where the partitions begin and end at the first `next_page`."""
 
@@ -162,6 +172,7 @@ class Reader:
         self._follows = follow
         self._schema = schema
         self._has_begun = False
+        self._topic_id: str | None = None
         self._positions: dict[int, int] = {}
         self._ends: dict[int, int] = {}
         self._unread: set[int] = set()
@@ -215,19 +226,52 @@ class Reader:
         """Return the answer with the next page, from the request that was sent early if that has succeeded."""
         early, self._early = self._early, None
         try:
-            return await self._session.request(*self._next_call(), early)
+            answer = await self._session.request(*self._next_call(), early)
         finally:
             if early is not None:
                 early.sent.cancel()
+        self._check_topic_id(answer.headers.get(TOPIC_ID))
+        return answer
+
+    def _check_topic_id(self, topic_id: str | None) -> None:
+        self._topic_id = self._topic_id or topic_id
+        if topic_id not in (None, self._topic_id):
+            raise _RecreatedError
+
+    def _start_again(self) -> None:
+        """Read the recreated topic from its start. Without `follow`, raise Refused: the wanted records are gone."""
+        event = f"topic {self._topic} was deleted and recreated"
+        if not self._follows:
+            message = f"{event} before all its records were read"
+            raise Refused(message, 404, {"error_code": TOPIC_NOT_FOUND, "message": message}) from None
+        logging.getLogger("kraft_log").warning("%s; reading the new topic from its start", event)
+        self._session.forget_size(self._topic)
+        # A reader of the whole topic adds the other partitions by itself, and the new topic may have fewer.
+        partitions = [0] if self._reads_all else self._positions
+        self._positions, self._unread = dict.fromkeys(partitions, 0), set(partitions)
+        self._topic_id, self._failing_since_s = None, {}
+
+    @property
+    def _reads_all(self) -> bool:
+        return self._only is None and not isinstance(self._start, int | Mapping)
 
     async def _read_page(self) -> list[Record] | None:
         if not self._has_begun:
             await self._begin()
         try:
+            return await self._read_at_positions()
+        except _RecreatedError:
+            self._start_again()
+            return []
+
+    async def _read_at_positions(self) -> list[Record] | None:
+        try:
             if self._behind:
                 return await self._read_behind()
             return await self._read_new() if self._follows else None
         except Refused as error:
+            if error.code in MAY_BE_RECREATED:  # an error has no header with the id
+                self._check_topic_id((await self._session.ask(CALLS.get_topic(self._topic))).get("topic_id"))
             partition = error.details.get("partition_id", self._behind[0] if self._behind else -1)
             if error.code != OFFSET_OUT_OF_RANGE or partition not in self._unread:
                 raise
@@ -265,7 +309,8 @@ class Reader:
 
         A leader that is cut off refuses a read at a partition's end, which must not keep the reader from the others.
         """
-        parts = self._parse_partitions(await self._session.request(self._consume_call(request, 0)))
+        answer = await self._session.request(self._consume_call(request, 0))
+        parts, self._topic_id = self._parse_partitions(answer), answer.headers.get(TOPIC_ID)
         offsets = {wanted["partition_id"]: str(wanted["offset"]) for wanted in request.get("offsets") or ()}
         timestamp = request.get("timestamp")
         usual = None if timestamp is not None else "earliest" if request.get("from_beginning") else "latest"
@@ -309,7 +354,7 @@ class Reader:
 
         Partitions that were added to the topic are read too, unless the caller has named the partitions to read.
         """
-        if self._only is None and not isinstance(self._start, int | Mapping):
+        if self._reads_all:
             for partition in range(len(self._positions), await self._session.size(self._topic)):
                 self._positions[partition] = 0
                 self._unread.add(partition)

@@ -12,6 +12,7 @@ Invariants:
   client has not received those records (P3).
 - A partition that the instance gets again in the very next generation keeps its position, because no other member had
   it. Otherwise the partition starts at the committed offset.
+- Positions and commits belong to a topic's id. The instance is lost once a topic that it has read is recreated (S17).
 - If there is no committed offset, `latest` means the end offset at the time of the subscription, however late the first
   poll comes.
 - An automatic commit never covers the records of the last poll, unless the client deletes the instance.
@@ -125,6 +126,11 @@ class ConsumerInstance:
         """The partitions that the client has assigned by hand, instead of subscribing."""
         self._revoked: tuple[int, dict[TopicPartition, int]] = (NO_GENERATION, {})
         """The generation in which the partitions were last revoked, and their positions at that time."""
+        self._topic_ids: dict[str, UUID | None] = {}
+        """The id that each topic had when the instance got its first position there, or None if it was deleted then."""
+        self._checked_index = -1
+        """The `applied_index` of the last image with which `_topic_ids` was compared."""
+        self._has_recreated_topic = False
         self._membership: Membership | None = None
         self._identity = identity
 
@@ -160,10 +166,24 @@ class ConsumerInstance:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the instance is unusable: it has ended, the coordinator has changed, or a log was cut (G4)."""
+        """Whether the instance is unusable: it has ended, its coordinator has changed, or records are gone (G4)."""
         moved = self.is_over or self._shard.is_over or (self._membership is not None and self._membership.is_over)
         is_cut = self._shard.offsets.cuts.restarts[self.group_id] != self._restarts_count
-        return moved or is_cut or not self._shard.leads
+        return moved or is_cut or not self._shard.leads or self._is_a_topic_recreated()
+
+    def _is_a_topic_recreated(self) -> bool:
+        """Whether a new topic has taken the name of a topic whose offsets the instance or its client may hold (S17)."""
+        image = self._context.node.image
+        if not self._has_recreated_topic and image.applied_index != self._checked_index:
+            ids, self._checked_index = image.topic_ids, image.applied_index
+            self._has_recreated_topic = any(ids.get(name, known) != known for name, known in self._topic_ids.items())
+        return self._has_recreated_topic
+
+    def _note_topic_ids(self, partitions: Iterable[TopicPartition]) -> None:
+        """Tie these partitions to their topics' present ids. Call it before their offsets are looked up."""
+        ids = self._context.node.image.topic_ids
+        for name in {one.topic for one in partitions}:
+            self._topic_ids.setdefault(name, ids.get(name))
 
     @property
     def is_overtaken(self) -> bool:
@@ -220,6 +240,7 @@ class ConsumerInstance:
             await self._commit_consumed()
         self._assigned = frozenset()
         self._end_offsets.clear()
+        self._topic_ids.clear()
         self._forget_positions(frozenset())
 
     def release(self) -> None:
@@ -345,6 +366,7 @@ class ConsumerInstance:
 
     def seek(self, offsets: Mapping[TopicPartition, int]) -> None:
         self.check_owned(offsets)
+        self._note_topic_ids(offsets)
         self.positions.update(offsets)
         self.first_positions.update(offsets)
         self._consumed.update(offsets)
@@ -389,6 +411,7 @@ class ConsumerInstance:
     async def seek_to(self, partitions: Collection[TopicPartition], where: str) -> None:
         """Move the positions of these partitions to the start (`earliest`) or the end (`latest`) of their logs."""
         self.check_owned(partitions)
+        self._note_topic_ids(partitions)
         offsets = {}
         for one, bounds in (await self._bounds_of(partitions)).items():
             if isinstance(bounds, ApiError):
@@ -416,6 +439,7 @@ class ConsumerInstance:
         fresh = [one for one in self.assignment if one not in self.positions]
         if not fresh:
             return {}
+        self._note_topic_ids(fresh)
         found: dict[TopicPartition, int | ApiError] = {}
         commits_starts = self._membership is not None and self.settings.rebalance_timeout_ms is not None
         if commits_starts:

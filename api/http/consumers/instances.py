@@ -66,6 +66,8 @@ class Instances:
         owner = client_rights().identity.principal
         made = ConsumerInstance(self._context, identity, settings, loop.time(), owner=owner, origin=origin)
         self._by_name[group_id, instance_id] = made
+        if there is not None and not there.is_over:  # the sweep no longer finds it, and its member would stay for ever
+            self._context.tasks.start(there.abandon(), "end of a lost consumer instance")
         if self._sweeping is None:
             self._sweeping = self._context.tasks.start(self._sweep(), "consumer instances")
         return made

@@ -77,8 +77,8 @@ def group_not_empty(group_id: str, members_count: int) -> ApiError:
 def instance_not_found(group_id: str, instance_id: str) -> ApiError:
     message = (
         f"group {group_id[:SHOWN_MAX]!r} has no consumer instance {instance_id[:SHOWN_MAX]!r}: it was deleted, not used"
-        " for its timeout, too slow to release its partitions, its coordinator changed, or a log lost records; create a"
-        " new one; it continues at the committed offsets"
+        " for its timeout, too slow to release its partitions, its coordinator changed, a log lost records, or a topic"
+        " was recreated; create a new one; it continues at the committed offsets"
     )
     return ApiError(404, INSTANCE_NOT_FOUND, message)
 

@@ -35,7 +35,7 @@ from api.http.reads.record_shapes import JsonShape, PackedShape
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import parse_json_body, query_of
-from api.http.routing.paths import check_partition, find_partition, find_topic
+from api.http.routing.paths import check_partition, find_partition, find_topic, topic_id_header
 from metadata.bounds import MAX_PARTITIONS_PER_TOPIC
 from metadata.image import Topic
 from metadata.integers import MAX_INT32
@@ -144,7 +144,8 @@ async def post_consume(request: web.Request) -> web.StreamResponse:
             # The answer is full, or the limit has kept no partition from being read.
             break
     answer = ConsumeResponse(context.node.cluster_id, topic.name, [listed[partition] for partition in positions])
-    return body_reply(_encode_msgpack(answer), content_type=MSGPACK) if form is None else body_reply(_encode(answer))
+    encode, media_type = (_encode_msgpack, MSGPACK) if form is None else (_encode, JSON)
+    return body_reply(encode(answer), content_type=media_type, headers=topic_id_header(topic))
 
 
 def _wants_msgpack(request: web.Request, query: ConsumeQuery) -> bool:

@@ -24,7 +24,7 @@ from api.http.reads.record_shapes import JsonShape, PackedShape
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import context_of
 from api.http.routing.declared_input import query_of
-from api.http.routing.paths import find_partition, find_topic, is_forwarded, redirect_to_leader
+from api.http.routing.paths import find_partition, find_topic, is_forwarded, redirect_to_leader, topic_id_header
 from api.http.settings import HttpSettings
 from metadata.integers import MAX_INT64
 
@@ -88,7 +88,7 @@ async def get_records(request: web.Request) -> web.StreamResponse:
     batches = await fetch_batches(context, topic, partition, wanted, may_forward=not is_forwarded(request))
     request_bytes().reserve_answer(len(batches.data))
     if media_type == RECORD_BATCH:
-        headers = batches.headers(context, batches.next_offset)
+        headers = batches.headers(context, batches.next_offset) | topic_id_header(topic)
         return body_reply(bytes(batches.data), content_type=RECORD_BATCH, headers=headers)
     is_decoded = query.format == "schema" and media_type != MSGPACK
     decoder = RecordDecoder(context.node.schemas) if is_decoded else None
@@ -104,7 +104,8 @@ async def get_records(request: web.Request) -> web.StreamResponse:
         records, next_offset = await taken.take(batches, JsonShape(topic.name, partition, form))
         as_lines = media_type == NDJSON
         body = _encode_lines(records) if as_lines else _encode_json(FetchedRecords(records, next_offset, *bounds))
-    return body_reply(body, content_type=media_type, headers=batches.headers(context, next_offset))
+    headers = batches.headers(context, next_offset) | topic_id_header(topic)
+    return body_reply(body, content_type=media_type, headers=headers)
 
 
 def _check_whole_batches(request: web.Request, query: RecordsQuery) -> None:

@@ -9,7 +9,7 @@ from api.http.protocol.media import EVENT_STREAM, JSON, MSGPACK, NDJSON, OCTET_S
 from api.http.reads import consume, partition_records, record_rendering
 from api.http.reads.leader_reads import ABOUT_FETCH
 from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
-from api.http.routing.paths import ABOUT_LEADER
+from api.http.routing.paths import ABOUT_LEADER, ABOUT_TOPIC_ID
 from api.http.routing.route import Route, SecondCopy
 from api.http.schemas import schemas_by_id
 from api.http.streams import events, stream
@@ -186,7 +186,7 @@ def _reads() -> list[Route]:
             summary="Read records of a partition, by offset or by time.",
             about="Continue at `next_offset`, which is also in the header `Stream-Next-Offset`.",
             query=partition_records.RecordsQuery,
-            answer_headers=ABOUT_FETCH,
+            answer_headers=ABOUT_FETCH | ABOUT_TOPIC_ID,
             answers={
                 200: {
                     JSON: record_rendering.FetchedRecords,
@@ -211,6 +211,7 @@ def _reads() -> list[Route]:
             body=consume.ConsumeRequest,
             body_is_optional=True,
             example={"from_beginning": True},
+            answer_headers=ABOUT_TOPIC_ID,
             answers={200: {JSON: consume.ConsumeResponse, MSGPACK: consume.PackedConsumeResponse}},
             errors=_READ_ERRORS,
             path_values={"partition": "-"},
@@ -234,6 +235,7 @@ def _streams() -> list[Route]:
             headers={
                 events.LAST_EVENT_ID: "The `id` of the last event that the client has: the stream continues there."
             },
+            answer_headers=ABOUT_TOPIC_ID,
             answers={200: {EVENT_STREAM: _STREAM, NDJSON: _STREAM}},
             errors={416: _READ_ERRORS[416]},
             quota=READS,

@@ -44,6 +44,10 @@ ABOUT_LEADER: Final = {
     LEADER_ID: "The broker that leads the partition.",
     LEADER_URL: "The address of the leader's HTTP API, which answers without a detour.",
 }
+TOPIC_ID_READ: Final = "Topic-Id"
+ABOUT_TOPIC_ID: Final = {
+    TOPIC_ID_READ: "The id of the topic that was read. A recreated topic has another id, and other offsets."
+}
 
 
 def check_cluster(context: Context, request: web.Request) -> None:
@@ -108,6 +112,14 @@ def check_topic_id(topic: Topic, wanted: str | None) -> None:
     """Raise ApiError (404) if the client has named an id, and the topic has another one (S17)."""
     if wanted not in (None, uuid_to_text(topic.topic_id)):
         raise ApiError(404, TOPIC_NOT_FOUND, f"topic {topic.name!r} has another id: it was deleted and created again")
+
+
+def topic_id_header(topic: Topic) -> dict[str, str]:
+    """Return the header by which a reader without a group notices that its topic was recreated (S17)."""
+    return {TOPIC_ID_READ: _text_of(topic.topic_id)}
+
+
+_text_of: Final = lru_cache(maxsize=1024)(uuid_to_text)
 
 
 def _topic_id(text: str) -> UUID:

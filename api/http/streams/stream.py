@@ -5,7 +5,7 @@ why the stream ends. A change of leader does not end a stream, unless this node 
 waits for a client that reads slowly, and reads nothing more from the log meanwhile.
 
 Invariant: the position in an event is the end of what has been sent, so a stream that resumes there neither skips nor
-repeats a record.
+repeats a record. If the topic is deleted, the last position is `earliest`, which is right for a new topic (S17).
 """
 
 import asyncio
@@ -18,21 +18,21 @@ from msgspec import Meta, structs
 
 from api.http.access.quotas import ClientQuota
 from api.http.access.rights import client_rights
-from api.http.protocol.errors import RETRIABLE, ApiError, bad_request
+from api.http.protocol.errors import RETRIABLE, TOPIC_NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import TimestampField
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import EVENT_STREAM, NDJSON, negotiate
 from api.http.protocol.sending import check_connected
 from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.batch_records import RecordRuns
-from api.http.reads.leader_reads import LATEST, Batches
+from api.http.reads.leader_reads import EARLIEST, LATEST, Batches
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.reads.record_rendering import DecodedForm, FetchedRecord, Form, convert_records, records_v3
 from api.http.reads.record_shapes import JsonShape
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
-from api.http.routing.paths import find_partition, find_topic
+from api.http.routing.paths import check_topic_id, find_partition, find_topic, topic_id_header
 from api.http.streams import events
 from api.http.streams.events import LAST_EVENT_ID
 from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, parse_offsets, text_around, text_of
@@ -72,6 +72,8 @@ class StreamQuery(SearchQuery):
     """
     max_value_bytes: ValueBytesField | None = None
     """Cut each key and value to this many bytes. If one is cut, its full length is given in `size`."""
+    topic_id: str | None = None
+    """Refuse with 404 unless the topic has this id, so that a stream never resumes in a recreated topic."""
 
 
 class StreamOptions(NamedTuple):
@@ -95,6 +97,7 @@ async def get_stream(request: web.Request) -> web.StreamResponse:
     is_whole = "partition" not in request.match_info
     media_type = negotiate(request, EVENT_STREAM, NDJSON)
     query = query_of(request, StreamQuery)
+    check_topic_id(topic, query.topic_id)
     partitions = list(range(len(topic.partitions))) if is_whole else [find_partition(request, topic)]
     if len(partitions) > PARTITIONS_MAX:
         raise bad_request(f"topic {topic.name!r} has more than {PARTITIONS_MAX} partitions: stream each by itself")
@@ -113,7 +116,7 @@ async def get_stream(request: web.Request) -> web.StreamResponse:
     offsets = await find_offsets(
         context, topic, offsets, query.isolation, timestamp_ms=timestamp_ms, is_resumed=is_resumed
     )
-    answer = web.StreamResponse(headers={"Content-Type": media_type, **events.HEADERS})
+    answer = web.StreamResponse(headers={"Content-Type": media_type, **events.HEADERS, **topic_id_header(topic)})
     # A stream can be interrupted at any point, so its connection can't be used for another request.
     answer.force_close()
     await answer.prepare(request)
@@ -178,9 +181,10 @@ class RecordStream:
             self._reader.close()
         if self._options.wanted is not None:
             why |= self._progress()
+        position = EARLIEST if why.get("error_code") == TOPIC_NOT_FOUND else self._position
         try:
             async with asyncio.timeout(END_S):
-                await self._answer.write(self._format.event("end", why, self._position))
+                await self._answer.write(self._format.event("end", why, position))
         except TimeoutError:
             raise ConnectionResetError("the client does not read the end of its stream") from None
 

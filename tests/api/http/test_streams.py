@@ -132,6 +132,17 @@ async def test_a_stream_of_a_deleted_topic_ends_and_says_so(api, monkeypatch):
         assert 204 == (await api("DELETE", TOPIC)).status
         name, end = await events.next()
         assert ("end", "error", 40401) == (name, end["reason"], end["error_code"])
+        assert "earliest" == events.last_id, "a browser resumes there, and must skip nothing of a new topic (S17)"
+
+
+async def test_s17_a_stream_that_names_its_topics_id_does_not_resume_in_a_recreated_topic(api):
+    await api.topic()
+    async with stream_of(api) as events:
+        resumed = f"{TOPIC}/records:stream?offset=0&timeout=0&topic_id={events.response.headers['Topic-Id']}"
+    assert 200 == (await api("HEAD", resumed)).status
+    assert 204 == (await api("DELETE", TOPIC)).status
+    await api.topic()
+    assert 40401 == (await api("GET", resumed)).body["error_code"]
 
 
 async def test_a_stopping_node_ends_its_streams(api):
