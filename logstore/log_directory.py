@@ -9,7 +9,7 @@ serves only reads (S19).
 """
 
 import contextlib
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Sequence
 from functools import partial
 from typing import Final
 from uuid import UUID
@@ -27,7 +27,8 @@ from logstore.files.checkpoints import (
     RecoveryPoint,
     read_offsets,
 )
-from logstore.files.disk import DELETED_SUFFIX, Disk, Shortage, storage_refusal
+from logstore.files.deletion import DELETED_SUFFIX
+from logstore.files.disk import Disk, Shortage, storage_refusal
 from logstore.files.partition_folder import (
     PartitionName,
     folder_name,
@@ -40,7 +41,7 @@ from logstore.log.aborts import recover_indexes
 from logstore.log.compaction_basis import restore_basis
 from logstore.log.compaction_state import CompactionState
 from logstore.log.recovery import Recovery
-from logstore.log.retention import expire_segments
+from logstore.log.retention import expire_segments, prepare_expiry
 from logstore.log_config import LogConfig
 from logstore.partition_log import PartitionLog
 from logstore.producer_expiry import EXPIRATION_MS, ProducerExpiry
@@ -108,6 +109,7 @@ class LogDirectory:
             reserved_bytes=reserved_bytes,
             coordinator_topics=coordinator_topics,
             submit=flusher.submit,
+            post=flusher.post,
             checkpoint=self._write_checkpoints,
             finish_checkpoint=self._finish_checkpoint,
             on_failure=flusher.fail,
@@ -463,6 +465,7 @@ class LogDirectory:
         log = self.logs[topic_id, partition]
         if self._disk.failure is not None:
             self._disk.refuse_offline()
+        log.finish_deletion()
         self._disk.void_redo(log.key)  # this syncs the log, which no replay will complete in its new place
         try:
             path = free_path(self.storage, self.path, place, log.folder.rpartition("/")[2])
@@ -549,6 +552,11 @@ class LogDirectory:
         if not self.is_offline:
             self._flusher.request(self._probe)
 
+    def prepare_retention(self, now_ms: int) -> Generator[None, None, None]:
+        """Do the slow part of `run_retention` in advance, and yield wherever the caller may do other work."""
+        for log in list(self.logs.values()):
+            yield from prepare_expiry(log, now_ms)
+
     def run_retention(self, now_ms: int) -> int:
         """Apply retention to every log, and return the bytes freed. Also delete expired folders in `cut-tails/`.
 
@@ -612,6 +620,7 @@ class LogDirectory:
     def _close_cleanly(self, *, writes_marker: bool) -> None:
         self._disk.proof.sync()
         for log in self.logs.values():
+            log.finish_deletion()
             sync = log.begin_sync()
             if sync is not None:
                 sync.run()

@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from logstore.files.disk import unlink_all
+from logstore.files.deletion import unlink_all
 from logstore.storage import OUT_OF_SPACE, TRANSIENT_ERRORS, read_whole_file, write_fully
 
 if TYPE_CHECKING:

@@ -98,7 +98,7 @@ def _cut_first_segment(log: PartitionLog, offset_in: Callable[[Segment], int]) -
 
 
 def _is_usable(log: PartitionLog) -> bool:
-    return not log.is_closed and log.damaged_from is None and log.disk.failure is None
+    return not log.is_closed and log.damaged_from is None and log.disk.failure is None and not log.is_deleting
 
 
 def _cut_at(segment: Segment, offset: int) -> Cut | None:

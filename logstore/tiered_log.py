@@ -7,7 +7,8 @@ the leader (S13). All functions may raise OSError and KAFKA_STORAGE_ERROR.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from itertools import islice
+from typing import TYPE_CHECKING, Final
 
 from logstore.files.disk import storage_refusal
 from logstore.log.damage import note_damage
@@ -23,14 +24,19 @@ if TYPE_CHECKING:
     from logstore.log_config import Retention
     from logstore.partition_log import PartitionLog
 
+LOADS_MAX: Final = 256
+"""The most segments whose files one check of retention reads for their age, which takes about 20 ms."""
+
 
 def retained_offset(log: PartitionLog, retention: Retention, now_ms: int, *, upper_offset: int, is_full: bool) -> int:
     """Return the first offset that `retention` keeps. It frees nothing from `upper_offset` or the high watermark on.
 
-    Normally only whole segments are freed. If the disk `is_full`, the offset may lie within the first segment.
+    Normally only whole segments are freed. If the disk `is_full`, the offset may lie within the first segment. The
+    offset passes at most `LOADS_MAX` segments that are not loaded, and leaves the others to the next check.
     """
     log.disk.note_clock(now_ms)
-    upper_offset = min(upper_offset, log.high_watermark)
+    unloaded = (segment.base_offset for segment in log.segments if not segment.is_loaded)
+    upper_offset = min(upper_offset, log.high_watermark, next(islice(unloaded, LOADS_MAX, None), upper_offset))
     offset = log.log_start_offset
     if count := segments_beyond(log, retention, now_ms, upper_offset=upper_offset):
         return max(offset, log.segments[count - 1].next_offset)

@@ -6,7 +6,7 @@ because the space that one copy frees lets larger copies fit.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from broker.event_log import logger
@@ -38,7 +38,7 @@ class DiskSpace:
         directories: Sequence[LogDirectory],
         *,
         machine: Machine,
-        run_retention: Callable[[], None],
+        run_retention: Callable[[], Awaitable[None]],
         deletion_ms: Callable[[], int],
     ) -> None:
         self._broker_id = broker_id
@@ -95,7 +95,7 @@ class DiskSpace:
             await self._is_due.wait()
             self._is_due.clear()
             began_ms, full = self._clock.monotonic_ms(), list(self._full)
-            self._run_retention()
+            await self._run_retention()
             found = [(directory, await self._shortenable(directory)) for directory in full]
             search_s = (self._clock.monotonic_ms() - began_ms) / 1000
             for directory, logs in found:

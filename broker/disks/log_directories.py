@@ -30,7 +30,7 @@ from broker.event_log import logger
 from broker.health.conditions import Condition, Finding
 from broker.machine import Machine
 from broker.metrics import Histogram
-from broker.steps import runs
+from broker.steps import Pace, runs
 from logstore.flusher import Flusher
 from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory
@@ -164,7 +164,7 @@ class LogDirectories:
         self._sync_queues: list[KernelSyncs] = []
         self._directories = [self._directory(str(path)) for path in config.log_directories]
         self.space = DiskSpace(
-            config.node_id, self._opened, machine=machine, run_retention=self.run_retention, deletion_ms=deletion_ms
+            config.node_id, self._opened, machine=machine, run_retention=self._expire_in_steps, deletion_ms=deletion_ms
         )
 
     def _directory(self, path: str) -> LogDirectory:
@@ -320,7 +320,7 @@ class LogDirectories:
             has_clock_again = self._waits_for_clock and self._deletion_ms() != NOTHING_IS_OLD_MS
             if has_clock_again or now_ms - retention_ms >= self._config.log_retention_check_interval_ms:
                 retention_ms = now_ms
-                self.run_retention()
+                await self._expire_in_steps()
 
     def _time_syncs(self, directory: LogDirectory, now_ms: float) -> None:
         times = self._sync_times[directory]
@@ -351,6 +351,13 @@ class LogDirectories:
             for directory, times in self._sync_times.items()
             if not directory.is_offline and (sync_ms := times.sync_ms) is not None
         )
+
+    async def _expire_in_steps(self) -> None:
+        """Run retention, and let other work have its turn while the ages of segments are read from the disk."""
+        pace = Pace()
+        for directory in self._directories:
+            await pace.finish(directory.prepare_retention(self._deletion_ms()))
+        self.run_retention()
 
     def run_retention(self) -> None:
         """Delete old segments now: by size, and by time if the clock is right (S20)."""

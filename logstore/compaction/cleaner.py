@@ -4,7 +4,7 @@ The copying runs in another thread (`Cleaning`), and the log may change meanwhil
 are still in the log. The cleaner leaves these alone:
 - the active segment, and the segments in which recovery may start,
 - everything from the last stable offset on (T1), or younger than `min.compaction.lag.ms`,
-- logs that are damaged (S18) or could not be read.
+- logs that are damaged (S18) or could not be read, and logs whose old segments are still being deleted (S28).
 
 Sources: Kafka's LogCleanerManager, and KIP-354 for the maximum lag.
 """
@@ -68,6 +68,8 @@ def find_cleanable(
     """
     compaction = log.compaction
     if not log.config.compacts or log.is_closed or log.damaged_from is not None or log.disk.failure is not None:
+        return None
+    if log.is_deleting:
         return None
     # Cleaning makes holes, so a checkpoint must say first that the log may have holes.
     if compaction.stopped_by is not None or not (compaction.holes_are_written or after_checkpoint):

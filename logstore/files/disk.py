@@ -10,11 +10,11 @@ EIO or a failed fsync the kernel may drop the dirty pages and report success the
 
 from __future__ import annotations
 
-import contextlib
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, Protocol
 
 from logstore.files.checked_slices import CheckedSlices
+from logstore.files.deletion import Deletions, unlink_all
 from logstore.files.open_files import OpenFiles
 from logstore.files.proof_file import ProofFile
 from logstore.storage import OUT_OF_DESCRIPTORS, OUT_OF_SPACE, TRANSIENT_ERRORS
@@ -37,7 +37,6 @@ OUT_OF_SPACE_MS: Final = 3000
 
 That happens with a quota. Followers try again once a second, so the state lasts as long as their writes fail.
 """
-DELETED_SUFFIX: Final = ".deleted"
 
 
 class Shortage(NamedTuple):
@@ -81,13 +80,6 @@ def read_refusal(path: str, error: OSError) -> RefusedError:
     return storage_refusal(f"the disk cannot read {path}: {error}")
 
 
-def unlink_all(storage: Storage, paths: list[str]) -> None:
-    """Delete files, and ignore errors, because the next start removes leftover files. Any thread may call this."""
-    for path in paths:
-        with contextlib.suppress(OSError):
-            storage.unlink(path)
-
-
 class Disk:
     """What all logs of one directory share: the storage, open files, the check of free space, and the failure state.
 
@@ -102,6 +94,7 @@ class Disk:
         open_files_max: int,
         reserved_bytes: int,
         submit: Callable[[Callable[[], None]], object],
+        post: Callable[[Callable[[], None]], object],
         checkpoint: Callable[[], None],
         finish_checkpoint: Callable[[], None],
         on_failure: Callable[[OSError], None],
@@ -110,12 +103,13 @@ class Disk:
         """Take the callbacks through which the logs reach their directory.
 
         `checkpoint` writes the checkpoint files of all logs at once. `finish_checkpoint` waits for a checkpoint that
-        another thread is writing. `submit` runs a callable in another thread.
+        another thread is writing. `submit` runs a callable in another thread, and `post` on the node's loop.
         """
         self.path = path
         self.storage = storage
         self.open_files = OpenFiles(storage, capacity=open_files_max)
         self.checked_slices = CheckedSlices()
+        self.deletions = Deletions(storage, submit=submit, post=post, on_failure=self.fail)
         self.proof = ProofFile(storage, path)
         self.redo: Redo | None = None
         """The directory's redo log, while it is in use."""
@@ -269,4 +263,5 @@ class Disk:
         """Take the directory offline; only the first call has an effect."""
         if self.failure is None:
             self.failure = error
+            self.deletions.stop()
             self._on_failure(error)

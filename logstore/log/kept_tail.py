@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from logstore.files.disk import storage_refusal, unlink_all
+from logstore.files.deletion import unlink_all
+from logstore.files.disk import storage_refusal
 from logstore.files.partition_folder import PartitionName, write_metadata
 from logstore.segments.segment import LOG_SUFFIX
 from logstore.set_aside import free_path

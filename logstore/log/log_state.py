@@ -476,6 +476,15 @@ class LogState:
         """Remove deleted segments from the next sync."""
         self._unsynced = [segment for segment in self._unsynced if segment not in removed]
 
+    @property
+    def is_deleting(self) -> bool:
+        """Whether the folder still has files of segments that retention or a trim has taken out of the log."""
+        return self.disk.deletions.is_running(self.folder)
+
+    def finish_deletion(self) -> None:
+        """Remove the files that retention or a trim has left for later steps, now (S28). Raises OSError."""
+        self.disk.attempt(partial(self.disk.deletions.finish, self.folder))
+
     def begin_generation(self, removed: list[Segment]) -> None:
         """Invalidate running syncs and remembered read positions after a truncation.
 
@@ -527,6 +536,7 @@ class LogState:
         """Close the files. Unsynced data stays unsynced; `LogDirectory.close` syncs first."""
         self.is_closed = True
         self._flusher.forget(self)
+        self.disk.deletions.forget(self.folder)
         if self.disk.redo is not None:
             self.disk.redo.on_closed(self)
         for segment in self.segments:

@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from logstore.files.checkpoints import RecoveryPoint
-from logstore.files.disk import DELETED_SUFFIX, Disk
+from logstore.files.deletion import DELETED_SUFFIX
 from logstore.files.partition_folder import METADATA_FILE
 from logstore.log.compaction_basis import stored_basis
 from logstore.log.damage import add_gaps, find_gap
@@ -33,6 +33,7 @@ from logstore.segments.segments import discard_segments
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from logstore.files.disk import Disk
     from logstore.log.compaction_state import Basis
     from logstore.log_config import LogConfig
     from wire.record_batch import RecordBatch
@@ -92,6 +93,7 @@ class Recovery:
         self._disk.unlink_later([f"{self._folder}/{name}" for name in names if _is_leftover(name)])
         self.segments = self._open_segments(names)
         self._remove_lone_indexes(names)
+        self._finish_deletion(log_start_offset)
         self.basis = stored_basis(names)
         if DAMAGE_FILE in names:
             add_gaps(self.segments, load_gaps(self._disk.storage, self._folder))
@@ -128,6 +130,15 @@ class Recovery:
         found = {f"{self._folder}/{name}" for name in names if name.endswith(TXNINDEX_SUFFIX)}
         for path in sorted(found.difference(segment.aborts.path for segment in self.segments)):
             self._disk.storage.unlink(path)
+
+    def _finish_deletion(self, log_start_offset: int) -> None:
+        """Delete the segments below the stored start, which a crash during retention or a trim has left (S28).
+
+        The snapshot of their producers is durable, because a checkpoint writes snapshots before starts.
+        """
+        count = sum(following.base_offset <= log_start_offset for following in self.segments[1:])
+        discard_segments(self._disk, self.segments[:count])
+        del self.segments[:count]
 
     def _producers(self, names: Iterable[str]) -> LogProducers:
         end_offset = self._producers_end_offset

@@ -1,8 +1,9 @@
 """Delete the oldest records of a log: by age, by size, or on request (DeleteRecords).
 
-The log start moves in memory first and then in the checkpoint. After that the files are deleted, oldest first. Only
-committed records, which are below the high watermark, are deleted. Retention deletes whole segments, and it rolls the
-log before it deletes the active segment. On a full disk, `logstore/shortening.py` also frees a part of a segment.
+The log start moves in memory first and then in the checkpoint. After that the files are deleted in steps, oldest first
+(`files/deletion.py`). Only committed records, which are below the high watermark, are deleted. Retention deletes whole
+segments, and it rolls the log before it deletes the active segment. On a full disk, `logstore/shortening.py` also frees
+a part of a segment.
 
 Sources: Kafka's `UnifiedLog.deleteOldSegments`, KIP-107.
 """
@@ -10,19 +11,18 @@ Sources: Kafka's `UnifiedLog.deleteOldSegments`, KIP-107.
 from __future__ import annotations
 
 import contextlib
-from functools import partial
 from typing import TYPE_CHECKING
 
 from logstore.log.damage import forget_gaps, keep_producer_snapshot
 from logstore.log.record_age import newest_record_ms
 from logstore.log.rolling import roll
 from logstore.log_answers import OffsetOutOfRangeError
-from logstore.segments.segments import discard_segments
+from logstore.segments.segments import close_segments
 from logstore.storage import OUT_OF_DESCRIPTORS
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Generator, Iterable, Iterator
 
     from logstore.log.log_state import LogState
     from logstore.log_config import Retention
@@ -42,25 +42,49 @@ def segments_beyond(log: LogState, retention: Retention, now_ms: int, *, upper_o
     A segment can be deleted if it is too old, if the log has at least the retention size without it, or if it is wholly
     below the log start. In any case it must end at or below `upper_offset`.
     """
+    return sum(1 for _ in _walk_beyond(log, retention, now_ms, upper_offset))
+
+
+def _walk_beyond(log: LogState, retention: Retention, now_ms: int, upper_offset: int) -> Iterator[None]:
+    """Yield once for each segment that `segments_beyond` counts. The first look at a segment's age reads its files."""
     age_ms, size_bytes = retention
     surplus_bytes = log.size_bytes - size_bytes if size_bytes >= 0 else -1
-    count = 0
     for segment in log.segments:
         if segment.next_offset > upper_offset or not segment.size_bytes:
             break
         surplus_bytes -= segment.size_bytes
-        is_old = age_ms >= 0 and now_ms - newest_record_ms(segment, log.config, now_ms) > age_ms
-        if not is_old and surplus_bytes < 0 and segment.next_offset > log.log_start_offset:
+        is_kept = surplus_bytes < 0 and segment.next_offset > log.log_start_offset
+        if is_kept and (age_ms < 0 or now_ms - newest_record_ms(segment, log.config, now_ms) <= age_ms):
             break
-        count += 1
-    return count
+        yield
+
+
+def prepare_expiry(log: LogState, now_ms: int) -> Generator[None, None, None]:
+    """Read the ages of the log's expired segments, and roll the log if all have expired. Yield after each step.
+
+    `expire_segments` then has no files left to read or create. The log may change between two steps, which does no harm
+    because nothing is deleted here. A read error is left to `expire_segments`, which meets it again.
+    """
+    if not log.config.deletes_old_segments:
+        return
+    walk = _walk_beyond(log, log.config.own_retention, now_ms, log.high_watermark)
+    while not log.is_closed and log.disk.failure is None:
+        try:
+            next(walk)
+        except StopIteration:
+            _deletable_segments(log, now_ms)
+            break
+        except (RefusedError, OSError):
+            break
+        yield
+    yield
 
 
 def expire_segments(logs: Iterable[LogState], now_ms: int) -> int:
     """Apply retention to logs of one directory, with a single checkpoint for all of them. Return the bytes freed.
 
-    This does not raise OSError. If descriptors or space are lacking, the next run continues the work. Any other error
-    takes the directory offline (S19) and ends the run.
+    The files go in later steps. This does not raise OSError. If descriptors or space are lacking, the next run
+    continues the work. Any other error takes the directory offline (S19) and ends the run.
     """
     removed: list[tuple[LogState, list[Segment]]] = []
     for log in logs:
@@ -132,13 +156,13 @@ def _delete_segments(log: LogState, segments: list[Segment]) -> None:
     if not segments:
         return
     log.forget_unsynced(segments)
-    log.disk.attempt(partial(discard_segments, log.disk, segments))
+    log.disk.deletions.add(log.folder, close_segments(segments))
     if any(segment.gaps for segment in segments):
         forget_gaps(log)
 
 
 def delete_records_before(log: LogState, offset: int) -> None:
-    """Move the log start up to `offset` durably, and delete the segments below it.
+    """Move the log start up to `offset` durably, and begin to delete the segments below it.
 
     Raise OFFSET_OUT_OF_RANGE if `offset` is above the high watermark. A tiered log is freed even if the disk has no
     space for the checkpoint, because the quorum's metadata also has the start of such a log.

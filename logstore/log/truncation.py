@@ -2,7 +2,8 @@
 
 The replica decides where to truncate (S5), and where the removed records are kept (S21, `kept_tail.py`). The steps have
 this order, so that a crash at any point is safe:
-1. The log is synced, and its entries in the redo log are voided. Otherwise a replay would undo the truncation (S27).
+1. A deletion of old segments is finished (S28). The log is synced, and its entries in the redo log are voided.
+   Otherwise a replay would undo the truncation (S27).
 2. The checkpointed recovery point moves down to the new end. Otherwise the shorter file would look damaged (S18).
 3. Producer snapshots and entries of the abort index beyond the new end are deleted. Otherwise they would count again
    once the log has grown (S13, T1).
@@ -50,6 +51,7 @@ def truncate_to(log: LogState, offset: int, place: str | None) -> None:
     for gap in segment.gaps:
         if gap.offset <= offset < gap.next_offset:
             position, end_offset = gap.position, gap.offset
+    log.finish_deletion()
     log.disk.void_redo(log.key)
     kept_in = None if place is None else copy_tail(log, place, segment, position=position, offset=end_offset)
     _sync_names(log)
@@ -79,6 +81,7 @@ def truncate_fully_and_start_at(log: LogState, offset: int, place: str | None) -
     The records are kept in `place` (see `set_aside.py`), or deleted if `place` is None. Return the folder that keeps
     them, or None if nothing is kept.
     """
+    log.finish_deletion()
     log.disk.void_redo(log.key)
     kept_in = None if place is None or not log.size_bytes else make_tail_folder(log, place)
     first = log.segments[0].base_offset if len(log.segments) else log.log_start_offset

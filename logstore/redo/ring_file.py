@@ -12,7 +12,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
-from logstore.files.disk import unlink_all
+from logstore.files.deletion import unlink_all
 from logstore.redo.frames import (
     BLOCK_BYTES,
     NO_SALT,

@@ -248,6 +248,11 @@ class Segment:
         """The greatest timestamp in the segment, or NO_TIMESTAMP if no batch has a timestamp."""
         return self.find_max_timestamp_ms(cached_only=False)
 
+    @property
+    def is_loaded(self) -> bool:
+        """Whether `max_timestamp_ms` is known without reading the segment's files."""
+        return self._max_timestamp_ms != UNKNOWN
+
     def find_max_timestamp_ms(self, *, cached_only: bool) -> int:
         """Return `max_timestamp_ms`. With `cached_only`, raise NotCachedError instead of waiting for the disk."""
         if self._max_timestamp_ms == UNKNOWN:

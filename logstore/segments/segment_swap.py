@@ -21,7 +21,7 @@ import contextlib
 import re
 from typing import TYPE_CHECKING, Final
 
-from logstore.files.disk import DELETED_SUFFIX
+from logstore.files.deletion import DELETED_SUFFIX
 from logstore.segments.aborted_transactions import TXNINDEX_SUFFIX
 from logstore.segments.offset_index import OffsetIndex
 from logstore.segments.segment import LOG_SUFFIX

@@ -7,7 +7,8 @@ The last segment is the active segment.
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 
-from logstore.files.disk import DELETED_SUFFIX, Disk
+from logstore.files.deletion import hide_files
+from logstore.files.disk import Disk
 from logstore.segments.segment import Segment
 
 
@@ -81,14 +82,14 @@ class Segments:
 
 def discard_segments(disk: Disk, segments: Iterable[Segment]) -> None:
     """Delete segments: rename their files to `.deleted` now, in the given order, and unlink them in the background."""
-    hidden = []
+    disk.unlink_later(hide_files(disk.storage, close_segments(segments)))
+
+
+def close_segments(segments: Iterable[Segment]) -> list[str]:
+    """Close the segments, and return the paths of their files in the order in which the files must be deleted."""
+    paths: list[str] = []
     for segment in segments:
         segment.close()
         # The index of aborts goes first. If a crash left it behind, a later segment of this name would use it.
-        for path in (segment.aborts.path, segment.file.path, segment.offset_index.path, segment.time_index.path):
-            try:
-                disk.storage.rename(path, path + DELETED_SUFFIX)
-            except FileNotFoundError:
-                continue  # an index that was never written, or a deleted topic
-            hidden.append(path + DELETED_SUFFIX)
-    disk.unlink_later(hidden)
+        paths += (segment.aborts.path, segment.file.path, segment.offset_index.path, segment.time_index.path)
+    return paths

@@ -1,0 +1,246 @@
+"""Retention and trims remove their files in steps, and no crash or change in between brings a record back (S28)."""
+
+import errno
+from dataclasses import replace
+from itertools import count
+from random import Random
+
+import pytest
+
+from logstore import tiered_log
+from logstore.compaction.cleaner import find_cleanable
+from logstore.files import deletion
+from logstore.log_config import LogConfig, Retention
+from logstore.shortening import find_cut
+from tests.logstore.cleaning_harness import commit
+from tests.logstore.fragile_storage import FragileStorage, PowerCutError
+from tests.logstore.owner import TOPIC_ID, Owner, append, read_all
+from tests.logstore.transaction_harness import end, read_committed, send
+
+CONFIG = LogConfig(retention_ms=1000)
+SEGMENTS, START = 10, 8
+NOW_MS = 1000 * START + 1000
+"""The time at which the segments below `START` have expired."""
+DELETE = {
+    "trim": lambda _, log: log.delete_records_before(START),
+    "retention": lambda owner, _: owner.directory.run_retention(NOW_MS),
+}
+
+
+@pytest.fixture(autouse=True)
+def small_steps(monkeypatch):
+    monkeypatch.setattr(deletion, "STEP_FILES", 8)
+
+
+def history(*, partitions=1, config=CONFIG):
+    """A directory that was just opened, whose logs have a segment for each record."""
+    storage = FragileStorage()
+    owner = Owner(storage).open(config)
+    for partition in range(partitions):
+        log = owner.log(partition, config)
+        for offset in range(SEGMENTS):
+            log.roll()
+            append(log, [b"old"], timestamp_ms=1000 * offset)
+        commit(owner, log)
+    owner.close()
+    owner = Owner(storage).open(config)
+    return storage, owner, owner.log(0, config)
+
+
+def bases(storage):
+    return [int(path[-24:-4]) for path in storage.paths(".log")]
+
+
+def offsets(log):
+    return [offset for offset, _ in read_all(log)]
+
+
+@pytest.mark.parametrize("how", DELETE)
+def test_the_start_moves_at_once_and_the_files_go_in_steps_oldest_first(how):
+    storage, owner, log = history()
+    DELETE[how](owner, log)
+    assert [8, 9] == offsets(log)
+    for first in 2, 4, 6, 8:
+        assert list(range(first, SEGMENTS)) == bases(storage)
+        assert 1 == len(owner.jobs), "the other threads stay free for syncs"
+        owner.jobs.popleft().result()
+        owner.posted.popleft()()
+    assert ([], False) == (storage.paths(".deleted"), log.is_deleting)
+
+
+def test_all_logs_of_a_directory_share_the_steps():
+    storage, owner, _ = history(partitions=5)
+    owner.directory.run_retention(1001)
+    assert 4 == bases(storage).count(0)
+    owner.settle()
+    assert 0 == bases(storage).count(0)
+
+
+def test_retention_reads_one_segment_in_a_step_and_none_at_its_end():
+    storage, owner, log = history()
+    storage.calls.clear()
+    for _ in owner.directory.prepare_retention(10**6):
+        assert len({path.rpartition(".")[0] for name, path in storage.calls if name == "pread"}) <= 1
+        storage.calls.clear()
+    assert (0, SEGMENTS + 1) == (log.log_start_offset, len(log.segments))
+    owner.directory.run_retention(10**6)
+    assert SEGMENTS == log.log_start_offset
+    assert [] == [path for name, path in storage.calls if name == "pread"]
+
+
+def test_retention_leaves_a_log_alone_that_is_deleted_between_its_steps():
+    storage, owner, _ = history()
+    steps = owner.directory.prepare_retention(10**6)
+    next(steps)
+    owner.directory.delete_log(TOPIC_ID, 0)
+    storage.calls.clear()
+    list(steps)
+    assert [] == storage.calls
+
+
+def test_a_tiered_log_reads_the_ages_of_few_segments_in_one_check(monkeypatch):
+    monkeypatch.setattr(tiered_log, "LOADS_MAX", 3)
+    _, _, log = history()
+    found = [
+        tiered_log.retained_offset(log, Retention(1000, -1), NOW_MS, upper_offset=99, is_full=False) for _ in "123"
+    ]
+    assert [3, 6, START] == found
+
+
+def crashes(prepare, change):
+    """Yield the reopened log after a kill and after a power cut at each step of `change`, and whether it returned."""
+    for left in count():
+        for is_power_cut in False, True:
+            storage, owner, log = prepare()
+            storage.changes_left, has_returned, is_over = left, False, False
+            try:
+                change(owner, log)
+                has_returned = True
+                owner.settle()
+                is_over = True
+            except PowerCutError:
+                pass
+            storage.changes_left = -1
+            storage.crash(Random(left)) if is_power_cut else storage.kill()
+            yield storage, Owner(storage).open(CONFIG).log(0, CONFIG), has_returned
+        if is_over:
+            assert left > 30
+            return
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("how", DELETE)
+def test_s28_a_crash_at_any_step_brings_no_deleted_record_back(how):
+    for storage, log, has_returned in crashes(history, DELETE[how]):
+        assert log.log_start_offset in ({START} if has_returned else {0, START})
+        assert list(range(log.log_start_offset, SEGMENTS)) == offsets(log) == bases(storage)
+        assert (None, []) == (log.damaged_from, storage.paths(".deleted"))
+
+
+def test_s28_a_crash_at_any_step_brings_no_aborted_record_back():
+    def transactions():
+        storage = FragileStorage()
+        owner = Owner(storage).open(CONFIG)
+        log = owner.log(0, CONFIG)
+        for _ in range(4):
+            send(log, 1, b"aborted")
+            log.roll()
+            send(log, 2, b"committed")
+            end(log, 2, commits=True)
+            log.roll()
+        end(log, 1, commits=False)
+        commit(owner, log)
+        return storage, owner, log
+
+    for _, log, has_returned in crashes(transactions, lambda _, log: log.delete_records_before(9)):
+        assert log.log_start_offset == 9 or not has_returned
+        expected = [(offset, b"committed") for offset in (1, 4, 7, 10) if offset >= log.log_start_offset]
+        assert expected == [(offset, value) for offset, _, value in read_committed(log)]
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_a_crash_leaves_no_gap_if_a_full_disk_has_refused_the_new_start():
+    def expire(owner, _):
+        owner.directory.storage.fail("pwrite", errno.ENOSPC, path="log-start")
+        owner.directory.run_retention(NOW_MS)
+
+    starts = set()
+    for _, log, _ in crashes(history, expire):
+        assert (None, list(range(log.log_start_offset, SEGMENTS))) == (log.damaged_from, offsets(log))
+        starts.add(log.log_start_offset)
+    assert set(range(START + 1)) == starts
+
+
+def test_s28_a_crash_at_any_step_of_the_recovery_is_harmless_too():
+    def interrupted():
+        storage, _, log = history()
+        log.delete_records_before(START)
+        storage.kill()
+        return storage, Owner(storage), None
+
+    for storage, log, _ in crashes(interrupted, lambda owner, _: owner.open(CONFIG)):
+        assert [8, 9] == offsets(log) == bases(storage)
+
+
+@pytest.mark.parametrize("offset", [0, 5, 20])
+def test_s28_a_log_that_starts_again_keeps_its_new_files_and_gets_no_old_record(offset):
+    storage, owner, log = history()
+    log.delete_records_before(START)
+    log.truncate_fully_and_start_at(offset)
+    append(log, [b"new"])
+    owner.settle()
+    storage.crash(Random(offset))
+    assert [(offset, b"new")] == read_all(Owner(storage).open(CONFIG).log(0, CONFIG))
+
+
+def test_s28_a_new_log_in_the_folder_of_a_deleted_log_keeps_its_files():
+    storage, owner, log = history()
+    log.delete_records_before(START)
+    owner.directory.delete_log(TOPIC_ID, 0)
+    log = owner.log(0, CONFIG)
+    for _ in range(SEGMENTS):
+        log.roll()
+        append(log, [b"new"])
+    owner.settle()
+    assert list(range(SEGMENTS)) == bases(storage)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda owner, _: owner.directory.set_log_aside(TOPIC_ID, 0, "set-aside/unknown"),
+        lambda owner, _: owner.directory.close(),
+        lambda _, log: log.truncate_to(9),
+    ],
+    ids=["set aside", "closed", "truncated"],
+)
+def test_s28_the_deletion_is_finished_first(change):
+    storage, owner, log = history()
+    log.delete_records_before(START)
+    change(owner, log)
+    assert [8, 9] == bases(storage)
+
+
+def test_s28_a_log_is_neither_compacted_nor_shortened_during_its_deletion():
+    config = replace(CONFIG, cleanup_policy="compact,delete")
+    _, owner, log = history(config=config)
+    append(log, [b"second"])
+    log.roll()
+    append(log, [b"active"])
+    commit(owner, log)
+    log.delete_records_before(SEGMENTS)
+    assert (None, None) == (find_cleanable(log, 0, drops_tombstones=True), find_cut(log, 0))
+    owner.settle()
+    assert None not in (find_cleanable(log, 0, drops_tombstones=True), find_cut(log, 0))
+
+
+def test_s19_a_failed_step_takes_the_directory_offline_and_the_next_start_finishes():
+    storage, owner, log = history()
+    log.delete_records_before(START)
+    storage.fail("rename", errno.EIO, path="4.log")
+    owner.settle()
+    assert owner.directory.is_offline
+    owner.close()
+    assert list(range(4, SEGMENTS)) == bases(storage)
+    assert [8, 9] == offsets(Owner(storage).open(CONFIG).log(0, CONFIG)) == bases(storage)
