@@ -7,9 +7,9 @@ A batch with tombstones may have a delete horizon (KIP-534), which is the time f
 A bit in the attributes marks such a batch, and its base timestamp then holds the horizon.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from operator import le
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 from wire.compression import compress, copy_bytes, decompress, decompress_stored
 from wire.record_batch import CODEC_MASK, HEADER_BYTES, RecordBatch, rebuild_batch
@@ -48,6 +48,19 @@ class RecordSpan(NamedTuple):
     offset_delta: int
     key: bytes | None
     is_tombstone: bool
+
+
+Item = TypeVar("Item")
+
+
+class Paced(Protocol):
+    """Iterates over one item for each record. A thread passes a function that pauses on the way, for other threads."""
+
+    def __call__(self, items: Sequence[Item], /) -> Iterable[Item]: ...
+
+
+def _at_once(items: Sequence[Item]) -> Iterable[Item]:
+    return items
 
 
 def delete_horizon_ms(batch: RecordBatch) -> int | None:
@@ -107,13 +120,13 @@ def offsets_and_timestamps(batch: RecordBatch) -> Iterator[tuple[int, int]]:
         raise invalid("the records end inside a record") from None
 
 
-def record_spans(batch: RecordBatch, data: bytes) -> list[RecordSpan]:
+def record_spans(batch: RecordBatch, data: bytes, *, paced: Paced = _at_once) -> list[RecordSpan]:
     """Return the span of each record in `data`, which holds the uncompressed records of `batch`."""
     count = batch.record_count
     if count < 0 or count * RECORD_BYTES_MIN > len(data):
         raise invalid(f"the batch announces {count} records in {len(data)} bytes")
     try:
-        spans = _spans(data, count)
+        spans = _spans(data, paced(range(count)))
     except IndexError:
         raise invalid("the records end inside a record") from None
     end = spans[-1].end if spans else 0
@@ -127,12 +140,12 @@ def record_spans(batch: RecordBatch, data: bytes) -> list[RecordSpan]:
     return spans
 
 
-def _spans(data: bytes, count: int) -> list[RecordSpan]:
-    """Return the spans of `count` records. For speed, common records are parsed inline, as in wire/records.py."""
+def _spans(data: bytes, indexes: Iterable[int]) -> list[RecordSpan]:
+    """Return a record's span for each index. For speed, common records are parsed inline, as in wire/records.py."""
     spans: list[RecordSpan] = []
     add, make = spans.append, RecordSpan._make
     position, last_safe_position = 0, len(data) - REACH_BYTES
-    for _ in range(count):
+    for _ in indexes:
         if position > last_safe_position:
             add(_span_at(data, position))
             position = spans[-1].end
@@ -203,7 +216,12 @@ def _span_at(data: bytes, start: int) -> RecordSpan:
 
 
 def filtered_batch(
-    batch: RecordBatch, data: bytes, kept: Sequence[RecordSpan], *, horizon_ms: int | None = None
+    batch: RecordBatch,
+    data: bytes,
+    kept: Sequence[RecordSpan],
+    *,
+    horizon_ms: int | None = None,
+    paced: Paced = _at_once,
 ) -> bytearray:
     """Build a copy of `batch` that has only the records in `kept`, which must not be empty.
 
@@ -213,11 +231,11 @@ def filtered_batch(
     assert kept, "a batch without records is an empty_batch"
     old_base, base_timestamp, attributes = batch.base_timestamp, batch.base_timestamp, batch.attributes
     if horizon_ms is None or (horizon_ms == old_base and attributes & DELETE_HORIZON_BIT):
-        payload = b"".join([data[span.start : span.end] for span in kept])
+        payload = b"".join([data[span.start : span.end] for span in paced(kept)])
     else:
         # The horizon replaces the base timestamp, so each record needs a new delta to keep its timestamp.
         base_timestamp, attributes = horizon_ms, attributes | DELETE_HORIZON_BIT
-        payload = b"".join([_with_timestamp(data, span, old_base - horizon_ms) for span in kept])
+        payload = b"".join([_with_timestamp(data, span, old_base - horizon_ms) for span in paced(kept)])
     max_timestamp = batch.max_timestamp
     if not batch.is_log_append_time:
         max_timestamp = old_base + max(span.timestamp_delta for span in kept)

@@ -37,7 +37,7 @@ from runtime.background.backoff import wait_for_event
 from wire.errors import ErrorCode, RefusedError
 
 REST_S: Final = 0.0002
-"""How long the cleaner's thread pauses after every 32 KiB. Otherwise the loop would get to run only every 5 ms."""
+"""How long the cleaner's thread pauses about every millisecond. Otherwise the loop would run only every 5 ms."""
 THROTTLE_S: Final = 1.0
 WRITTEN_WITHIN_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8, 1.6)
 """The successive pauses in which the cleaner waits for a log's sync and checkpoint.

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logstore.compaction.cleaned_file import CleanedFile, CleanedSegment
 from logstore.compaction.offset_map import OffsetMap
+from logstore.compaction.rests import Rests
 from logstore.files.disk import storage_refusal
 from logstore.segments.aborted_transactions import Abort
 from logstore.segments.batch_walk import OFFSET_SPAN, BrokenBatchError, scan_batches
@@ -52,8 +53,8 @@ if TYPE_CHECKING:
 
 STEP_BYTES: Final = 512 << 10
 """The bytes that one step of a cleaning reads and writes. The caller throttles the cleaner between steps."""
-REST_BYTES: Final = 32 << 10
-"""The bytes between two calls of `rest`, in which the cleaner pauses so that the node's loop gets the interpreter."""
+MERGED_SEGMENTS_MAX: Final = 64
+"""The most segments that one cleaning merges into one, because the node's loop renames all their files in one turn."""
 HORIZON_MAX_MS: Final = 1 << 53
 """The latest delete horizon that is written (the year 287396), however large `delete.retention.ms` is."""
 
@@ -181,7 +182,7 @@ class Cleaning:
     ) -> None:
         """Prepare the cleaning. `buffer_bytes` limits the memory of the offset map.
 
-        The cleaner's thread calls `rest` every `REST_BYTES`, so that it can pause for other threads.
+        The cleaner's thread calls `rest` regularly, so that it can pause for other threads (`rests.py`).
         """
         self.plan = plan
         self.totals = CleaningTotals()
@@ -190,12 +191,13 @@ class Cleaning:
         self.first_horizon_ms: int | None = None
         """The earliest time at which a tombstone or marker that this cleaning has kept can be removed."""
         self._storage = storage
-        self._rest = rest
+        self._rests = Rests(rest)
+        self._paced = self._rests.paced
         self._map = OffsetMap(buffer_bytes=buffer_bytes, keys_max=plan.end_offset - plan.first_dirty_offset)
         self._transactions = TransactionWalk(plan.aborts)
         self._file: CleanedFile | None = None
         self._has_passed_unread_batch = False
-        self._unrested_bytes = self._step_bytes = 0
+        self._step_bytes = 0
         self._steps = self._run()
 
     def step(self) -> StepProgress | CleanedSegment | None:
@@ -261,10 +263,7 @@ class Cleaning:
 
     def _count_bytes(self, size_bytes: int) -> None:
         self._step_bytes += size_bytes
-        self._unrested_bytes += size_bytes
-        if self._unrested_bytes >= REST_BYTES:
-            self._unrested_bytes = 0
-            self._rest()
+        self._rests.count(size_bytes=size_bytes)
 
     def _end_step(self) -> StepProgress:
         worked, self._step_bytes = StepProgress(self._step_bytes), 0
@@ -297,7 +296,7 @@ class Cleaning:
             data = uncompressed_records(batch)
         except TooLargeError:
             return True  # its keys are unknown, so they supersede nothing
-        for span in record_spans(batch, data):
+        for span in self._paced(record_spans(batch, data, paced=self._paced)):
             offset = base_offset + span.offset_delta
             if span.key is not None and offset >= first_dirty_offset and not put(span.key, offset):
                 self.end_offset = offset
@@ -405,9 +404,9 @@ class Cleaning:
         except TooLargeError:
             self._has_passed_unread_batch = True
             return batch.source
-        spans = record_spans(batch, data)
+        spans = record_spans(batch, data, paced=self._paced)
         drops_tombstones = self._drops_tombstones(batch) and not self._has_passed_unread_batch
-        committed = spans if self._transactions.abort_of(batch) is None else []
+        committed = self._paced(spans) if self._transactions.abort_of(batch) is None else []
         kept = [span for span in committed if self._is_kept(batch, span, drops_tombstones=drops_tombstones)]
         self.totals.removed_records += len(spans) - len(kept)
         if not kept:
@@ -418,7 +417,7 @@ class Cleaning:
         horizon_ms = None if self._has_passed_unread_batch else self._horizon(batch, kept)
         if horizon_ms is None and len(kept) == len(spans):
             return batch.source
-        return filtered_batch(batch, data, kept, horizon_ms=horizon_ms)
+        return filtered_batch(batch, data, kept, horizon_ms=horizon_ms, paced=self._paced)
 
     def _is_kept(self, batch: RecordBatch, span: RecordSpan, *, drops_tombstones: bool) -> bool:
         offset = batch.base_offset + span.offset_delta
@@ -463,7 +462,7 @@ class Cleaning:
         horizon_ms = None if known_ms is not None and (is_clean or known_ms >= wanted_ms) else wanted_ms
         if horizon_ms is not None:
             base_ms = batch.base_timestamp - horizon_ms
-            if any(abs(base_ms + span.timestamp_delta) > TIMESTAMP_MAX for span in kept):
+            if any(abs(base_ms + span.timestamp_delta) > TIMESTAMP_MAX for span in self._paced(kept)):
                 return None  # the timestamps cannot be encoded, so the tombstone stays
         due_ms = horizon_ms if horizon_ms is not None else known_ms
         if due_ms is not None and (self.first_horizon_ms is None or due_ms < self.first_horizon_ms):
@@ -480,7 +479,7 @@ def _groups(plan: CleaningPlan, end_offset: int) -> Iterator[tuple[int, int]]:
     for index, file in enumerate(plan.files):
         if file.base_offset >= end_offset:
             break
-        fits = size_bytes + file.size_bytes <= plan.config.segment_bytes
+        fits = count < MERGED_SEGMENTS_MAX and size_bytes + file.size_bytes <= plan.config.segment_bytes
         if count and not (fits and file.next_offset - plan.files[first].base_offset < OFFSET_SPAN):
             yield first, count
             first, count, size_bytes = index, 0, 0

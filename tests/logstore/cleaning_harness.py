@@ -26,13 +26,13 @@ def commit(owner, log: PartitionLog) -> None:
     owner.settle()
 
 
-def begin(log: PartitionLog, *, now_ms: int = 0, drops_tombstones: bool = True, buffer_bytes: int = 1 << 16):
+def begin(log: PartitionLog, *, now_ms=0, drops_tombstones=True, buffer_bytes=1 << 16, **options):
     """Start a cleaning of all that can be cleaned; None if there is nothing."""
     found = find_cleanable(log, now_ms, drops_tombstones=drops_tombstones)
     if found is None:
         return None
     plan = plan_cleaning(found, now_ms, drops_tombstones=drops_tombstones)
-    return Cleaning(log.disk.storage, plan, buffer_bytes=buffer_bytes)
+    return Cleaning(log.disk.storage, plan, buffer_bytes=buffer_bytes, **options)
 
 
 def clean(log: PartitionLog, **options) -> Cleaning | None:

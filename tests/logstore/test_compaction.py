@@ -4,10 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from logstore.compaction import cleaning, offset_map, rests
 from logstore.compaction.cleaner import find_cleanable
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, as_map, clean, commit, read_batches, read_keyed
 from tests.logstore.owner import Owner
 from tests.logstore.simulated_storage import SimulatedStorage
+from wire import record_filter
 from wire.compression import Compression
 from wire.record_filter import delete_horizon_ms
 
@@ -197,3 +199,42 @@ def test_records_older_than_the_maximum_lag_are_due_however_few_they_are(owner):
     log.config = replace(COMPACT, min_cleanable_dirty_ratio=0.9, max_compaction_lag_ms=1000)
     assert not find_cleanable(log, 6000, drops_tombstones=True).is_due
     assert find_cleanable(log, 6001, drops_tombstones=True).is_due
+
+
+@pytest.mark.parametrize(
+    ("batch_records", "compression"), [(3000, Compression.NONE), (3000, Compression.ZSTD), (300, Compression.ZSTD)]
+)
+def test_the_cleaner_rests_within_a_batch_however_few_bytes_its_records_take(
+    owner, monkeypatch, batch_records, compression
+):
+    log = owner.log(config=replace(COMPACT, segment_bytes=1 << 20))
+    for first in range(0, 3000, batch_records):
+        append_keyed(log, [(b"%d" % key, None) for key in range(first, first + batch_records)], compression=compression)
+    log.roll()
+    commit(owner, log)
+    works = [0]
+
+    def count_calls(owner, name):
+        real = getattr(owner, name)
+        monkeypatch.setattr(owner, name, lambda *arguments: works.append(works.pop() + 1) or real(*arguments))
+
+    count_calls(offset_map.OffsetMap, "put")
+    count_calls(offset_map.OffsetMap, "last_offset")
+    count_calls(record_filter.RecordSpan, "_make")
+    count_calls(record_filter, "_with_timestamp")
+    clean(log, buffer_bytes=1 << 20, rest=lambda: works.append(0))
+    assert sum(works) > 14_000
+    assert max(works) <= 2 * rests.REST_RECORDS
+    assert 3000 == len(read_keyed(log))
+
+
+def test_many_small_segments_are_merged_a_few_at_a_time(owner, monkeypatch):
+    monkeypatch.setattr(cleaning, "MERGED_SEGMENTS_MAX", 3)
+    log = owner.log(config=COMPACT)
+    for number in range(7):
+        append_keyed(log, [(b"%d" % number, b"v")])
+        log.roll()
+    commit(owner, log)
+    for expected in [0, 3, 6, 7], [0, 7]:
+        clean(log)
+        assert expected == [segment.base_offset for segment in log.segments]
