@@ -11,6 +11,7 @@ Sources: Kafka's LogCleanerManager, and KIP-354 for the maximum lag.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from logstore.compaction.cleaned_file import CleanedSegment
     from logstore.compaction.cleaning import Cleaning, DamagedSegmentError
     from logstore.partition_log import PartitionLog
+    from logstore.segments.aborted_transactions import Abort
 
 NO_BATCHES: Final[frozenset[int]] = frozenset()
 
@@ -46,7 +48,9 @@ class CleanableLog(NamedTuple):
     clean_bytes: int
     dirty_bytes: int
     is_overdue: bool
-    """Whether a cleaning is due at any dirty ratio, as `max.compaction.lag.ms` has passed or tombstones can go."""
+    """Whether a cleaning is due at any dirty ratio, as `max.compaction.lag.ms` has passed or markers can go."""
+    tombstone_segments: tuple[Segment, ...]
+    """The clean segments that have tombstones which can go now."""
 
     @property
     def dirty_ratio(self) -> float:
@@ -54,8 +58,14 @@ class CleanableLog(NamedTuple):
         return self.dirty_bytes / total_bytes if total_bytes else 0.0
 
     @property
-    def is_due(self) -> bool:
+    def is_due_whole(self) -> bool:
+        """Whether a cleaning of all `segments` is due."""
         return self.is_overdue or self.dirty_ratio > self.log.config.min_cleanable_dirty_ratio
+
+    @property
+    def is_due(self) -> bool:
+        """Whether any cleaning is due. It is a partial cleaning unless `is_due_whole`."""
+        return self.is_due_whole or bool(self.tombstone_segments)
 
 
 def find_cleanable(
@@ -83,7 +93,7 @@ def find_cleanable(
     first_dirty_offset = min(first_dirty_offset, segments[count - 1].next_offset)
     dirty = [segment for segment in segments[:count] if segment.next_offset > first_dirty_offset]
     dirty_bytes = sum(segment.size_bytes for segment in dirty)
-    due_ms = compaction.tombstones_due_ms
+    due_ms = compaction.markers_due_ms
     return CleanableLog(
         log,
         count,
@@ -91,7 +101,22 @@ def find_cleanable(
         clean_bytes=sum(segment.size_bytes for segment in segments[:count]) - dirty_bytes,
         dirty_bytes=dirty_bytes,
         is_overdue=(drops_tombstones and due_ms is not None and due_ms <= now_ms) or _exceeds_lag(log, dirty, now_ms),
+        tombstone_segments=_tombstone_segments(log, segments, first_dirty_offset, now_ms) if drops_tombstones else (),
     )
+
+
+def _tombstone_segments(
+    log: PartitionLog, segments: list[Segment], first_dirty_offset: int, now_ms: int
+) -> tuple[Segment, ...]:
+    """Return the segments that begin below `first_dirty_offset` and have due tombstones, in the log's order."""
+    found: dict[Segment, None] = {}
+    for last_offset in sorted(
+        offset for offset, due_ms in log.compaction.tombstones_due_ms.items() if due_ms <= now_ms
+    ):
+        segment = segments[bisect_right(segments, last_offset, key=lambda segment: segment.base_offset) - 1]
+        if log.log_start_offset <= last_offset < segment.next_offset and segment.base_offset < first_dirty_offset:
+            found[segment] = None
+    return tuple(found)
 
 
 def _cleanable_segments(log: PartitionLog, segments: list[Segment], now_ms: int, restart_at: int) -> int:
@@ -120,12 +145,15 @@ def _exceeds_lag(log: PartitionLog, dirty: list[Segment], now_ms: int) -> bool:
 def plan_cleaning(found: CleanableLog, now_ms: int, *, drops_tombstones: bool) -> CleaningPlan:
     """Collect what the cleaner's thread needs for a cleaning. Raise KAFKA_STORAGE_ERROR if the disk can't read it.
 
+    The plan is partial if the log is due only for its tombstones.
+
     `drops_tombstones` allows the removal of old tombstones and markers. Set it only if every replica has all records
     below the high watermark. Otherwise a replica that lags could bring back a deleted key, or keep the records of a
     transaction without ever getting its marker.
     """
     log = found.log
-    segments = tuple(log.segments)[: found.segments]
+    is_partial = found.is_due and not found.is_due_whole
+    segments = found.tombstone_segments if is_partial else tuple(log.segments)[: found.segments]
     return CleaningPlan(
         folder=log.folder,
         segments=segments,
@@ -138,10 +166,22 @@ def plan_cleaning(found: CleanableLog, now_ms: int, *, drops_tombstones: bool) -
         now_ms=now_ms,
         drops_tombstones=drops_tombstones,
         producer_batch_ends=_producer_batch_ends(log),
-        aborts=tuple(find_aborts(log, segments[0].base_offset, segments[-1].next_offset)),
-        markers_end_offset=log.high_watermark if log.producers.has_transactions else 0,
+        aborts=_aborts(log, segments, is_partial=is_partial),
+        markers_end_offset=log.high_watermark if log.producers.has_transactions and not is_partial else 0,
         reserved_bytes=log.disk.reserve_for(log.topic_name),
         generation=log.generation,
+        is_partial=is_partial,
+    )
+
+
+def _aborts(log: PartitionLog, segments: tuple[Segment, ...], *, is_partial: bool) -> tuple[Abort, ...]:
+    if not is_partial:
+        return tuple(find_aborts(log, segments[0].base_offset, segments[-1].next_offset))
+    return tuple(
+        abort
+        for segment in segments
+        for abort in find_aborts(log, segment.base_offset, segment.next_offset)
+        if abort.marker_offset < segment.next_offset
     )
 
 
@@ -217,12 +257,15 @@ def complete(log: PartitionLog, cleaning: Cleaning) -> None:
 
     Call this after the cleaning's last step, which has synced the folder.
     """
-    compaction = log.compaction
-    if not is_current(log, cleaning.plan):
+    compaction, plan = log.compaction, cleaning.plan
+    if not is_current(log, plan):
         return
     compaction.has_unsynced_names = False
-    compaction.clean_end_offset = max(compaction.clean_end_offset, cleaning.end_offset)
-    compaction.tombstones_due_ms = cleaning.first_horizon_ms
+    unread = {offset: due_ms for offset, due_ms in compaction.tombstones_due_ms.items() if not plan.covers(offset)}
+    compaction.tombstones_due_ms = unread | cleaning.tombstones_due_ms
+    if not plan.is_partial:
+        compaction.clean_end_offset = max(compaction.clean_end_offset, cleaning.end_offset)
+        compaction.markers_due_ms = cleaning.markers_due_ms
 
 
 def note_damage_found(log: PartitionLog, plan: CleaningPlan, damaged: DamagedSegmentError) -> bool:

@@ -5,6 +5,9 @@ storage, and the node's loop puts each resulting `CleanedSegment` in place (`cle
 `OffsetMap` with the keys of the dirty part, until the map is full. It then copies all segments up to that offset
 without the superseded records, and merges small segments. Sources: Kafka's Cleaner, KIP-58, KIP-534.
 
+A *partial* cleaning, which is due only for tombstones, copies only the clean segments that have due tombstones, each by
+itself. It removes these tombstones and nothing else. It sets no delete horizon, and does not move the clean part's end.
+
 A batch with a wrong CRC raises DamagedSegmentError, and malformed records raise RefusedError. The segment then stays as
 it is. Invariants:
 - A batch keeps its offsets, epoch and sequences.
@@ -20,6 +23,7 @@ it is. Invariants:
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from enum import Enum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -119,7 +123,10 @@ class SegmentFile(NamedTuple):
 
 
 class CleaningPlan(NamedTuple):
-    """The input of a cleaning: the segments to clean, beginning with the log's first segment, and the settings."""
+    """The input of a cleaning: the segments to clean, and the settings.
+
+    The segments follow each other from the log's first segment on, unless the cleaning `is_partial`.
+    """
 
     folder: str
     segments: tuple[Segment, ...]
@@ -131,15 +138,24 @@ class CleaningPlan(NamedTuple):
     producer_batch_ends: frozenset[int]
     """The last offsets of the batches and markers that must stay, because the producer state is rebuilt from them."""
     aborts: tuple[Abort, ...]
-    """The aborted transactions that overlap the segments. All other transactions in the segments are committed."""
+    """The aborted transactions that overlap the segments. All other transactions in the segments are committed.
+
+    A partial plan has only those whose markers are in its segments.
+    """
     markers_end_offset: int
     """The offset below which the markers of these transactions lie, or 0 if the log has no transactions."""
     reserved_bytes: int
     generation: int
+    is_partial: bool
 
     @property
     def end_offset(self) -> int:
         return self.files[-1].next_offset
+
+    def covers(self, offset: int) -> bool:
+        """Return whether `offset` lies in one of the segments. A full plan also covers what was deleted before them."""
+        index = bisect_right(self.files, offset, key=lambda file: file.base_offset) - 1
+        return offset < self.files[index].next_offset if index >= 0 else not self.is_partial
 
 
 class DamagedSegmentError(Exception):
@@ -188,14 +204,18 @@ class Cleaning:
         self.totals = CleaningTotals()
         self.end_offset = plan.first_dirty_offset
         """The offset up to which the log is clean once the last step is done."""
-        self.first_horizon_ms: int | None = None
-        """The earliest time at which a tombstone or marker that this cleaning has kept can be removed."""
+        self.tombstones_due_ms: dict[int, int] = {}
+        self.markers_due_ms: int | None = None
+        """When the tombstones and markers that this cleaning has kept are due, as in `CompactionState`."""
         self._storage = storage
         self._rests = Rests(rest)
         self._paced = self._rests.paced
-        self._map = OffsetMap(buffer_bytes=buffer_bytes, keys_max=plan.end_offset - plan.first_dirty_offset)
+        keys_max = 0 if plan.is_partial else plan.end_offset - plan.first_dirty_offset
+        self._map = OffsetMap(buffer_bytes=buffer_bytes, keys_max=keys_max)
         self._transactions = TransactionWalk(plan.aborts)
         self._file: CleanedFile | None = None
+        self._copied = plan.files[0]
+        """The segment whose batches are being copied."""
         self._has_passed_unread_batch = False
         self._step_bytes = 0
         self._steps = self._run()
@@ -220,9 +240,13 @@ class Cleaning:
             self._file = None
 
     def _run(self) -> Generator[StepProgress | CleanedSegment, None, None]:
-        yield from self._fill_map()
-        for first, count in _groups(self.plan, self.end_offset):
-            yield from self._clean(first, count)
+        if self.plan.is_partial:
+            for index in range(len(self.plan.files)):
+                yield from self._clean(index, 1)
+        else:
+            yield from self._fill_map()
+            for first, count in _groups(self.plan, self.end_offset):
+                yield from self._clean(first, count)
         self._storage.fsync_directory(self.plan.folder)
 
     # ---- reading
@@ -321,6 +345,7 @@ class Cleaning:
         )
         is_changed, dropped = count > 1, None
         for index in range(first, first + count):
+            self._copied = plan.files[index]
             for batch in self._batches(index):
                 kept = self._filtered(batch)
                 is_changed = is_changed or kept is not batch.source
@@ -333,6 +358,10 @@ class Cleaning:
         if dropped is not None and not cleaned_file.size_bytes:
             self._append(cleaned_file, dropped, self._placeholder(dropped))
         aborts = self._transactions.take_index_entries()
+        if plan.is_partial:  # all markers stay, and so do their entries
+            aborts = tuple(
+                one for one in plan.aborts if files[0].base_offset <= one.marker_offset < files[0].next_offset
+            )
         if is_changed and cleaned_file.size_bytes < OFFSET_SPAN:
             cleaned_file.finish(modified_ms=self._modified_ms(files))
             self._file = None
@@ -376,6 +405,8 @@ class Cleaning:
 
         If the batch is unchanged, the result is the very object `batch.source`, which callers test with `is`.
         """
+        if self.plan.is_partial:
+            return self._without_due_tombstones(batch)
         if batch.is_control:
             return self._filtered_marker(batch)
         kept = self._filtered_data(batch)
@@ -432,6 +463,41 @@ class Cleaning:
 
     # ---- tombstones
 
+    def _without_due_tombstones(self, batch: RecordBatch) -> Bytes | None:
+        """Return what a partial cleaning keeps of a batch, as `_filtered` does.
+
+        The batch of a transaction stays even without records. The next full cleaning then sees that the transaction
+        had batches until then, and keeps its marker for another `delete.retention.ms`.
+        """
+        if batch.is_control or batch.last_offset >= self.plan.first_dirty_offset or self._has_passed_unread_batch:
+            return batch.source
+        try:
+            data = uncompressed_records(batch)
+        except TooLargeError:
+            # No earlier segment has such a batch, or the last full cleaning would have noted no tombstone of this one.
+            self._has_passed_unread_batch = True
+            return batch.source
+        horizon_ms = delete_horizon_ms(batch)
+        spans = [] if horizon_ms is None else record_spans(batch, data, paced=self._paced)
+        kept = [span for span in spans if not span.is_tombstone]
+        if horizon_ms is None or len(kept) == len(spans):
+            return batch.source
+        if not self._drops_tombstones(batch):
+            self._note_due(batch, horizon_ms)
+            return batch.source
+        self.totals.removed_records += len(spans) - len(kept)
+        if kept:
+            return filtered_batch(batch, data, kept, paced=self._paced)
+        return empty_batch(batch) if batch.is_transactional or self._must_stay(batch) else None
+
+    def _note_due(self, batch: RecordBatch, due_ms: int) -> None:
+        """Note when a marker that stays, or the tombstones of a batch that stay, may be removed."""
+        if batch.is_control:
+            self.markers_due_ms = max(due_ms, self.markers_due_ms or due_ms)
+        else:
+            last_offset = self._copied.next_offset - 1
+            self.tombstones_due_ms[last_offset] = min(due_ms, self.tombstones_due_ms.get(last_offset, due_ms))
+
     def _drops_tombstones(self, batch: RecordBatch) -> bool:
         """Return whether the tombstones of this batch, or the marker that it is, may be removed now.
 
@@ -452,7 +518,7 @@ class Cleaning:
         The delete horizon is the time from which they may be removed (KIP-534). A batch that was clean before keeps the
         horizon that it has. In a dirty batch, an earlier horizon from the leader is replaced, because this log may have
         held older records of the key until now. `begins_again` asks for the same treatment of a marker whose
-        transaction had batches until now. The method also updates `first_horizon_ms`.
+        transaction had batches until now. The method also notes when the batch is due.
         """
         if batch.last_offset >= self.end_offset or not any(span.is_tombstone or batch.is_control for span in kept):
             return None
@@ -465,8 +531,8 @@ class Cleaning:
             if any(abs(base_ms + span.timestamp_delta) > TIMESTAMP_MAX for span in self._paced(kept)):
                 return None  # the timestamps cannot be encoded, so the tombstone stays
         due_ms = horizon_ms if horizon_ms is not None else known_ms
-        if due_ms is not None and (self.first_horizon_ms is None or due_ms < self.first_horizon_ms):
-            self.first_horizon_ms = due_ms
+        if due_ms is not None:
+            self._note_due(batch, due_ms)
         return horizon_ms
 
 

@@ -9,7 +9,7 @@ means that the log is or was compacted. Invariants:
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from wire.identifiers import NO_EPOCH, NO_OFFSET
@@ -46,8 +46,17 @@ class CompactionState:
     """Whether the checkpoint on disk says that there may be holes."""
     has_unsynced_names: bool = False
     """Whether cleaned segments were renamed since the folder was last synced."""
-    tombstones_due_ms: int | None = None
-    """The wall-clock time at which the first tombstone of the clean part may be removed, or None if none is known."""
+    tombstones_due_ms: dict[int, int] = field(default_factory=dict)
+    """For each clean segment with known tombstones, the wall-clock time at which the first of them may be removed.
+
+    The key is the segment's last offset, which still leads to its records after it was merged or shortened.
+    """
+    markers_due_ms: int | None = None
+    """The wall-clock time by which all markers that wait for removal may be removed, or None if none is known.
+
+    Only a pass over the whole log removes markers. Waiting for the last marker and not for the first limits the passes
+    that markers cause to one in `delete.retention.ms`.
+    """
     stopped_by: str | None = None
     """The error that excludes this log from cleaning until a restart."""
     refused_hole: tuple[int, int] = (NO_OFFSET, NO_OFFSET)

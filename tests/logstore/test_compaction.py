@@ -98,7 +98,7 @@ def test_a_tombstone_stays_for_delete_retention_ms_and_is_then_removed(owner):
     assert (2, b"gone", None) in read_keyed(log)
     clean(log, now_ms=11_000)
     assert [(1, b"here", b"2"), (3, b"also", b"3"), (4, b"x", b"4")] == read_keyed(log)
-    assert log.compaction.tombstones_due_ms is None
+    assert {} == log.compaction.tombstones_due_ms
 
 
 def test_nothing_is_touched_above_the_high_watermark_or_younger_than_the_lag(owner):
@@ -211,12 +211,13 @@ def test_the_cleaner_rests_within_a_batch_however_few_bytes_its_records_take(
     for first in range(0, 3000, batch_records):
         append_keyed(log, [(b"%d" % key, None) for key in range(first, first + batch_records)], compression=compression)
     log.roll()
+    log.sync_again()
     commit(owner, log)
     works = [0]
 
-    def count_calls(owner, name):
-        real = getattr(owner, name)
-        monkeypatch.setattr(owner, name, lambda *arguments: works.append(works.pop() + 1) or real(*arguments))
+    def count_calls(holder, name):
+        real = getattr(holder, name)
+        monkeypatch.setattr(holder, name, lambda *arguments: works.append(works.pop() + 1) or real(*arguments))
 
     count_calls(offset_map.OffsetMap, "put")
     count_calls(offset_map.OffsetMap, "last_offset")
