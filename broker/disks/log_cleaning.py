@@ -12,6 +12,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from functools import partial
+from itertools import compress
 from typing import Final
 
 from broker.clock_check import NOTHING_IS_OLD_MS, ClockCheck
@@ -19,6 +20,7 @@ from broker.configuration.part_settings import CleaningSettings
 from broker.disks.log_directories import LogDirectories
 from broker.event_log import logger
 from broker.machine import Machine
+from broker.steps import Pace, collect
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import (
     CleanableLog,
@@ -87,24 +89,46 @@ class LogCleaning:
             self._is_pause_too_long.set()
 
     async def _clean_all(self) -> None:
-        """Clean all due logs, or stop at the first that fails for lack of space or descriptors."""
-        await self._write_recovery_points()
-        goes_on = True
-        while goes_on and (found := self._next()) is not None:
-            goes_on = await self._clean(found)
+        """Clean all due logs, or stop at the first that fails for lack of space or descriptors.
+
+        The logs are searched once for a whole round. The new ends of their clean parts are stored by the next regular
+        checkpoint, and a crash before that only causes another cleaning.
+        """
+        pace = Pace()
+        while due := await self._due_logs():
+            for log in due:
+                await pace.pause_if_due()
+                # The log may have changed while other logs were cleaned.
+                if (found := self._due(log)) is not None and not await self._clean(found):
+                    return
+            # A log stays due if its keys did not fit into the map. Another round then follows without a pause.
+            if not any(await pace.collect(map(self._due, due))):
+                return
 
     def close(self) -> None:
         """Wait until the cleaner's thread has finished its current step. Cancel `run` first."""
         self._executor.shutdown()
 
-    async def _write_recovery_points(self) -> None:
-        """Checkpoint the recovery points of the logs that are due, since only records below them may be cleaned."""
+    # ---- the choice
+
+    async def _due_logs(self) -> list[PartitionLog]:
+        """Return the logs that are due, beginning with the log that needs cleaning most."""
+        compacted = [log for log in self._directories.logs() if log.config.compacts]
+        found = await collect(self._due(log, after_checkpoint=True) for log in compacted)
+        due = [one.log for one in sorted(filter(None, found), key=_urgency, reverse=True)]
+        await self._write_recovery_points(due)
+        return due
+
+    async def _write_recovery_points(self, logs: list[PartitionLog]) -> None:
+        """Checkpoint the recovery points of these logs if necessary, since only records below them may be cleaned."""
         for pause_s in WRITTEN_WITHIN_S:
-            waiting = [log for log in self._directories.logs() if self._waits_for_checkpoint(log)]
-            if not waiting:
+            waits = await collect(map(self._waits_for_checkpoint, logs))
+            if not (logs := list(compress(logs, waits))):
                 return
             synced = []
-            for log in waiting:
+            for log in logs:
+                if log.is_closed:
+                    continue
                 if log.recovery_point.segment_base_offset < log.segments[-1].base_offset:
                     log.sync_again()
                 else:
@@ -113,29 +137,21 @@ class LogCleaning:
             await asyncio.sleep(pause_s)
 
     def _waits_for_checkpoint(self, log: PartitionLog) -> bool:
-        if not log.config.compacts or ((found := self._cleanable(log)) is not None and found.is_due):
-            return False
-        found = self._cleanable(log, after_checkpoint=True)
-        return found is not None and found.is_due
+        """Whether a checkpoint would make the log due, or would turn its partial cleaning into a full one."""
+        found, later = self._due(log), self._due(log, after_checkpoint=True)
+        return later is not None and (found is None or (later.is_due_whole and not found.is_due_whole))
 
-    # ---- the choice
-
-    def _next(self) -> CleanableLog | None:
-        """Return the log that needs cleaning most, or None if no log is due."""
-        due = [
-            found for log in self._directories.logs() if (found := self._cleanable(log)) is not None and found.is_due
-        ]
-        return max(due, key=lambda found: (found.is_overdue, found.dirty_ratio), default=None)
-
-    def _cleanable(self, log: PartitionLog, *, after_checkpoint: bool = False) -> CleanableLog | None:
+    def _due(self, log: PartitionLog, *, after_checkpoint: bool = False) -> CleanableLog | None:
+        """Return what can be cleaned of a log, or None if no cleaning is due."""
         if not log.config.compacts or (terms := self._terms(log)) is None:
             return None
         now_ms, drops_tombstones = terms
         try:
-            return find_cleanable(log, now_ms, drops_tombstones=drops_tombstones, after_checkpoint=after_checkpoint)
+            found = find_cleanable(log, now_ms, drops_tombstones=drops_tombstones, after_checkpoint=after_checkpoint)
         except (RefusedError, OSError) as error:
             self._stop(log, error)
             return None
+        return found if found is not None and found.is_due else None
 
     def _terms(self, log: PartitionLog) -> tuple[int, bool] | None:
         """Return the time that the cleaning takes as the present, and whether it may remove tombstones (S20).
@@ -205,7 +221,6 @@ class LogCleaning:
             raise
         complete(log, cleaning)
         self._log_result(log, cleaning, freed_bytes=size_bytes - log.size_bytes, seconds=loop.time() - began_s)
-        await self._directories.checkpoint([log.key])
 
     async def _throttle(self, size_bytes: int) -> None:
         """Wait until the bytes read and written are within the limit."""
@@ -249,6 +264,7 @@ class LogCleaning:
             "log compacted",
             log=log.name,
             clean_end_offset=cleaning.end_offset,
+            only_tombstones=cleaning.plan.is_partial,
             removed_records=totals.removed_records,
             freed_bytes=freed_bytes,
             seconds=round(seconds, 3),
@@ -259,6 +275,10 @@ class LogCleaning:
                 log=log.name,
                 records=totals.keyless_records,
             )
+
+
+def _urgency(found: CleanableLog) -> tuple[bool, float]:
+    return found.is_overdue or bool(found.tombstone_segments), found.dirty_ratio
 
 
 def _discard(cleaning: Cleaning, step: asyncio.Future[StepProgress | CleanedSegment | None]) -> None:

@@ -3,10 +3,11 @@
 import asyncio
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from broker.disks import log_directories
+from broker.disks import log_cleaning, log_directories
 from broker.replication.replica import ACKS_ALL
 from logstore.log_directory import LogDirectory
 from tests.broker.nodes import leader_on, ready
@@ -151,3 +152,31 @@ async def test_a_stop_during_a_cleaning_loses_no_record(tmp_path: Path):
         last = {key: value for _, key, value in await records(replica)}
         assert {b"k%d" % (number % 50): bytes(5000) + b"%d" % number for number in range(100, 150)} == last
         await until(lambda: not list(Path(replica.log.folder).glob("*.cleaned")))
+
+
+async def test_a_round_searches_and_checkpoints_the_logs_once_however_many_it_cleans(tmp_path: Path, monkeypatch):
+    async with running_site(tmp_path, settings=["log.cleaner.backoff.ms=86400000"]) as site:
+        await create(site.node, "latest", 20, cleanup_policy="compact", segment_bytes="1000")
+        await until(lambda: len(site.node.replicas()) == 20 and all(one.is_leader for one in site.node.replicas()))
+        replicas = list(site.node.replicas())
+        for _ in range(2):
+            await asyncio.gather(*(put(replica, b"k", bytes(600)) for replica in replicas))
+        searches, checkpoints = Mock(wraps=log_cleaning.find_cleanable), []
+        monkeypatch.setattr(log_cleaning, "find_cleanable", searches)
+        checkpoint = LogDirectory.checkpoint
+        monkeypatch.setattr(LogDirectory, "checkpoint", lambda one: checkpoints.append(checkpoint(one)))
+        await site.http("PUT", "/broker-configs/log.cleaner.backoff.ms", json={"value": "20"})
+        await until(lambda: all(replica.log.compaction.clean_end_offset for replica in replicas))
+        assert searches.call_count <= 18 * len(replicas)
+        assert len(checkpoints) <= len(log_cleaning.WRITTEN_WITHIN_S)
+
+
+async def test_a_node_removes_the_due_tombstones_of_a_quiet_log(tmp_path: Path):
+    async with running_site(tmp_path, settings=["log.cleaner.backoff.ms=20"]) as site:
+        await site.create(cleanup_policy="compact", delete_retention_ms="0")
+        replica = site.replica()
+        await put(replica, b"gone", None)
+        await put(replica, b"kept", b"1")
+        replica.log.roll()
+        await until(lambda: replica.log.compaction.clean_end_offset and not replica.log.compaction.tombstones_due_ms)
+        assert [(1, b"kept", b"1")] == await records(replica)
