@@ -15,7 +15,7 @@ from logstore.log.aborts import find_aborts
 from logstore.log.compaction_basis import extend_basis, is_compacted, limit_basis
 from logstore.log.compaction_state import Basis
 from logstore.log.damage import known_producers, known_transactions, mark_damaged
-from logstore.log.log_reader import ReadRequest, find_timestamp, read_slice
+from logstore.log.log_reader import ReadRequest, find_timestamp, load_next_timestamp, newest_timestamp, read_slice
 from logstore.log.log_state import LogState
 from logstore.log.replicated_append import check_replicated, start_of_whole_batch
 from logstore.log.retention import delete_records_before, expire_segments
@@ -285,6 +285,17 @@ class PartitionLog(LogState):
     ) -> TimestampOffset | None:
         """Find the first record below `upper_offset` whose timestamp is at least `timestamp_ms` (ListOffsets)."""
         return find_timestamp(self, timestamp_ms, upper_offset, cached_only=cached_only)
+
+    def newest_timestamp_ms(self, *, cached_only: bool = False) -> int:
+        """Return the greatest timestamp in the log, or -1 if it has none."""
+        return newest_timestamp(self, cached_only=cached_only)
+
+    def load_next_timestamp(self, offset: int, timestamp_ms: int, *, cached_only: bool = False) -> int | None:
+        """Take one step in preparing a search by time. Begin with the offset 0, and pass each result until it is None.
+
+        The steps read the greatest timestamp of each segment that the search must pass. The log may change meanwhile.
+        """
+        return load_next_timestamp(self, offset, timestamp_ms, cached_only=cached_only)
 
     def known_producers(self) -> ProducerState:
         """Return the state of idempotent producers; raises KAFKA_STORAGE_ERROR if the disk cannot read it."""

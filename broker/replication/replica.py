@@ -39,6 +39,7 @@ from broker.replication.replica_context import rests_on_log_end
 from broker.replication.replica_role import ReplicaRole
 from broker.replication.stored_records import StoredRead, freed_newest_ms
 from broker.replication.write_admission import check_write
+from broker.steps import Pace
 from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import (
     ALL_OFFSETS,
@@ -52,6 +53,7 @@ from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 from wire.markers import Marker
 from wire.record_batch import TRANSACTIONAL_BIT, RecordBatch, check_batches, read_header, stamp
+from wire.records import TIMESTAMP_MAX
 
 __all__ = ["ACKS_ALL", "ACKS_LEADER", "ACKS_NONE", "Fetched", "Replica"]
 
@@ -376,8 +378,7 @@ class Replica(ReplicaRole):
                 await asyncio.wait([loading])
             else:
                 await self._wait_for_load(loading)
-            if self.log.is_closed:
-                raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self.name} was closed during a read: try again")
+            self._check_open()
 
     async def _wait_for_load(self, loading: Load) -> None:
         assert isinstance(loading, asyncio.Future)
@@ -568,10 +569,30 @@ class Replica(ReplicaRole):
                 self._require_leader()
                 if (found := await self.store.find_timestamp(self.log, timestamp_ms)) is not None:
                     return found
+            await self._load_timestamps(timestamp_ms)
             found = await self.read_when_cached(search_log)
             # Both searches may have missed the records that have moved from the log to the store meanwhile.
             if start_offset == self.log.log_start_offset:
                 return found
+
+    async def newest_timestamp_ms(self) -> int:
+        """Return the greatest timestamp in the local log, or -1 if it has none. A thread waits for the disk."""
+        await self._load_timestamps(TIMESTAMP_MAX)
+        return await self.read_when_cached(self.log.newest_timestamp_ms)
+
+    async def _load_timestamps(self, timestamp_ms: int) -> None:
+        """Load the segments that a search by time must pass, one by one, so that no miss restarts the whole search."""
+        self._require_leader()
+        pace = Pace()
+        offset: int | None = 0
+        while offset is not None:
+            offset = await self.read_when_cached(partial(self.log.load_next_timestamp, offset, timestamp_ms))
+            await pace.pause_if_due()
+            self._check_open()
+
+    def _check_open(self) -> None:
+        if self.log.is_closed:
+            raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self.name} was closed during a read: try again")
 
     def _read(
         self,

@@ -28,7 +28,14 @@ from crc32c import crc32c
 from logstore.files.disk import read_refusal
 from logstore.log.damage import mark_damaged, note_damage, note_missing_end
 from logstore.log.epoch_repair import has_known_epoch, repair_epochs
-from logstore.log_answers import ALL_OFFSETS, DamagedRangeError, LogSlice, OffsetOutOfRangeError, TimestampOffset
+from logstore.log_answers import (
+    ALL_OFFSETS,
+    DamagedRangeError,
+    LogSlice,
+    NotCachedError,
+    OffsetOutOfRangeError,
+    TimestampOffset,
+)
 from logstore.segments.batch_walk import (
     BASE_OFFSET_BYTES,
     BATCH_LENGTH_MIN,
@@ -41,7 +48,7 @@ from wire.record_batch import ATTRIBUTES_AT, HEADER_BYTES, RecordBatch, iterate_
 from wire.record_filter import offsets_and_timestamps
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from logstore.log.log_state import LogState
     from logstore.segments.segment import Segment
@@ -64,6 +71,8 @@ SKIP_BYTES: Final = 64 << 10
 """The size of the reads with which a consumer skips batches without records, however small its `max_bytes` is."""
 GROWTH: Final = 4
 """The factor by which a read grows when its estimate of the bytes was too small."""
+LOADS_MAX: Final = 8
+"""The most segments whose greatest timestamp one search with `cached_only` reads from their files."""
 
 
 @dataclass(slots=True)
@@ -326,8 +335,8 @@ def _announced_bytes(data: bytes | memoryview) -> int:
 def find_timestamp(log: LogState, timestamp_ms: int, upper_offset: int, *, cached_only: bool) -> TimestampOffset | None:
     """Return the first record below `upper_offset` whose timestamp is at least `timestamp_ms`, or None."""
     upper_offset = min(upper_offset, log.log_end_offset)
-    for segment in log.segments:
-        if segment.next_offset <= log.log_start_offset:
+    for segment in _timed_segments(log, cached_only=cached_only):
+        if segment.next_offset <= log.log_start_offset or segment.max_timestamp_ms < timestamp_ms:
             continue
         find = partial(_find_in_segment, log, segment, timestamp_ms, cached_only=cached_only)
         found = _read_around_damage(log, segment, find)
@@ -336,11 +345,48 @@ def find_timestamp(log: LogState, timestamp_ms: int, upper_offset: int, *, cache
     return None
 
 
+def newest_timestamp(log: LogState, *, cached_only: bool) -> int:
+    """Return the greatest timestamp in the log, or -1 if it has none."""
+    return max((segment.max_timestamp_ms for segment in _timed_segments(log, cached_only=cached_only)), default=-1)
+
+
+def _timed_segments(log: LogState, *, cached_only: bool) -> Iterator[Segment]:
+    """Yield the log's segments, each with its greatest timestamp loaded.
+
+    Loading thousands of segments takes too long for one turn of the loop even from the page cache. So `cached_only`
+    raises NotCachedError after `LOADS_MAX` of them, and the caller should then use `load_next_timestamp`.
+    """
+    loads = 0
+    for segment in log.segments:
+        if not segment.is_loaded:
+            loads += 1
+            if cached_only and loads > LOADS_MAX:
+                raise NotCachedError(segment.time_index.path, position=0, size_bytes=1)
+            _load_timestamp(log, segment, cached_only=cached_only)
+        yield segment
+
+
+def load_next_timestamp(log: LogState, offset: int, timestamp_ms: int, *, cached_only: bool) -> int | None:
+    """Load the next segment that a search for `timestamp_ms` must pass, beginning with the segment of `offset`.
+
+    Return the offset for the next call, or None if the search needs no more segments.
+    """
+    for segment in log.segments.from_offset(offset):
+        if not segment.is_loaded:
+            _load_timestamp(log, segment, cached_only=cached_only)
+            return segment.base_offset
+        if segment.max_timestamp_ms >= timestamp_ms and segment.next_offset > log.log_start_offset:
+            break
+    return None
+
+
+def _load_timestamp(log: LogState, segment: Segment, *, cached_only: bool) -> None:
+    _read_around_damage(log, segment, partial(segment.find_max_timestamp_ms, cached_only=cached_only))
+
+
 def _find_in_segment(
     log: LogState, segment: Segment, timestamp_ms: int, *, cached_only: bool
 ) -> TimestampOffset | None:
-    if segment.find_max_timestamp_ms(cached_only=cached_only) < timestamp_ms:
-        return None
     position, offset = segment.start_for_timestamp(timestamp_ms, cached_only=cached_only)
     for head in segment.heads(position, offset, cached_only=cached_only):
         if head.max_timestamp_ms >= timestamp_ms and head.next_offset > log.log_start_offset:

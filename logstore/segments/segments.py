@@ -46,7 +46,10 @@ class Segments:
             yield segments[-1]
             return
         index = max(bisect_right(segments, offset, key=lambda segment: segment.base_offset) - 1, 0)
-        yield from segments[index:]
+        # A slice would cost as much as the log has segments, also for a caller that takes only the first.
+        while index < len(segments):
+            yield segments[index]
+            index += 1
 
     def holds(self, run: Sequence[Segment]) -> bool:
         """Return whether the list still contains these very segment objects, one after the other."""

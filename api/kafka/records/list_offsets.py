@@ -11,7 +11,6 @@ the offsets of tiered storage (8, 9 and 11: KIP-405, KIP-1005, KIP-1023). The ti
 
 import asyncio
 from contextlib import suppress
-from functools import partial
 from typing import Final, NamedTuple
 
 from api.kafka.context import Caller
@@ -112,10 +111,6 @@ def _stored_end(replica: Replica, timestamp: int) -> _FoundOffset:
     return _with_epoch(replica, stored.end_offset)
 
 
-def _newest_ms(replica: Replica, *, cached_only: bool) -> int:
-    return max((segment.find_max_timestamp_ms(cached_only=cached_only) for segment in replica.log.segments), default=-1)
-
-
 class _OffsetFinder:
     """Finds the offset for each partition of one request, and notes the partitions whose answers have to wait."""
 
@@ -177,7 +172,8 @@ class _OffsetFinder:
                 raise found
             return found
         with suppress(NotCachedError):
-            timestamp_ms = _newest_ms(replica, cached_only=True) if timestamp == MAX_TIMESTAMP else timestamp
+            is_newest = timestamp == MAX_TIMESTAMP
+            timestamp_ms = replica.log.newest_timestamp_ms(cached_only=True) if is_newest else timestamp
             if not replica.may_be_in_store(timestamp_ms):
                 if timestamp_ms < 0:
                     return None
@@ -191,7 +187,7 @@ class _OffsetFinder:
         try:
             timestamp_ms = timestamp
             if timestamp == MAX_TIMESTAMP:
-                timestamp_ms = await replica.read_when_cached(partial(_newest_ms, replica))
+                timestamp_ms = await replica.newest_timestamp_ms()
                 if replica.may_be_in_store(timestamp_ms):
                     timestamp_ms = max(await replica.store.newest_ms(replica.log), timestamp_ms)
             if timestamp_ms >= 0:
