@@ -64,7 +64,8 @@ class OffsetMap:
         ends, firsts, seconds = self._ends, self._first, self._second
         while ends[slot]:
             if firsts[slot] == first and seconds[slot] == second:
-                return ends[slot] - 1
+                found: int = ends[slot] - 1
+                return found
             slot += 1
             if slot == self._slots:
                 slot = 0
