@@ -13,6 +13,8 @@ import termios
 
 def unsent_bytes(transport: asyncio.WriteTransport) -> int:
     """Return the number of written bytes that the kernel has not accepted yet, in all layers of the transport."""
+    if _is_detached(transport):
+        return 0
     unsent = transport.get_write_buffer_size()
     beneath = _transport_beneath(transport)
     return unsent if beneath is None else unsent + beneath.get_write_buffer_size()
@@ -27,6 +29,14 @@ def can_send(transport: asyncio.WriteTransport) -> bool:
     return not transport.is_closing() and not (beneath is not None and beneath.is_closing())
 
 
+def _is_detached(transport: asyncio.BaseTransport) -> bool:
+    """Whether a TLS transport was closed twice, after which most of its methods raise AttributeError.
+
+    asyncio still ends the connection, at the latest at its timeout for the TLS shutdown.
+    """
+    return getattr(transport, "_ssl_protocol", True) is None
+
+
 def _transport_beneath(transport: asyncio.WriteTransport) -> asyncio.WriteTransport | None:
     beneath: asyncio.WriteTransport | None = getattr(getattr(transport, "_ssl_protocol", None), "_transport", None)
     return beneath
@@ -34,8 +44,8 @@ def _transport_beneath(transport: asyncio.WriteTransport) -> asyncio.WriteTransp
 
 def unacknowledged_bytes(transport: asyncio.BaseTransport) -> int:
     """Return the number of bytes in the kernel that the peer has not acknowledged, or 0 if the system does not say."""
-    sock = transport.get_extra_info("socket")
-    if sock is None:
+    sock = None if _is_detached(transport) else transport.get_extra_info("socket")
+    if sock is None or sock.fileno() < 0:
         return 0
     try:
         return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, b"\0\0\0\0"), sys.byteorder)

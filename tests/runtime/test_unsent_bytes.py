@@ -5,7 +5,7 @@ import ssl
 
 import pytest
 
-from runtime.sockets.unsent_bytes import unacknowledged_bytes, unsent_bytes
+from runtime.sockets.unsent_bytes import can_send, unacknowledged_bytes, unsent_bytes
 from tests.kraft.peer_authority import Authority
 from tests.waiting import until
 
@@ -33,6 +33,12 @@ async def test_bytes_are_counted_until_the_other_end_took_them(tmp_path, is_encr
         assert SIZE_BYTES / 10 < unsent_bytes(transport) < SIZE_BYTES * 1.01
         assert SIZE_BYTES == len(await reader.readexactly(SIZE_BYTES))
         await until(lambda: not unsent_bytes(transport) and not unacknowledged_bytes(transport))
+        # aiohttp closes a connection again whose client has closed it, and the listener may check it before its end.
+        transport.close()
+        transport.close()
+        assert (0, 0, False) == (unsent_bytes(transport), unacknowledged_bytes(transport), can_send(transport))
+        await accepted[0].wait_closed()
+        assert (0, 0, False) == (unsent_bytes(transport), unacknowledged_bytes(transport), can_send(transport))
     finally:
         writer.close()
         accepted[0].close()
