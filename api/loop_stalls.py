@@ -17,6 +17,7 @@ from types import FrameType
 from typing import Final, NamedTuple
 
 from broker.event_log import logger
+from runtime.background.timer import Timer
 
 CHECK_S: Final = 0.1
 STALL_S: Final = 0.1
@@ -113,6 +114,8 @@ def _name_of(handle: object) -> str:
     owner = getattr(callback, "__self__", None)
     if isinstance(owner, asyncio.Task):
         return f"{_qualified_name(owner.get_coro())} in the task {owner.get_name()!r}"
+    if isinstance(owner, Timer):
+        return _qualified_name(getattr(handle, "_args", [None])[0])
     if isinstance(owner, asyncio.BaseTransport):
         return f"{_qualified_name(callback)} for {_qualified_name(getattr(owner, '_protocol', None))}"
     return _qualified_name(callback)

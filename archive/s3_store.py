@@ -19,6 +19,7 @@ from archive.s3_failures import S3RequestError, is_panic
 from archive.s3_settings import CHECKSUM, choose_settings, hide_unused_variables
 from archive.store import ArchivedFileError, DeniedError, MissingFileError, StoreError, cut_file, missing_file
 from runtime.background.backoff import Backoff
+from runtime.background.timer import Timer
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
@@ -74,22 +75,22 @@ class UploadWatch:
         """Limit the time of the upload in the `async with` block, and raise TimeoutError if it takes too long."""
         loop = asyncio.get_running_loop()
         began_s, timeout, allowed_s = loop.time(), asyncio.timeout(None), 0.0
-        timer: asyncio.TimerHandle
+        timer = Timer(loop)
 
         def check() -> None:
-            nonlocal timer, allowed_s
+            nonlocal allowed_s
             # The uploads share the line evenly. So while this upload sends its bytes, every other upload sends at most
             # the same number of bytes.
             shared_bytes = sum(min(size_bytes, other_bytes) for other_bytes in self._sizes.values())
             allowed_s = max(allowed_s, self._stall_s + shared_bytes / self._bytes_per_s)
             if loop.time() < began_s + allowed_s:
-                timer = loop.call_later(self._stall_s / 4, check)
+                timer.set_after(self._stall_s / 4, check)
             else:
                 self._bytes_per_s = SLOWEST_BYTES_PER_S  # perhaps the line has become slower
                 timeout.reschedule(loop.time())
 
         self._sizes[timeout] = size_bytes
-        timer = loop.call_later(self._stall_s / 4, check)
+        timer.set_after(self._stall_s / 4, check)
         try:
             async with timeout:
                 yield

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Hashable
 
 from broker.purgatory import Completion, Purgatory, WaitEnd, Waiter, Watcher
+from runtime.background.timer import Timer
 
 
 class AsyncPurgatory:
@@ -13,9 +14,7 @@ class AsyncPurgatory:
         self._loop = loop
         self._purgatory = Purgatory()
         self.count = self._purgatory.count
-        self._timer: asyncio.TimerHandle | None = None
-        self._timer_ms = 0.0
-        """The deadline for which `_timer` is set."""
+        self._timer = Timer(self._loop)
 
     async def wait_for(self, key: Hashable, threshold: int, *, timeout_ms: float) -> bool:
         """Wait until `key` reaches `threshold` and return True, or return False at the timeout.
@@ -46,7 +45,7 @@ class AsyncPurgatory:
         """Call `complete` once, as `Purgatory.wait` does, and never before this method returns."""
         deadline_ms = self._loop.time() * 1000 + timeout_ms
         waiter = self._purgatory.wait(key, threshold, deadline_ms=deadline_ms, complete=complete)
-        if self._timer is None or self._timer_ms > deadline_ms:
+        if deadline_ms / 1000 < self._timer.when_s:
             self._arm()
         return waiter
 
@@ -68,22 +67,13 @@ class AsyncPurgatory:
 
     def close(self) -> None:
         """Stop the timer. The remaining waiters are not completed, and end when their tasks are cancelled."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._timer.cancel()
 
     def _arm(self) -> None:
         deadline_ms = self._purgatory.next_deadline_ms
-        if deadline_ms is None:
-            return
-        when = deadline_ms / 1000
-        if self._timer is not None and not self._timer.cancelled():
-            if self._timer.when() <= when:
-                return
-            self._timer.cancel()
-        self._timer, self._timer_ms = self._loop.call_at(when, self._expire), deadline_ms
+        if deadline_ms is not None and deadline_ms / 1000 < self._timer.when_s:
+            self._timer.set_at(deadline_ms / 1000, self._expire)
 
     def _expire(self) -> None:
-        self._timer = None
         self._purgatory.expire(self._loop.time() * 1000)
         self._arm()

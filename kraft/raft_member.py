@@ -29,6 +29,7 @@ from kraft.quorum_config import QuorumConfig, StateMachine
 from kraft.status import QuorumStatus, RoleChange
 from kraft.threaded_quorum import MemberReports
 from kraft.voter_changes import OnOutcome
+from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
 
 IDLE_TICK_S: Final = 0.2
@@ -54,7 +55,7 @@ class RaftMember:
         self._is_tick_due = False
         self._due_at_s = 0.0
         self._is_stopped = False
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer = Timer(self._loop)
         self._status_seen: tuple[int | None, ...] = ()
         self._status_at_s = 0.0
         self._quorum_seen: tuple[object, ...] = ()
@@ -117,8 +118,7 @@ class RaftMember:
     async def stop(self) -> None:
         """Close files and links."""
         self._is_stopped = True
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
         self._log_server.close()
         if self._follower is not None:
             self._follower.task.cancel()
@@ -253,18 +253,14 @@ class RaftMember:
         longest_s = ALONE_TICK_S if is_quiet and not self.core.has_voter_request else IDLE_TICK_S
         pause_s = min(max(deadline_s - self.core.now(), SHORTEST_PAUSE_S), longest_s)
         self._due_at_s = self._loop.time() + pause_s
-        if self._timer is not None:
-            if self._timer.when() <= self._due_at_s + 0.001:
-                return
-            self._timer.cancel()
-        self._timer = self._loop.call_later(pause_s + 0.001, self._on_timer)
+        if self._due_at_s + 0.001 < self._timer.when_s:
+            self._timer.set_after(pause_s + 0.001, self._on_timer)
 
     def _on_timer(self) -> None:
-        self._timer = None
         if self._loop.time() >= self._due_at_s:
             self._tick()
         else:  # a later tick moved the deadline
-            self._timer = self._loop.call_at(self._due_at_s + 0.001, self._on_timer)
+            self._timer.set_at(self._due_at_s + 0.001, self._on_timer)
 
     def _status_now(self) -> tuple[int | None, ...]:
         return self.term, self.leader_id, self.core.commit_index, self.last_applied

@@ -26,6 +26,7 @@ from api.http.routing.surplus import Surplus
 from broker.batch_checks import BatchSample
 from broker.configuration.config_values import Listener
 from broker.event_log import logger
+from runtime.background.timer import Timer
 from runtime.sockets.closing_ports import close_port
 from runtime.sockets.host_names import addresses_to_bind
 from runtime.sockets.unsent_bytes import can_send
@@ -67,7 +68,7 @@ class GuardedConnection(PinnedConnection):
         self._count = count
         self._context = context
         self._unsent: UnsentAnswers | None = None
-        self._head_timer: asyncio.TimerHandle | None = None
+        self._head_timer = Timer(asyncio.get_running_loop())
         self._head_bytes = 0
         self._slot: Slot
         self._payload: Any = None
@@ -106,13 +107,17 @@ class GuardedConnection(PinnedConnection):
         if self._unsent is not None:
             self._unsent.check_progress(now_s)
 
+    def abort(self) -> None:
+        if self.transport is not None:
+            self.transport.abort()
+
     def data_received(self, data: bytes) -> None:
         """Pass the bytes to aiohttp's parser, and start or stop the deadline for the current request head."""
         if self._unsent is None:  # the connection has ended
             return
         in_body = self._payload is not None and not self._payload.is_eof()
         if (body := self.parse(data)) is not None:
-            if self._head_timer is not None:
+            if self._head_timer.is_set:
                 self._head_arrived()
             self._payload = body
             if body is EMPTY_PAYLOAD and not data.endswith(b"\r\n\r\n"):
@@ -123,7 +128,7 @@ class GuardedConnection(PinnedConnection):
     def _head_goes_on(self, size: int) -> None:
         """Count `size` more bytes of an incomplete request head, and abort the connection if the head is too large."""
         self._head_bytes += size
-        if self._head_timer is None:
+        if not self._head_timer.is_set:
             self._await_head()
         if self._head_bytes > HEAD_BYTES_MAX and not self.is_answering and self.transport is not None:
             self.transport.abort()
@@ -133,16 +138,13 @@ class GuardedConnection(PinnedConnection):
         deadline_s = self._context.settings.header_deadline_s
         if self.surplus is not None:
             deadline_s = min(deadline_s, SURPLUS_WAIT_S)
-        self._head_timer = asyncio.get_running_loop().call_later(deadline_s, self._head_is_late)
+        self._head_timer.set_after(deadline_s, self._head_is_late)
 
     def _head_arrived(self) -> None:
         self._head_bytes = 0
-        if self._head_timer is not None:
-            self._head_timer.cancel()
-            self._head_timer = None
+        self._head_timer.cancel()
 
     def _head_is_late(self) -> None:
-        self._head_timer = None
         if self.is_answering or self.has_queued_request:
             self._await_head()  # earlier requests are still being answered, so this one must wait
         elif self.transport is not None:
@@ -240,7 +242,7 @@ class HttpListener:
         )
         self._connections: GuardedServer | None = None
         self._server: asyncio.Server | None = None
-        self._clock: asyncio.TimerHandle | None = None
+        self._check: Timer | None = None
 
     @property
     def port(self) -> int:
@@ -266,17 +268,20 @@ class HttpListener:
             backlog=self._settings.backlog,
         )
         self._app[CONTEXT].listeners += 1
-        self._check_later()
+        self._check = Timer(asyncio.get_running_loop())
+        self._check.set_after(CHECK_S, self._check_connections, self._check)
 
-    def _check_later(self) -> None:
-        self._clock = asyncio.get_running_loop().call_later(CHECK_S, self._check_connections)
-
-    def _check_connections(self) -> None:
+    def _check_connections(self, timer: Timer) -> None:
         now_s = asyncio.get_running_loop().time()
         for connection in [] if self._connections is None else self._connections.connections:
             assert isinstance(connection, GuardedConnection)
-            connection.check_progress(now_s)
-        self._check_later()
+            try:
+                connection.check_progress(now_s)
+            except Exception:
+                # Otherwise the timer's next attempt would fail here again, and never reach the later connections.
+                connection.abort()
+                raise
+        timer.set_after(CHECK_S, self._check_connections, timer)
 
     async def drain(self, timeout_s: float) -> None:
         """Accept no more connections, answer long polls, and give requests in progress `timeout_s` to finish.
@@ -299,8 +304,8 @@ class HttpListener:
             return
         await self.drain(0.0)
         self._server = self._connections = None
-        if self._clock is not None:
-            self._clock.cancel()
+        if self._check is not None:
+            self._check.cancel()
         context = self._app[CONTEXT]
         context.listeners -= 1
         if context.listeners == 0:

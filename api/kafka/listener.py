@@ -17,6 +17,7 @@ from api.kafka.order.served_api import ServedApi
 from api.kafka.registry import SERVED, VERSIONS
 from broker.access.listener_security import OPEN, ListenerSecurity
 from broker.configuration.config_values import Listener
+from runtime.background.timer import Timer
 from runtime.sockets.closing_ports import close_port
 from runtime.sockets.host_names import addresses_to_bind
 from wire.connection import ReceiveBuffers
@@ -48,7 +49,7 @@ class KafkaListener:
         self._receive_buffers = ReceiveBuffers(RECEIVE_BYTES_KEPT_MAX)
         self._all_closed = asyncio.Event()
         self._server: asyncio.Server | None = None
-        self._check: asyncio.TimerHandle | None = None
+        self._check = Timer(context.node.loop)
         context.node.counts.connections[address.name] = lambda: self.connections
         context.client_pause.add_listener(self._has_clients)
 
@@ -116,13 +117,18 @@ class KafkaListener:
             connection.resume()
 
     def _check_later(self) -> None:
-        if self._check is None and self._connections:
-            self._check = asyncio.get_running_loop().call_later(CHECK_S, self._check_deadlines)
+        if not self._check.is_set and self._connections:
+            self._check.set_after(CHECK_S, self._check_deadlines)
 
     def _check_deadlines(self) -> None:
-        self._check, now_s = None, asyncio.get_running_loop().time()
+        now_s = asyncio.get_running_loop().time()
         for connection in list(self._connections):
-            connection.check_deadlines(now_s)
+            try:
+                connection.check_deadlines(now_s)
+            except Exception:
+                # Otherwise the timer's next attempt would fail here again, and never reach the later connections.
+                connection.abort()
+                raise
         self._check_later()
 
     async def drain(self, timeout_s: float) -> None:
@@ -142,8 +148,7 @@ class KafkaListener:
     async def stop(self) -> None:
         await self.drain(0.0)
         self._server = None
-        if self._check is not None:
-            self._check.cancel()
+        self._check.cancel()
         for connection in list(self._connections):
             connection.abort()
         await asyncio.sleep(0)

@@ -68,11 +68,9 @@ class _Repeats:
 class Audit:
     """Logs and counts refused rights and failed logins, at a limited rate."""
 
-    def __init__(
-        self, *, now_s: Callable[[], float], call_later: Callable[[float, Callable[[], None]], object]
-    ) -> None:
+    def __init__(self, *, now_s: Callable[[], float], set_timer: Callable[[float, Callable[[], None]], object]) -> None:
         self._now_s = now_s
-        self._call_later = call_later
+        self._set_timer = set_timer
         self._log = logger(log="audit")
         self._repeats: dict[Entry, _Repeats] = {}
         self._lines = Counter[str]()
@@ -119,7 +117,7 @@ class Audit:
             self._left_out += 1
         if not self._is_sweep_due:
             self._is_sweep_due = True
-            self._call_later(SWEEP_S, self._sweep)
+            self._set_timer(SWEEP_S, self._sweep)
 
     def _has_line_for(self, entry: Entry) -> bool:
         return self._lines.total() < LINES_A_MINUTE and self._lines[_client(entry)] < LINES_A_CLIENT
@@ -150,7 +148,7 @@ class Audit:
                 self._repeats[entry] = _Repeats(now_s, self._repeats[entry].total)
         self._is_sweep_due = bool(self._repeats)
         if self._is_sweep_due:
-            self._call_later(SWEEP_S, self._sweep)
+            self._set_timer(SWEEP_S, self._sweep)
 
 
 def _client(entry: Entry) -> str:

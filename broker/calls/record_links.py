@@ -24,6 +24,7 @@ from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
 from metadata.image import OPERATIONS_METADATA_VERSION, PROGRESS_METADATA_VERSION, Broker
 from runtime.background.tasks import Tasks
+from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
 from wire.frames import ReceiveBuffers
 
@@ -165,7 +166,7 @@ class _Link:
         self._connection: RecordConnection[Reply] | None = None
         self._waiting: dict[int, asyncio.Future[Reply | str]] = {}
         """For each call by its number, the future that gets the reply, or a text that says why no reply will come."""
-        self._deadlines: dict[int, asyncio.TimerHandle] = {}
+        self._deadlines: dict[int, Timer] = {}
         self._failure = ""
         """The reason why the last attempt to connect failed, or an empty string if it did not fail."""
         self._reconnect_at_s = self._connecting_since_s = 0.0
@@ -199,7 +200,8 @@ class _Link:
         number = next(self._numbers)
         future: asyncio.Future[Reply | str] = self._loop.create_future()
         self._waiting[number] = future
-        self._deadlines[number] = self._loop.call_at(deadline_s, self._on_deadline, number, timeout_s, -1)
+        timer = self._deadlines[number] = Timer(self._loop)
+        timer.set_at(deadline_s, self._on_deadline, number, timeout_s, -1)
         try:
             connection.queue((self._own_id, -1, number, name, call))
             outcome = await future
@@ -256,7 +258,7 @@ class _Link:
         if connection is None or future is None or future.done():
             return
         if connection.is_within_message and connection.received_bytes > received_bytes:
-            self._deadlines[number] = self._loop.call_later(
+            self._deadlines[number].set_after(
                 SILENCE_S_MAX, self._on_deadline, number, timeout_s, connection.received_bytes
             )
         else:

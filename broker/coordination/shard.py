@@ -27,6 +27,7 @@ from broker.purgatory import Completion, WaitEnd, Waiter
 from broker.replication.replica import ACKS_ALL, Replica
 from logstore.append_rules import CheckedBatches
 from logstore.log_answers import DamagedRangeError
+from runtime.background.timer import Timer
 from wire.codec import DecodeError
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import Record, RecordBatch, RecordFields, build_batch, check_batches, iterate_batches
@@ -103,7 +104,7 @@ class Shard(ABC, Generic[Core]):
         """The calls for which `ask` is still running, each with its answer if the core has given one. A call that is
         answered before `ask` returns needs no future."""
         self._pending: deque[_PendingWrite] = deque()
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer = Timer(node.loop)
 
     @property
     def leads(self) -> bool:
@@ -253,8 +254,7 @@ class Shard(ABC, Generic[Core]):
     def resign(self) -> None:
         """Stop this shard for good, and answer all waiting calls with NOT_COORDINATOR."""
         self.is_over = True
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
         for appended in self._pending:
             if appended.waiter is not None:
                 self._node.purgatory.cancel(appended.waiter)
@@ -360,14 +360,10 @@ class Shard(ABC, Generic[Core]):
         if next_ms is None:
             return
         when_s = self._node.loop.time() + max(0.0, next_ms - self._node.clock.monotonic_ms()) / 1000
-        if self._timer is not None and not self._timer.cancelled():
-            if self._timer.when() <= when_s:
-                return
-            self._timer.cancel()
-        self._timer = self._node.loop.call_at(when_s, self._tick)
+        if when_s < self._timer.when_s:
+            self._timer.set_at(when_s, self._tick)
 
     def _tick(self) -> None:
-        self._timer = None
         if not self.leads:
             # If the disk of the only replica has failed, no other event ends this shard (L1).
             self.resign()

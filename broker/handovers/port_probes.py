@@ -27,6 +27,7 @@ from broker.replication.leader_connection import PACKET_BYTES, open_connection
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import NAMED_MAX, ClusterTroubles, UnreachedPort
 from metadata.image import CONTINUITY_METADATA_VERSION, PROGRESS_METADATA_VERSION, Broker
+from runtime.background.timer import Timer
 
 TURN_S: Final = 0.1
 TURNS_MAX: Final = 20
@@ -184,17 +185,16 @@ class PortProbes:
 async def _patience() -> AsyncIterator[None]:
     """Raise TimeoutError if the block takes more than `TURNS_MAX` pauses."""
     loop = asyncio.get_running_loop()
-    timer: asyncio.Handle
+    timer = Timer(loop)
 
     def count_down(turns_left: int) -> None:
-        nonlocal timer
         if turns_left:
-            timer = loop.call_later(TURN_S, count_down, turns_left - 1)
+            timer.set_after(TURN_S, count_down, turns_left - 1)
         else:
             deadline.reschedule(loop.time())
 
     async with asyncio.timeout(None) as deadline:
-        timer = loop.call_soon(count_down, TURNS_MAX)
+        timer.set_after(0, count_down, TURNS_MAX)
         try:
             yield
         finally:

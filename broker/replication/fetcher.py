@@ -42,6 +42,7 @@ from broker.replication.replica_role import ReplicaRole
 from broker.steps import STEP_BYTES
 from metadata.image import Endpoint
 from runtime.background.backoff import pause_after_s
+from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
 from wire.messages import ApiKey
 from wire.messages.fetch import (
@@ -150,7 +151,7 @@ class LeaderFetcher:
         self._connection: LeaderConnection | None = None
         self._failures = 0
         self._reconnects_at_once = False
-        self._poll_check: asyncio.TimerHandle | None = None
+        self._poll_check = Timer(self._loop)
         self._poll_s = 0.0
         self._was_answer_empty = False
         self._idle_poll_end: asyncio.TimerHandle | None = None
@@ -577,11 +578,11 @@ class LeaderFetcher:
         may be answered soon, so it is left alone and checked again later.
         """
         connection = self._connection
-        if connection is None or not connection.is_waiting or not self._due or self._poll_check is not None:
+        if connection is None or not connection.is_waiting or not self._due or self._poll_check.is_set:
             return
         young_s = STALE_POLL_S - connection.waiting_s
         if young_s > 0:
-            self._poll_check = self._loop.call_later(young_s, self._check_poll)
+            self._poll_check.set_after(young_s, self._end_long_poll)
         else:
             self._reconnect()
 
@@ -600,10 +601,6 @@ class LeaderFetcher:
         if self._idle_poll_end is not None:
             self._idle_poll_end.cancel()
             self._idle_poll_end = None
-
-    def _check_poll(self) -> None:
-        self._poll_check = None
-        self._end_long_poll()
 
     def _wait(self, key: Key, until_s: float) -> None:
         """Leave this partition out of the fetches until `until_s`."""

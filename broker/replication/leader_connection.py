@@ -14,6 +14,7 @@ from typing import Any, Final
 from broker.access.node_login import CHALLENGE_BYTES, NODE_MECHANISM, follower_answer, leader_proof
 from kraft.peers.mutual_tls import is_certificate_at
 from metadata.image import Endpoint
+from runtime.background.timer import Timer
 from runtime.sockets.dead_peers import watch_for_dead_peer
 from runtime.sockets.host_names import connect
 from wire.connection import ClientConnection, ReceiveBuffers
@@ -45,7 +46,7 @@ class LeaderConnection(asyncio.BufferedProtocol):
         self._loop = asyncio.get_running_loop()
         self._sent_s = 0.0
         self._timeout_s = 0.0
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer = Timer(self._loop)
         """The timer for the timeout of requests.
 
         One timer serves many requests, because a new timer for each would cost as much as encoding the request.
@@ -75,7 +76,7 @@ class LeaderConnection(asyncio.BufferedProtocol):
         self._sent_s, self.answer_bytes = self._loop.time(), 0
         try:
             transport.write(b"".join(buffers))
-            if self._timer is None or timeout_s != self._timeout_s:
+            if not self._timer.is_set or timeout_s != self._timeout_s:
                 self._timeout_s = timeout_s
                 self._set_timer()
             return await answer
@@ -85,13 +86,10 @@ class LeaderConnection(asyncio.BufferedProtocol):
                 self.close()
 
     def _set_timer(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = self._loop.call_at(self._sent_s + self._timeout_s, self._on_timer, self._sent_s)
+        self._timer.set_at(self._sent_s + self._timeout_s, self._on_timer, self._sent_s)
 
     def _on_timer(self, sent_s: float) -> None:
         """Fail the request that was sent at `sent_s`. If a later request is in flight instead, set the timer for it."""
-        self._timer = None
         if self._in_flight is None:
             return
         if sent_s != self._sent_s:
@@ -174,8 +172,7 @@ class LeaderConnection(asyncio.BufferedProtocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._transport = None
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
         self._wire.close()
         self._fail(ConnectionResetError(f"the connection was lost{f': {error}' if error else ''}"))
 

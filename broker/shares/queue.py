@@ -33,6 +33,7 @@ from broker.shares.letter_book import LetterBook
 from broker.shares.partition import ACQUIRED, AVAILABLE, DELAYED, EXHAUSTED, NEVER_MS, REJECTED, Limits, SharePartition
 from broker.shares.state_writer import FIRST_PAUSE_S, PAUSE_S_MAX, StateWriter
 from runtime.background.backoff import Backoff
+from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
 from wire.schema import NO_UUID
 
@@ -108,10 +109,10 @@ class Queue:
         self.settings = self._settings()
         self.core = SharePartition(ShareState(), self._limits(), self.used_ms)
         self._finder = JobFinder(self.core, replica, self._log)
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer = Timer(context.node.loop)
         self._timer_ms = NEVER_MS
         self._wake: asyncio.Handle | None = None
-        self._offer: asyncio.TimerHandle | None = None
+        self._offer = Timer(context.node.loop)
         self._is_paused = False
         self._copying: asyncio.Task[None] | None = None
         self.opening = context.tasks.start(self._open(openings), "opening of a queue")
@@ -411,7 +412,8 @@ class Queue:
         offered = 0
         while self.waiters and self.has_work():
             if offered and not wakes_all and offered >= self._available_count():
-                self._offer = self._offer or self._context.node.loop.call_later(OFFER_S, self._end_offer)
+                if not self._offer.is_set:
+                    self._offer.set_after(OFFER_S, self._end_offer)
                 return
             waiter = next(iter(self.waiters))
             offered += waiter.on_work()
@@ -421,7 +423,6 @@ class Queue:
 
     def _end_offer(self) -> None:
         """Wake the other waiters too, in case the HTTP workers that were woken first have not taken the records."""
-        self._offer = None
         if self._wake is not None:
             self._wake.cancel()
         self._wake_waiters(wakes_all=True)
@@ -434,14 +435,12 @@ class Queue:
     def _arm(self) -> None:
         """Set the timer to the end of the next lock or delay, if that is earlier than the timer's present time."""
         if self.core.due_ms < self._timer_ms and self.is_open:
-            if self._timer is not None:
-                self._timer.cancel()
             self._timer_ms = self.core.due_ms
             wait_ms = max(self._timer_ms - self._clock.monotonic_ms(), TIMER_MS_MIN)
-            self._timer = self._context.node.loop.call_later(wait_ms / 1000, self._on_timer)
+            self._timer.set_after(wait_ms / 1000, self._on_timer)
 
     def _on_timer(self) -> None:
-        self._timer, self._timer_ms = None, NEVER_MS
+        self._timer_ms = NEVER_MS
         self.end_due_locks()
         self._arm()
 

@@ -24,6 +24,7 @@ from broker.event_log import logger
 from broker.transactions.host import TransactionHost
 from broker.transactions.transaction import State, TransactionPartition
 from metadata.image import Image
+from runtime.background.timer import Timer
 from wire.errors import RefusedError
 
 STALLED_S: Final = 2.0
@@ -38,7 +39,7 @@ class _Offsets:
 
     leader_epoch: int
     """The partition's leader epoch at that time. A different epoch later means that the group may have moved."""
-    check: asyncio.TimerHandle
+    check: Timer
 
 
 class StalledProducers:
@@ -67,14 +68,12 @@ class StalledProducers:
             self._latest.popitem(last=False)[1].check.cancel()
 
         def check() -> None:
-            latest.check.cancel()  # releases the id and the connection
             if self._state(transactional_id) is not State.ONGOING:
                 return
             has_moved = self._leader_epoch(offsets) != known_epoch
-            latest.check = loop.call_later(STALLED_S, wake if has_moved else check)
+            latest.check.set_after(STALLED_S, wake if has_moved else check)
 
         def wake() -> None:
-            latest.check.cancel()
             if self._state(transactional_id) in (State.PREPARE_COMMIT, State.COMPLETE_COMMIT):
                 return
             latest.leader_epoch = self._leader_epoch(offsets)
@@ -82,7 +81,8 @@ class StalledProducers:
             logger(api="kafka").info("connection closed", transactional_id=transactional_id, reason=reason)
             close()
 
-        latest = self._latest[key] = _Offsets(self._leader_epoch(offsets), loop.call_later(STALLED_S, check))
+        latest = self._latest[key] = _Offsets(self._leader_epoch(offsets), Timer(loop))
+        latest.check.set_after(STALLED_S, check)
 
     def _state(self, transactional_id: str) -> State | None:
         try:

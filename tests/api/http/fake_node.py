@@ -258,7 +258,7 @@ class FakeNode:
         )
         self.topic_defaults = cluster.topic_defaults
         loop = asyncio.get_running_loop()
-        self.audit = Audit(now_s=loop.time, call_later=loop.call_later)
+        self.audit = Audit(now_s=loop.time, set_timer=loop.call_later)
         self.authorizer = Authorizer(lambda: self.image.access, audit=self.audit, super_users=("User:root",))
         self.quota_usage = QuotaUsage(QuotaSettings(), SystemClock())
         self.passwords = Passwords(lambda: self.image.access, threads=cluster.threads)

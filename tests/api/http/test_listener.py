@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from api.http.app import create_app
-from api.http.listener import HttpListener
+from api.http.listener import GuardedConnection, HttpListener
 from tests.api.http.conftest import quick
 from tests.api.http.fake_node import FakeNode
 from tests.api.http.raw_connection import RawConnection
@@ -32,6 +32,23 @@ async def test_a_drained_listener_takes_no_more_and_finishes_what_it_has(api, cl
         assert await idle.is_closed()
     with pytest.raises(OSError, match=r"refused|Connect call failed"):
         await asyncio.open_connection("127.0.0.1", port)
+
+
+async def test_a_connection_whose_check_fails_is_closed_and_the_others_are_still_checked(cluster, monkeypatch):
+    listener, loop, checked, errors = cluster.listeners[0], asyncio.get_running_loop(), [], []
+
+    def check_progress(connection, _now_s):
+        checked.append(connection)
+        if connection is checked[0]:
+            raise ValueError
+
+    monkeypatch.setattr("runtime.background.timer.RETRY_S", 0.01)
+    monkeypatch.setattr(loop, "call_exception_handler", errors.append)
+    async with RawConnection(listener.port), RawConnection(listener.port):
+        await until(lambda: listener.connections == 2)
+        monkeypatch.setattr(GuardedConnection, "check_progress", check_progress)
+        await until(lambda: len(set(checked)) == 2)
+        assert (1, [ValueError]) == (listener.connections, [type(one["exception"]) for one in errors])
 
 
 class TestKept:

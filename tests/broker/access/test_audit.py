@@ -34,7 +34,7 @@ class Log:
         self.now_s = 0.0
         self.timers = []
         self.audit = Audit(
-            now_s=lambda: self.now_s, call_later=lambda delay_s, call: self.timers.append((self.now_s + delay_s, call))
+            now_s=lambda: self.now_s, set_timer=lambda delay_s, call: self.timers.append((self.now_s + delay_s, call))
         )
 
     def refuse(self, identity=ALICE, name="orders", control=AccessControl.ON):

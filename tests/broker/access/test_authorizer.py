@@ -29,7 +29,7 @@ class Cluster:
 
     def __init__(self, state, acls=(ALICE_WRITES,), **options):
         self.state: AccessState = structs.replace(NO_ACCESS_STATE, control=state, acls=AclSet(acls))
-        self.audit = Audit(now_s=lambda: 0.0, call_later=lambda *_: None)
+        self.audit = Audit(now_s=lambda: 0.0, set_timer=lambda *_: None)
         self.logged = []
         self.audit.refused = lambda *refusal, control: self.logged.append((*refusal, control))
         self.authorizer = Authorizer(lambda: self.state, audit=self.audit, **options)
@@ -130,7 +130,7 @@ def test_the_nodes_setting_holds_until_the_clusters_is_set():
 
 def configured(world):
     """An authorizer of a node with `authorizer.class.name`."""
-    audit = Audit(now_s=lambda: 0.0, call_later=lambda *_: None)
+    audit = Audit(now_s=lambda: 0.0, set_timer=lambda *_: None)
     return Authorizer(lambda: access_state_of(world.image), audit=audit, control=AccessControl.ON)
 
 
