@@ -13,7 +13,7 @@ from broker.configuration.node_config import NodeConfig
 from broker.place.node_place import NodePlace
 from kraft.errors import OutcomeUnknown
 from kraft.quorum import MetadataQuorum, RaftQuorum
-from kraft.quorum_config import PeerTls, QuorumConfig
+from kraft.quorum_config import LEADER_FALLBACK_S, PeerTls, QuorumConfig
 from metadata.delta import Delta
 from metadata.image import Image
 
@@ -51,6 +51,8 @@ def quorum_config_of(config: NodeConfig, identity: MetaProperties, formation: Fo
         election_timeout_min_s=election_s,
         election_timeout_max_s=2 * election_s,
         heartbeat_interval_s=election_s / 4,
+        # A leader must not resign between two of its own heartbeats, which a long election timeout makes rare.
+        leader_fallback_s=max(LEADER_FALLBACK_S, 2 * election_s),
         **optional,
     )
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Protocol
 from uuid import UUID
 
+LEADER_FALLBACK_S = 2.0
 VOTER_COUNTS = (1, 3, 5)
 
 
@@ -70,7 +71,7 @@ class QuorumConfig:
     election_timeout_max_s: float = 0.8
     """The longest election timeout, chosen so that two rounds of an election fit into 2 s."""
     heartbeat_interval_s: float = 0.1
-    leader_fallback_s: float = 2.0
+    leader_fallback_s: float = LEADER_FALLBACK_S
     """A leader without contact with a majority for this long resigns."""
 
     snapshot_entries: int = 5_000
@@ -91,6 +92,8 @@ class QuorumConfig:
             raise ValueError(
                 "election_timeout_min_s must lie above 3 * heartbeat_interval_s and below election_timeout_max_s"
             )
+        if not 0 < self.heartbeat_interval_s < self.leader_fallback_s:
+            raise ValueError("heartbeat_interval_s must lie above 0 and below leader_fallback_s")
         if self.command_bytes_max >= self.append_bytes_max:
             raise ValueError("command_bytes_max must be below append_bytes_max: a command must fit into a message")
         if self.initial_directories is not None and set(self.initial_directories) != set(self.voters):
