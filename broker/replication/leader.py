@@ -381,10 +381,12 @@ class PartitionLeader:
 
     def _is_welcome(self, follower: FollowerProgress) -> bool:
         """Whether the follower may join once it has caught up."""
+        # Pauses of writes are better than a single copy, whose loss would take the partition offline.
+        is_dispensable = self.has_enough_in_sync and len(self._state.in_sync_replicas) > 1
         return (
             follower.takes_records
             and self._is_in_service(follower)
-            and not (follower.is_held_back and self.has_enough_in_sync)
+            and not (follower.is_held_back and is_dispensable)
             and not self._is_too_slow(follower.broker_id, self._state.in_sync_replicas)
         )
 
@@ -519,11 +521,14 @@ class PartitionLeader:
         return self._advance()
 
     def _count_drop_outs(self, state: Partition) -> None:
-        """Count the followers that `state` removes because only their link to this leader has failed (L1)."""
+        """Count the followers that `state` removes for a failed link or for silence, if writes have waited (L1)."""
+        waits = self._rejoin_waits
+        if waits is None or self.high_watermark >= self._own_durable_end_offset:
+            return
         for broker_id in set(self._state.in_sync_replicas).difference(state.in_sync_replicas):
             follower = self._followers[broker_id]
-            if self._rejoin_waits is not None and follower.is_disconnected and self._is_in_service(follower):
-                self._rejoin_waits.on_drop_out(broker_id)
+            if broker_id in waits.silent_ids or (follower.is_disconnected and self._is_in_service(follower)):
+                waits.on_drop_out(broker_id)
 
     def _forget_all_but(self, in_sync_replicas: tuple[int, ...]) -> None:
         """Forget the progress of the replicas that are not in sync after a change of the partition.

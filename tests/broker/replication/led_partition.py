@@ -6,6 +6,7 @@ Broker 1 leads in leader epoch 5 with broker epoch 11; brokers 2 and 3 have brok
 from msgspec import structs
 
 from broker.replication.leader import FetchVerdict, FollowerFetch, PartitionLeader
+from broker.replication.rejoin_waits import RejoinWaits
 from broker.replication.undecided_changes import ChangeInSyncReplicas
 from metadata.image import Partition
 from tests.broker.replication.model_log import ListLog
@@ -26,6 +27,7 @@ class LedPartition:
         replicas: tuple[int, ...] = (1, 2, 3),
         lag_time_max_ms: int = LAG_TIME_MAX_MS,
         broken: type[PartitionLeader] = PartitionLeader,
+        rejoin_waits: RejoinWaits | None = None,
     ) -> None:
         self.now_ms = 0
         self.min_in_sync_replicas = min_in_sync_replicas
@@ -51,6 +53,7 @@ class LedPartition:
             lag_time_max_ms=lag_time_max_ms,
             now_ms=0,
             epoch_in_service=self.in_service.get,
+            rejoin_waits=rejoin_waits,
         )
 
     @property

@@ -6,7 +6,7 @@ import pytest
 from msgspec import structs
 
 from broker.replication.leader import FOLLOWER_GONE_MS
-from broker.replication.rejoin_waits import QUIET_MS, RejoinWaits
+from broker.replication.rejoin_waits import QUIET_MS, SAME_ABSENCE_MS, RejoinWaits
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, UnreachedPort
 from metadata.delta import Delta
 from metadata.image import Broker, Endpoint, Image
@@ -19,9 +19,9 @@ SERVING = Broker(broker_id=1, epoch=1, incarnation_id=UUID(int=1), directory_ids
 class Leader:
     """Broker 1, which watches broker 2."""
 
-    def __init__(self, wait_ms_max: int = 60_000, own_epoch: int | None = 1) -> None:
+    def __init__(self, wait_ms_max: int = 60_000) -> None:
         self.now_ms, self.image = 0, Image.empty("cluster")
-        self.waits = RejoinWaits(1, wait_ms_max, lambda: self.now_ms, lambda: own_epoch)
+        self.waits = RejoinWaits(1, wait_ms_max, lambda: self.now_ms)
         self.see(broker_id=1)
         self.see()
 
@@ -31,11 +31,22 @@ class Leader:
         self.waits.on_image_change(self.image, Delta(changed_brokers=frozenset({broker_id})))
 
     def flap(self, **state: object) -> int:
-        """Fence broker 2 for 4 s, and return for how many seconds it is held back afterwards."""
+        """Let broker 2 drop out under writes, and return for how many seconds it is held back afterwards."""
+        self.fall_silent(**state)
+        return self.waited_s()
+
+    def fall_silent(self, *, has_writes: bool = True, **state: object) -> None:
+        """Fence broker 2 for 4 s after a timeout of 3 s. It leaves a partition that broker 1 leads."""
+        self.now_ms += 3000
+        led = LedPartition(1, 2, 3, high_watermark=10, rejoin_waits=self.waits)
+        led.write(has_writes)
         self.see(fenced=True, **state)
+        led.commit(1, 3)
         self.waits.on_fetch(2)
         self.now_ms += 4000
         self.see()
+
+    def waited_s(self) -> int:
         returned_ms = self.now_ms
         while self.waits.on_fetch(2):
             assert (2,) == self.waits.waiting_ids()
@@ -62,10 +73,45 @@ def test_a_crash_that_is_noticed_at_once_neither_counts_nor_clears_the_count():
     assert [0, 0, 10] == [leader.flap(), leader.flap(is_fenced_early=True), leader.flap()]
 
 
-@pytest.mark.parametrize("arguments", [{"wait_ms_max": 0}, {"own_epoch": None}])
-def test_no_broker_waits_with_a_cap_of_0_or_for_fences_that_a_starting_node_replays(arguments):
-    leader = Leader(**arguments)
+def test_no_broker_waits_with_a_cap_of_0():
+    leader = Leader(wait_ms_max=0)
     assert [0, 0, 0] == [leader.flap() for _ in range(3)]
+
+
+@pytest.mark.parametrize(("has_writes", "wait_s"), [(False, 0), (True, 10)])
+def test_a_spell_of_overload_does_not_count_unless_writes_wait_and_never_doubles_the_wait(has_writes, wait_s):
+    leader = Leader()
+    for _ in range(10):
+        leader.fall_silent(has_writes=has_writes)
+    assert wait_s == leader.waited_s()
+
+
+def test_a_fence_starts_a_wait_again_although_no_write_waits_for_a_broker_that_is_held_back():
+    leader = Leader()
+    leader.flap()
+    leader.fall_silent()
+    leader.fall_silent(has_writes=False)
+    assert 10 == leader.waited_s()
+
+
+def test_a_late_removal_after_the_return_is_the_same_drop_out():
+    leader = Leader()
+    leader.flap()
+    leader.now_ms += SAME_ABSENCE_MS - 1
+    leader.waits.on_drop_out(2)
+    assert 0 == leader.waited_s()
+
+
+@pytest.mark.parametrize(
+    ("in_sync", "minimum", "joins"),
+    [((1,), 1, True), ((1,), 2, True), ((1, 3), 1, False), ((1, 3), 2, False), ((1, 3), 3, True)],
+)
+def test_a_follower_waits_only_while_two_replicas_and_the_minimum_are_in_sync(in_sync, minimum, joins):
+    leader = Leader()
+    leader.flap()
+    leader.fall_silent()
+    led = LedPartition(*in_sync, min_in_sync_replicas=minimum, rejoin_waits=leader.waits)
+    assert joins == led.fetch(2, 10).wants_change
 
 
 def test_the_removals_from_many_partitions_and_the_fence_are_one_drop_out():
