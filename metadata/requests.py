@@ -228,7 +228,7 @@ class LostReplicasRequest(_Request, frozen=True, kw_only=True):
         Meta(min_length=1, max_length=bounds.MAX_CHANGES_PER_COMMAND),
     ]
     synced_ends: SyncedEnds | UnsetType = UNSET
-    """For `MISSING` replicas that were complete until their disk failed, how far they were synced (S30)."""
+    """For replicas that were complete until their disk failed a write or a read, how far they were synced (S30)."""
 
 
 class ReturnedReplicasRequest(_Request, frozen=True, kw_only=True):

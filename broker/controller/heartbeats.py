@@ -211,7 +211,7 @@ class Heartbeats:
         """Return the ends of the replicas whose disk has failed. Those that the start has missed have none."""
         if not self._registration.proofs.has_registered:
             return ()
-        return tuple((*key, end) for loss, key in losses if loss == "MISSING" and (end := self._synced_end(key)))
+        return tuple((*key, end) for loss, key in losses if loss != "SHORTENED" and (end := self._synced_end(key)))
 
     async def _send_heartbeat(self) -> None:
         assert self.broker_epoch is not None

@@ -1,8 +1,9 @@
 """Lets a partition's last complete replica lead again after an error of its disk (S30).
 
-When a disk fails, its broker reports how far each log was synced. The metadata keeps that end for a partition which has
-no other complete replica, until any replica leads. After a restart the broker compares its log with that end. Valid
-CRCs and a current proof would not be enough, because a snapshot from an hour before the error has both.
+When a disk fails a write or a read, its broker reports how far each affected log was synced. The metadata keeps that
+end for a partition which has no other complete replica, until any replica leads. After a restart the broker compares
+its log with that end. Valid CRCs and a current proof would not be enough, because a snapshot from an hour before the
+error has both.
 
 The start has read the end of the log from the disk and not from the page cache, which may still show what a failed sync
 has lost (`Segment.begin_scan`, S19).
@@ -45,10 +46,13 @@ class ReturningReplicas:
         self._has_changed = asyncio.Event()
 
     def synced_end(self, key: Key) -> SyncedEnd | None:
-        """Return how far a replica on a failed disk has acknowledged records, or None if it was damaged before."""
+        """Return how far a replica on a failed disk has acknowledged records, or None if it has real damage.
+
+        A replica whose reads have failed counts as intact, because an outage of the storage fails reads too.
+        """
         log, end_offset, last_epoch = self._directories.existing_log(key), 0, NO_EPOCH
         if log is not None:
-            if log.damaged_from is not None:
+            if log.damaged_from is not None and not log.is_only_unreadable:
                 return None
             end_offset = log.durable_end_offset
             with suppress(RefusedError):  # only a log that this process has not changed must read its epochs

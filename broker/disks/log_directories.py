@@ -566,6 +566,11 @@ class LogDirectories:
         ]
 
     def _damage_reason(self, log: PartitionLog) -> str:
+        if log.is_only_unreadable:
+            return (
+                f"the disk of broker {self._config.node_id} has failed a read of {log.name} from offset "
+                f"{log.damaged_from} on, so that replica refuses writes: repair the disk, then restart the node"
+            )
         reason = (
             f"{log.name} on broker {self._config.node_id} is damaged from offset {log.damaged_from} on: what is intact "
             "is served, writes are refused; see `kraft log verify`"

@@ -73,8 +73,12 @@ def find_gap(segment: Segment, broken: BrokenBatchError, *, end_offset: int | No
     raise storage_refusal(f"{segment.file.path} reads differently each time ({broken}): check the disk")
 
 
-def mark_damaged(log: LogState, offset: int) -> None:
-    """Make the log refuse appends, store its gaps, and call `on_damaged`. `offset` is where the damage begins."""
+def mark_damaged(log: LogState, offset: int, *, is_read_error: bool = False) -> None:
+    """Make the log refuse appends, store its gaps, and call `on_damaged`. `offset` is where the damage begins.
+
+    `is_read_error` says that the disk has refused a read, so that no wrong byte was seen.
+    """
+    log.is_only_unreadable = is_read_error and (log.damaged_from is None or log.is_only_unreadable)
     log.damaged_from = offset if log.damaged_from is None else min(log.damaged_from, offset)
     if log.disk.failure is None:
         try:

@@ -148,7 +148,7 @@ def _read_around_damage(log: LogState, segment: Segment, read: Callable[[], Answ
             note_damage(log, segment, broken)
         except OSError as error:
             if error.errno == errno.EIO:
-                mark_damaged(log, segment.base_offset)
+                mark_damaged(log, segment.base_offset, is_read_error=True)
             raise read_refusal(segment.file.path, error) from error
 
 

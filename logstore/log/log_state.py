@@ -76,6 +76,7 @@ class LogState:
         "generation",
         "high_watermark",
         "is_closed",
+        "is_only_unreadable",
         "log_end_offset",
         "log_start_offset",
         "on_damaged",
@@ -138,6 +139,8 @@ class LogState:
         self.compaction = compaction
         self.damaged_from = damaged_from
         """The first offset that is known to be damaged or missing, or None if the log is intact (S18)."""
+        self.is_only_unreadable = False
+        """Whether `damaged_from` rests only on failed reads (EIO), so that a restart may find all records intact."""
         self.generation = 0
         """A counter of truncations, by which a sync, cleaning or shortening notices that its result is out of date."""
         self.is_closed = False

@@ -103,13 +103,78 @@ async def test_a_snapshot_with_a_current_proof_and_valid_crcs_does_not_lead(part
     await cluster.until(lambda: cluster.topic.offline_end(0) is None, "another leader ends the wait", 5)
 
 
-@scenario
-async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_cut(partition):
-    cluster, last = partition.cluster, partition.first
-    for node_id in (partition.second, partition.third):
+async def fail_other_disks(partition: Partition, last: int) -> None:
+    cluster = partition.cluster
+    for node_id in sorted({*partition.state.replicas} - {last}):
         directory = cluster.processes[node_id].node._directories._opened[0]
         cluster.act_as(node_id, lambda directory=directory: directory._disk.fail(OSError(errno.EIO, "failed")))
     await cluster.until(lambda: partition.state.in_sync_replicas == (last,), "one in sync", 5)
+
+
+@scenario
+async def test_a_copy_from_before_the_last_start_does_not_lead_although_it_reaches_the_synced_end(partition):
+    cluster, last = partition.cluster, partition.second
+    backup, epoch = copy.deepcopy(cluster.machines[last].disk.root), cluster.watch.image.brokers[last].epoch
+    cluster.kill(last)
+    cluster.start(last)
+    await cluster.until(lambda: cluster.watch.image.brokers[last].epoch > epoch, "registered again", 5)
+    await cluster.run_for(0.5)
+    await cluster.until(cluster.is_fully_replicated, "in sync again", 5)
+    await fail_other_disks(partition, last)
+    assert last == await lose_all_disks(partition)
+    allow_losses(partition)
+    cluster.machines[last].disk.root = backup
+    cluster.heal()
+    await cluster.run_for(4)
+    assert (-1, 30) == (partition.state.leader, partition.replica(last).log.log_end_offset)
+    cluster.ask(last, ElectLeadersRequest(election="UNCLEAN", leader=None))
+
+
+async def fail_a_read(partition: Partition, *, is_damaged: bool) -> None:
+    """Let a read of the last complete replica fail with EIO. With `is_damaged`, its log is known to be damaged too."""
+    cluster, last = partition.cluster, partition.first
+    await fail_other_disks(partition, last)
+    log = partition.replica(last).log
+    cluster.watch.unreadable.add(last)
+    cluster.machines[last].disk.fail("pread", errno.EIO, path=".log")
+    if is_damaged:
+        cluster.act_as(last, lambda: log.mark_damaged(5))
+    cluster.act_as(last, log.forget_reads)
+    cluster.act_as(last, lambda: log.read(0, max_bytes=1_000, upper_offset=30))
+    await cluster.until(lambda: partition.state.leader == -1, "no leader", 5)
+
+
+@scenario
+async def test_the_last_replica_leads_again_after_a_failed_read_and_a_restart(partition):
+    cluster, last = partition.cluster, partition.first
+    await fail_a_read(partition, is_damaged=False)
+    await cluster.run_for(2)
+    assert -1 == partition.state.leader
+    assert "so that replica refuses writes: repair the disk, then restart the node" in partition.reasons(last)
+    for node_id in cluster.node_ids:
+        cluster.kill(node_id)
+    cluster.heal()
+    await partition.led_by(last, 5)
+    assert (30, ()) == (partition.replica(last).log.log_end_offset, cluster.watch.image.losses)
+
+
+@scenario
+async def test_a_failed_read_does_not_make_a_damaged_replica_count_as_complete(partition):
+    cluster = partition.cluster
+    await fail_a_read(partition, is_damaged=True)
+    allow_losses(partition)
+    for node_id in cluster.node_ids:
+        cluster.kill(node_id)
+    cluster.heal()
+    await cluster.run_for(4)
+    assert (-1, None) == (partition.state.leader, cluster.topic.offline_end(0))
+    cluster.ask(partition.first, ElectLeadersRequest(election="UNCLEAN", leader=None))
+
+
+@scenario
+async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_cut(partition):
+    cluster, last = partition.cluster, partition.first
+    await fail_other_disks(partition, last)
     log, disk = partition.replica(last).log, cluster.machines[last].disk
     disk.fail("pwrite", errno.EIO, path="redo-log")
     disk.fail("fdatasync", errno.EIO, path=".log")
