@@ -48,7 +48,7 @@ from metadata.deciding.decisions import decide
 from metadata.deciding.elections import Election, SettledTopics, elect, without_hasty_changes
 from metadata.deciding.fitness import Fitness
 from metadata.deciding.hold import StaleMetadataHold
-from metadata.deciding.leader_balance import preferred_elections
+from metadata.deciding.leader_balance import ColdStart, preferred_elections
 from metadata.directory_proofs import is_of_another_quorum, is_of_removed_broker, judge
 from metadata.image import (
     CONTINUITY_METADATA_VERSION,
@@ -180,7 +180,8 @@ class Controller:
         self._election = Election()
         self.undecided: list[tuple[UUID, int]] = []
         """The partitions that the last `tick` has left to a comparison of their logs (`crash_elections.py`)."""
-        self._balanced_ms = 0
+        self._balanced_ms = self._cold_start_checked_ms = 0
+        self._cold_start = ColdStart(Image.empty(""))
         self._overload_handover = OverloadHandover()
         self._upgraded_ms: int | None = None
         self._summary: tuple[object, ClusterTroubles] = (None, ClusterTroubles())
@@ -207,6 +208,7 @@ class Controller:
         self._proposed_ms.clear()
         self._elected_for = self._upgraded_ms = None
         self._activated_ms = self._balanced_ms = now_ms
+        self._cold_start = ColdStart(image)
 
     def on_deaths(self, dead_ids: Collection[int], *, now_ms: int) -> None:
         """Note which nodes show the sign of death at present. Call it also while this controller is not active."""
@@ -449,12 +451,13 @@ class Controller:
         """Return the proposals that are due, in the order in which they must be proposed.
 
         They fence silent and stopping brokers, unfence brokers that have returned, elect leaders and complete
-        reassignments. If none of that is due, they elect preferred leaders at intervals.
+        reassignments. If none of that is due, they elect preferred leaders at intervals and after a cold start.
 
         Call it about every 100 ms, after a heartbeat, and after an image with changed brokers or partitions. It is
         cheap if nothing has changed.
         """
         self._session_timeout_ms = self._settings.session_timeout_ms or image.session_timeout_ms
+        self._cold_start.observe(image, {session.broker_epoch for session in self._sessions.values()})
         if self.hold.broker_ids(now_ms):
             self.undecided = []
             return self._tick_while_held(image, now_ms)
@@ -481,17 +484,21 @@ class Controller:
         return [Proposal(command=command) for command in commands if self._is_due(command, now_ms)]
 
     def _balance(self, image: Image, now_ms: int) -> Iterator[ChangePartitions]:
-        """Yield the command that elects preferred leaders, if the interval has passed and leaders are unbalanced."""
+        """Yield the command that elects preferred leaders, if that is due and leaders are unbalanced."""
         settings = self._settings
-        if not settings.rebalances_leaders or now_ms - self._balanced_ms < settings.leader_imbalance_check_interval_ms:
+        is_periodic = now_ms - self._balanced_ms >= settings.leader_imbalance_check_interval_ms
+        is_cold = self._cold_start.waiting_ids and now_ms - self._cold_start_checked_ms >= settings.proposal_retry_ms
+        if not settings.rebalances_leaders or not (is_periodic or is_cold):
             return
+        self._cold_start_checked_ms = now_ms
         usable = set(self.usable_brokers(image, now_ms)) - self._fitness(image).left_out_of_balance
         reports = {b: self._sessions[b].report or NO_REPORT for b in usable}
         rested = (b for b, report in reports.items() if not report.is_resting)
         able = [b for b in rested if self._overload_handover.may_lead_more(b, reports[b], now_ms=now_ms)]
-        changes = preferred_elections(image, able, percentage=settings.leader_imbalance_per_broker_percentage)
+        choose = preferred_elections if is_periodic else self._cold_start.elections
+        changes = choose(image, able, percentage=settings.leader_imbalance_per_broker_percentage)
         # After a full command more elections may be due, so the next tick goes on without waiting for the interval.
-        if len(changes) < MAX_CHANGES_PER_COMMAND:
+        if is_periodic and len(changes) < MAX_CHANGES_PER_COMMAND:
             self._balanced_ms = now_ms
         if changes:
             yield ChangePartitions(cause="back to the preferred leaders", changes=tuple(changes))
