@@ -1,8 +1,9 @@
 """Counts a node's connections against the limits for clients, and keeps a reserve that clients can't use up (L8).
 
 A connection must be counted before it has said who it is. So a connection above a limit is not refused at once, but
-becomes a *surplus* connection. Its listener gives it a moment to show that it is another node or a probe, and serves
-nothing else on it. When too many wait, the oldest is evicted, because nodes and probes identify themselves at once.
+becomes a *surplus* connection. Its listener gives it a moment to show that it is another node, a probe or a change
+of the limits, and serves nothing else on it. When too many wait, the oldest is evicted, because nodes and probes
+identify themselves at once.
 
 The limits may change at any time, and a lower limit closes no open connection. Invariant: each part of the reserve is
 bounded, and all parts fit into the descriptors that `broker/configuration/descriptors.py` sets aside.
@@ -53,6 +54,8 @@ class ConnectionCount:
         """Set the limits. `overrides` maps single addresses to a limit that replaces `per_address_max` for them."""
         self.connections_max = connections_max
         self.per_address_max = per_address_max
+        self.can_grow = True
+        """Whether the process's limit of open files leaves room for a higher `connections_max`."""
         self._overrides = overrides or {}
         self._now_s = now_s
         self._by_address = Counter[str]()
@@ -60,7 +63,7 @@ class ConnectionCount:
         self._unidentified: dict[Slot, Evict] = {}
         self._probes: dict[Slot, Evict] = {}
         self._listings: dict[Slot, Evict] = {}
-        """The requests of `kraft status`. They use the places that probes leave free, because clients send them too."""
+        """The listings of `kraft status`, and changes of the limits. They use the places that probes leave free."""
         self._for_nodes: set[Slot] = set()
         self._full_s = self._limited_s = -math.inf
         self._limited_address: str | None = None
@@ -99,15 +102,18 @@ class ConnectionCount:
         self._listings.pop(slot, None)
         self._for_nodes.discard(slot)
 
-    def keep_for_probe(self, slot: Slot, *, is_listing: bool = False) -> bool:
-        """Let a surplus connection stay for one answer. Return False if it may not, as from a forbidden address."""
+    def keep_for_probe(self, slot: Slot, *, gives_way: bool = False) -> bool:
+        """Let a surplus connection stay for one answer. Return False if it may not, as from a forbidden address.
+
+        With `gives_way` the connection evicts no probe. That is for requests which any client may send.
+        """
         if slot not in self._unidentified or not self._limit_of(slot.address):
             return False
         if len(self._probes) + len(self._listings) == PROBES_MAX:
-            if is_listing and not self._listings:
+            if gives_way and not self._listings:
                 return False
             _evict_oldest(self._listings or self._probes)
-        kept = self._listings if is_listing else self._probes
+        kept = self._listings if gives_way else self._probes
         kept[slot] = self._unidentified.pop(slot)
         return True
 
@@ -124,15 +130,22 @@ class ConnectionCount:
     def findings(self, node_id: int) -> list[Finding]:
         """Return the limit that turns clients away, for health. Only clients that may describe the cluster see it."""
         since_s, address = self._now_s() - REPORTED_S, self._limited_address
+        put = f"PUT /v3/clusters/-/brokers/{node_id}/configs"  # a value for all brokers would not replace this node's
         if len(self._clients) >= self.connections_max or self._full_s > since_s:
             most = ", ".join(f"{one} has {count}" for one, count in self._by_address.most_common(ADDRESSES_NAMED))
             condition = Condition.CONNECTIONS_FULL
             what = f"of clients at max.connections={self.connections_max}{f' ({most})' if most else ''}"
+            raising = (
+                f"with {put}/max.connections" if self.can_grow else "of open files (ulimit -Hn) and restart the node"
+            )
         elif address is not None and (self._is_at_limit(address) or self._limited_s > since_s):
             condition, what = Condition.ADDRESS_AT_LIMIT, f"from {address} at {self._setting_of(address)}"
+            raising = f"with {put}/max.connections.per.ip"
+            if address in self._overrides:
+                raising = "in the node's configuration file and restart the node"
         else:
             return []
-        advice = "restart the application that leaks connections, or raise the limit"
+        advice = f"restart the application that leaks connections, or raise the limit {raising}"
         return [Finding(condition, f"node {node_id} refuses new connections {what}: {advice}")]
 
     def _check_limits(self, address: str) -> str | None:

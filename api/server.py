@@ -234,6 +234,7 @@ class _Process:
         own = replace(THIS_MACHINE, has_kernel_syncs=True, is_in_kubernetes="KUBERNETES_SERVICE_HOST" in os.environ)
         self._node = Node(config, identity, formation, own if parent is None else parent.machine)
         self._node.dynamic_config.observe(self._on_config_change)
+        self._on_config_change(config)
         admit_older_brokers(config, tls, lambda: self._node.image)
         self._node.counts.certificate_ends_s = tls.ends_s
         self._served = ServedNode(KafkaContext(self._node, _kafka_settings(config), connections=self._connections))
@@ -278,7 +279,9 @@ class _Process:
 
         The limits are lowered if they do not fit the process's limit of file descriptors.
         """
-        fitting = descriptors.fit_to_limit(config, descriptors.raise_limit(), [])
+        files_max = descriptors.raise_limit()
+        fitting = descriptors.fit_to_limit(config, files_max, [])
+        self._connections.can_grow = descriptors.has_room_for_connections(config, files_max)
         self._connections.connections_max = fitting.max_connections
         self._connections.per_address_max = fitting.max_connections_per_ip
 

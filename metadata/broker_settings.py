@@ -137,7 +137,7 @@ _ALL: Final = (
            "The most bytes that the cleaner reads and writes in a second. Kafka's default is no limit."),
     _limit("max.connections", 10_000, (1, MAX_INT32),
            "Most connections of all clients, HTTP and Kafka together. A further connection is closed, over HTTP with "
-           "429, unless it comes from a node, a probe or a scrape."),
+           "429, unless it comes from a node, a probe or a scrape, or changes these limits over HTTP."),
     _limit("max.connections.per.ip", 2_000, (1, MAX_INT32), "Most connections from one IP address."),
     _limit("producer.id.expiration.ms", 86_400_000, (1000, MAX_INT32),
            "A partition forgets an idempotent producer that has not written for this long. Only the time while the "

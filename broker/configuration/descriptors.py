@@ -28,6 +28,12 @@ def raise_limit() -> int:
     return raise_open_files_limit()
 
 
+def has_room_for_connections(config: NodeConfig, limit: int) -> bool:
+    """Whether a higher `max.connections` would take effect with this limit of open files."""
+    higher = dataclasses.replace(config, max_connections=config.max_connections + 1)
+    return fit_to_limit(higher, limit, []).max_connections > config.max_connections
+
+
 def fit_to_limit(config: NodeConfig, limit: int, warnings: list[str]) -> NodeConfig:
     """Return the configuration with `max.connections` and `log.max.open.files` lowered to fit into `limit`.
 

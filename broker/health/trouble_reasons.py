@@ -110,7 +110,8 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
         yield Finding(
             Condition.REQUESTS_WAIT,
             f"requests wait at node {node_id} for more than 10 s: its clients hold all of queued.max.request.bytes; "
-            "look for stalled clients under `connection closed` in its log, or raise that setting",
+            "look for stalled clients under `connection closed` in its log, or raise that setting in its "
+            "configuration file and restart it",
         )
     for first in troubles.hanging_transactions:
         subject = "a transaction hangs" if first.count == 1 else f"{first.count} transactions hang; the first"

@@ -52,10 +52,11 @@ def test_the_reserve_is_bounded_and_a_flood_evicts_only_the_oldest_unidentified_
     assert (0, 0) == (count.total, count.surplus_count)
 
 
+@pytest.mark.parametrize("routes", [["listKafkaClusters", "listKafkaTopics"], ["updateKafkaClusterConfig"] * 2])
 @pytest.mark.parametrize("scrapes_count", [1, PROBES_MAX])
-def test_the_listings_of_clients_evict_no_scrape(scrapes_count):
+def test_listings_and_changes_of_the_limits_evict_no_scrape(scrapes_count, routes):
     count, evicted = ConnectionCount(connections_max=0, per_address_max=9), []
-    for name in ["getMetrics"] * scrapes_count + ["listKafkaClusters", "listKafkaTopics"] * PROBES_MAX:
+    for name in ["getMetrics"] * scrapes_count + routes * PROBES_MAX:
         with contextlib.suppress(ApiError):
             Surplus(count, count.add("10.0.0.1", partial(evicted.append, name))).check(name, is_signed=False)
     assert ("getMetrics" in evicted, bool(evicted)) == (False, scrapes_count < PROBES_MAX)
@@ -72,6 +73,23 @@ def test_health_names_the_limit_and_the_addresses_until_a_while_after_the_last_r
     assert [Condition.CONNECTIONS_FULL] == [finding.condition for finding in count.findings(1)]
     now_s += REPORTED_S
     assert [] == count.findings(1)
+
+
+@pytest.mark.parametrize(
+    ("limits", "can_grow", "advice"),
+    [
+        ({"connections_max": 1}, True, "with PUT /v3/clusters/-/brokers/7/configs/max.connections"),
+        ({"connections_max": 1}, False, "of open files (ulimit -Hn) and restart the node"),
+        ({"per_address_max": 1}, False, "with PUT /v3/clusters/-/brokers/7/configs/max.connections.per.ip"),
+        ({"overrides": {"10.0.0.1": 1}}, True, "in the node's configuration file and restart the node"),
+    ],
+)
+def test_health_says_how_the_limit_that_applies_can_be_raised(limits, can_grow, advice):
+    count = ConnectionCount(**{"connections_max": 9, "per_address_max": 9} | limits)
+    count.can_grow = can_grow
+    for _ in range(2):
+        count.add("10.0.0.1", list)
+    assert count.findings(7)[0].text.endswith(f"or raise the limit {advice}")
 
 
 def test_a_forbidden_address_gets_no_probe_and_does_not_trouble_health():
@@ -155,3 +173,22 @@ async def test_the_reserve_shows_no_metrics_and_no_addresses_to_a_client_without
         assert 200 == (await ask(cluster.nodes[0], "GET", "/healthz"))[0]
         for path in "/metrics", f"{CLUSTER}/health":
             assert (await ask(cluster.nodes[0], "GET", path))[0] in (401, 403)
+        status, _ = await ask(cluster.nodes[0], "PUT", f"{CLUSTER}/broker-configs/max.connections", json={"value": "9"})
+        assert (True, {}) == (status in (401, 403), dict(cluster.nodes[0].node.image.broker_configs))
+
+
+async def test_a_full_node_serves_changes_of_the_limits_and_of_no_other_setting(tmp_path):
+    async with RealCluster(tmp_path, http=HttpSettings(connections_max=0)) as cluster:
+        (full,) = cluster.nodes
+        for path in f"{CLUSTER}/broker-configs", f"{CLUSTER}/brokers/1/configs":
+            for name, status in (
+                ("max.connections", 204),
+                ("max.connections.per.ip", 204),
+                ("log.cleaner.backoff.ms", 429),
+            ):
+                changes = [{"name": one, "value": "50"} for one in sorted({name, "max.connections"})]
+                assert status == (await ask(full, "POST", f"{path}:alter", json={"data": changes}))[0]
+                assert status == (await ask(full, "DELETE", f"{path}/{name}"))[0]
+                assert status == (await ask(full, "PUT", f"{path}/{name}", json={"value": "70"}))[0]
+        expected = {"max.connections": "50", "max.connections.per.ip": "70"}
+        assert [expected, expected] == [*full.node.image.broker_configs.values()]

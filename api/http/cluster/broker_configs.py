@@ -91,6 +91,13 @@ class ClusterConfigs(ConfigRoutes[int]):
         wanted = AlterBrokerConfigsRequest(broker_id=owner, changes=changes, validate_only=validate_only)
         return without_settled(wanted, node.config, node.image.broker_configs)
 
+    async def alter(self, request: web.Request, owner: int, alteration: Alteration) -> web.Response:
+        """Make the changes. A connection above the limits on connections may change only those limits (L8)."""
+        surplus = request.surplus  # type: ignore[attr-defined]  # all are of `NodeRequest`
+        if surplus is not None:
+            surplus.check_settings(change.name for change in alteration.changes)
+        return await super().alter(request, owner, alteration)
+
 
 class BrokerConfigs(ClusterConfigs):
     """The handlers for the settings of one broker. Any node can change them, but only that broker can list them."""

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from broker.configuration.config import load_config
-from broker.configuration.descriptors import OTHERS, fit_to_limit
+from broker.configuration.descriptors import OTHERS, fit_to_limit, has_room_for_connections
 
 DEFAULTS = load_config(None, {}, [])[0]
 
@@ -45,3 +45,9 @@ def test_the_soft_limit_is_raised_to_the_hard_one():
     )
     found = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert "512 (512, 512)\n" == found.stdout
+
+
+@pytest.mark.parametrize(("limit", "has_room"), [(100_000, True), (8_000, False)])
+def test_a_higher_limit_on_connections_helps_only_if_descriptors_are_left(limit, has_room):
+    for config in DEFAULTS, fit_to_limit(DEFAULTS, limit, []):
+        assert has_room == has_room_for_connections(config, limit)
