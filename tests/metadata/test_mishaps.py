@@ -22,15 +22,17 @@ def restart(world: World, broker_id: int, crash: str = "plain") -> None:
     world.start(broker_id, incarnation=world.image.applied_index, clean=False, crash=crash)
 
 
-def log(end_offset: int, last_epoch: int = 1, size_bytes: int = 1) -> LogEnd:
+def log(end_offset: int, last_epoch: int = 1, size_bytes: int = 1, *, is_intact: bool = True) -> LogEnd:
     facts = {"last_epoch": last_epoch, "end_offset": end_offset, "size_bytes": size_bytes}
-    return LogEnd(topic_id=an_id(1), topic_name="pay", partition=0, is_intact=True, **facts)
+    return LogEnd(topic_id=an_id(1), topic_name="pay", partition=0, is_intact=is_intact, **facts)
 
 
-def compare(world: World, elections: CrashElections, ends: dict[int, int], now_ms: int) -> int:
+def compare(world: World, elections: CrashElections, ends: dict[int, int], now_ms: int, damaged=()) -> int:
     """Hold the elections that are due, with these answers, and return the leader."""
     due = elections.due(world.image, world.controller.undecided, now_ms=now_ms, wait_ms=100)
-    logs = {broker_id: dict.fromkeys(due, log(end)) for broker_id, end in ends.items()}
+    logs = {
+        broker_id: dict.fromkeys(due, log(end, is_intact=broker_id not in damaged)) for broker_id, end in ends.items()
+    }
     for command in elections.decide(
         world.controller.context(world.image, 0, new_id=an_id(0)), due, logs, now_ms=now_ms
     ):
@@ -58,6 +60,16 @@ def test_a_doubt_outlives_a_second_crash_and_counts_only_without_a_comparison(en
         restart(world, broker_id)
     assert [-1 if waits else 1, 1] == [compare(world, elections, ends, now_ms) for now_ms in (0, 100)]
     assert (waits, ()) == (bool(world.image.topic("pay").doubtful_epochs), world.image.losses)
+
+
+@pytest.mark.parametrize(("damaged", "is_in_doubt"), [({2, 3}, True), ({3}, False)])
+def test_a_damaged_log_does_not_lead_and_clears_no_doubt_about_another_log(damaged, is_in_doubt):
+    world = world_at(minimum=3)
+    world.die(1, 2, 3)
+    for broker_id in (1, 2, 3):
+        restart(world, broker_id, "doubtful")
+    assert 1 == compare(world, CrashElections(), {1: 9, 2: 9, 3: 10}, 0, damaged)
+    assert is_in_doubt == bool(world.image.topic("pay").doubtful_epochs)
 
 
 def test_a_replica_that_has_not_crashed_leads_at_once():
