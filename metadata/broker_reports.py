@@ -192,7 +192,10 @@ class WrongClock(Struct, frozen=True):
 
 
 class UnreachedPort(Struct, frozen=True, kw_only=True):
-    """A replication port that the broker `broker_id` does not reach, although its owner is in service (L7)."""
+    """A replication port that the broker `broker_id` does not reach, although its owner runs (L7).
+
+    The owner is in service, unless the link loses large packets. That fault can get the owner fenced.
+    """
 
     broker_id: bounds.BrokerIdField
     owner_id: bounds.BrokerIdField
@@ -383,7 +386,12 @@ def troubles_of(
     overdue_schedules = tuple(one for by in sorted(reports) for one in reports[by].overdue_schedules or ())
     webhooks = tuple(one for by in sorted(reports) for one in reports[by].refused_webhooks or ())
     handicaps = handicaps_of(reports)
-    ports = (port for port in handicaps.unreached_ports or () if port.broker_id in current and port.owner_id in running)
+    ports = (
+        port
+        for port in handicaps.unreached_ports or ()
+        # A broker that loses large packets has answered a login, so it runs even if its peer links are down.
+        if port.broker_id in current and (port.owner_id in running or port.loses_large_packets)
+    )
     return structs.replace(
         handicaps,
         unreached_ports=tuple(ports) or UNSET,

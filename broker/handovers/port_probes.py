@@ -9,6 +9,9 @@ its leaderships back too early.
 To decide which end of a link is at fault, the cluster needs to know all links that fail. So a broker probes all other
 brokers when it finds a new failure, and both ends of each link that another broker reports. While no fetch fails, no
 record link breaks and no link is reported, nothing is probed.
+
+A wrong MTU can block the peer link too, so that the controller fences the broker. A broker that seems to hang is
+therefore probed as well, but only a loss of large packets is reported about it. A restart would not help it (H3).
 """
 
 import asyncio
@@ -57,6 +60,8 @@ class PortProbes:
         self._failures: dict[int, _Failure] = {}
         self._doubted_ids: set[int] = set()
         """The brokers to probe next. A broker that is out of service stays here until it is back."""
+        self._hanging_ids: tuple[int, ...] = ()
+        """The fenced brokers that are connected to the controller, and send no heartbeats."""
         self._tests_requests = False
         """Whether the probes of this round also send a large request, as forwarded records and some fetches are."""
         self._is_due = asyncio.Event()
@@ -71,14 +76,15 @@ class PortProbes:
         """Wake `run` if a port is in doubt. Each answer to a heartbeat calls this, and so sets the pace of probes."""
         silent_ids = self._fetchers.silent_leader_ids()
         self._doubted_ids |= self._links.broken_ids  # if forwarded records never reach a leader, no fetch gets stuck
-        is_in_doubt = silent_ids or self._failures or self._doubted_ids or troubles.unreached_ports
+        self._hanging_ids = troubles.hanging
+        is_in_doubt = silent_ids or self._failures or self._doubted_ids or troubles.unreached_ports or troubles.hanging
         if not is_in_doubt or self._node.image.cluster_metadata_version < PROGRESS_METADATA_VERSION:
             return
         self._doubted_ids.update(silent_ids, self._failed_ids())
         for port in troubles.unreached_ports or ():
             ends = port.broker_id, port.owner_id
             self._doubted_ids.update(end for end in ends if port.loses_large_packets or not self._fetchers.follows(end))
-        if self._peers(self._doubted_ids):
+        if self._peers(self._doubted_ids) or self._fenced_suspects():
             self._is_due.set()
 
     async def run(self) -> None:
@@ -90,10 +96,12 @@ class PortProbes:
             self._doubted_ids.update(self._failed_ids())
             self._doubted_ids |= self._links.broken_ids
             is_narrow = any(failure.port.loses_large_packets for failure in self._failures.values())
-            self._tests_requests = bool(self._links.broken_ids or is_narrow or self._fetchers.silent_leader_ids())
+            fenced = self._fenced_suspects()
+            is_stuck = self._links.broken_ids or self._fetchers.silent_leader_ids()
+            self._tests_requests = bool(is_stuck or is_narrow or fenced)
             self._links.broken_ids.clear()
             doubted = self._peers(self._doubted_ids)
-            failures = await self._probe_all(doubted)
+            failures = await self._probe_all(doubted + fenced)
             probed_ids = {broker.broker_id for broker in doubted}
             if failures.keys() - before:
                 failures |= await self._probe_all(self._peers(self._node.image.brokers.keys() - probed_ids))
@@ -114,6 +122,11 @@ class PortProbes:
         brokers = map(self._node.image.brokers.get, sorted(broker_ids))
         return [one for one in brokers if one is not None and one.in_service and one.broker_id != self._node.broker_id]
 
+    def _fenced_suspects(self) -> list[Broker]:
+        """Return the other fenced brokers that seem to hang, or whose large packets have vanished at the last probe."""
+        suspect_ids = {*self._hanging_ids, *(port.owner_id for port in self.unreached_ports())} - {self._node.broker_id}
+        return [one for one in map(self._node.image.brokers.get, sorted(suspect_ids)) if one is not None and one.fenced]
+
     def _failed_ids(self) -> list[int]:
         """Return the brokers whose last probe has failed, unless a fetch has disproved that since."""
         return [owner_id for owner_id, failure in self._failures.items() if not self._is_disproved(failure)]
@@ -130,7 +143,7 @@ class PortProbes:
         owner = self._node.image.brokers.get(failure.port.owner_id)
         return (
             owner is not None
-            and owner.in_service
+            and (owner.in_service or (bool(failure.port.loses_large_packets) and not owner.in_controlled_shutdown))
             and owner.epoch == failure.broker_epoch
             and not self._is_disproved(failure)
         )

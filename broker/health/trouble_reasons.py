@@ -75,7 +75,12 @@ class NodeView:
 def running_brokers(troubles: ClusterTroubles) -> set[int]:
     """Return the brokers that are known to run although they have a trouble."""
     cut_off = (node_id for link in troubles.cut_links for node_id in link)
-    return {*cut_off, *troubles.hanging, *troubles.without_disk}
+    return {*cut_off, *troubles.hanging, *troubles.without_disk, *_losing_large_packets(troubles)}
+
+
+def _losing_large_packets(troubles: ClusterTroubles) -> set[int]:
+    """Return the brokers that answer another broker's small requests, but not its large ones."""
+    return {port.owner_id for port in troubles.unreached_ports or () if port.loses_large_packets}
 
 
 def worded_findings(troubles: ClusterTroubles, view: NodeView) -> list[Finding]:
@@ -95,7 +100,7 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
     for one, other in troubles.cut_links:
         yield _cut_reason(one, other)
     yield from _port_reasons(troubles)
-    for node_id in troubles.hanging:
+    for node_id in sorted({*troubles.hanging} - _losing_large_packets(troubles)):
         yield Finding(
             Condition.NODE_HANGS,
             f"node {node_id} runs and is not in service: its log shows whether it is still starting; "
@@ -132,11 +137,13 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
 def _port_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
     """Yield one reason for each replication port that some nodes do not reach (L7).
 
-    A pair of nodes whose peer link is cut too is left out, because it has a reason already.
+    A pair of nodes whose peer link is cut too is left out, because it has a reason already. But a loss of large packets
+    is always named, because it may be the cause of that cut.
     """
     by_owner: dict[int, list[UnreachedPort]] = {}
     for port in troubles.unreached_ports or ():
-        if (min(port.broker_id, port.owner_id), max(port.broker_id, port.owner_id)) not in troubles.cut_links:
+        link = min(port.broker_id, port.owner_id), max(port.broker_id, port.owner_id)
+        if port.loses_large_packets or link not in troubles.cut_links:
             by_owner.setdefault(port.owner_id, []).append(port)
     for owner_id, ports in sorted(by_owner.items()):
         if all(port.loses_large_packets for port in ports):

@@ -9,7 +9,7 @@ from msgspec import UNSET, structs
 
 from broker.handovers import port_probes
 from broker.handovers.port_probes import PortProbes
-from metadata.broker_reports import NO_TROUBLES
+from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
 from metadata.image import CONTINUITY_METADATA_VERSION, PROGRESS_METADATA_VERSION, Broker, Endpoint
 from tests.broker.stand_in_node import stand_in_node
 from tests.simulation.virtual_loop import virtual_loop
@@ -36,9 +36,9 @@ class Follower:
         brokers = {2: structs.replace(LEADER, **state)}
         self.node.image = structs.replace(self.node.image, brokers=brokers, cluster_metadata_version=version)
 
-    async def errors_after(self, seconds: float = 5.0) -> list[str]:
+    async def errors_after(self, seconds: float = 5.0, troubles: ClusterTroubles = NO_TROUBLES) -> list[str]:
         """Get the answer to a heartbeat, and return the errors that the report has some time later."""
-        self.probes.on_troubles(NO_TROUBLES)
+        self.probes.on_troubles(troubles)
         await asyncio.sleep(seconds)  # sleeps: in virtual time
         return [port.error for port in self.probes.unreached_ports()]
 
@@ -145,3 +145,27 @@ def test_large_answers_are_asked_for_only_when_all_nodes_know_that_request():
         assert ([], 1) == (await one.errors_after(), one.probes_count)
 
     play(story, "large packets vanish")
+
+
+@pytest.mark.parametrize("later_fault", [None, "connection refused", "no answer"])
+def test_lost_large_packets_stay_reported_while_the_broker_is_fenced_until_a_probe_finds_otherwise(later_fault):
+    async def story(one: Follower) -> None:
+        assert await one.errors_after()
+        one.see(fenced=True)
+        one.is_following = one.is_overdue = False
+        assert ["large packets vanish"] == await one.errors_after()
+        one.fault = later_fault
+        assert ([], [], 3) == (await one.errors_after(), await one.errors_after(), one.probes_count)
+
+    play(story, "large packets vanish")
+
+
+@pytest.mark.parametrize(("fault", "is_reported"), [("large packets vanish", True), ("no answer", False)])
+def test_a_broker_that_was_fenced_before_any_probe_is_probed_if_it_seems_to_hang(fault, is_reported):
+    async def story(one: Follower) -> None:
+        one.see(fenced=True)
+        one.is_following = one.is_overdue = False
+        assert ([], 0) == (await one.errors_after(), one.probes_count)
+        assert [fault] * is_reported == await one.errors_after(troubles=ClusterTroubles(hanging=(2,)))
+
+    play(story, fault)

@@ -6,7 +6,14 @@ from msgspec import structs
 from broker.health.cluster_health import Health, PartitionSurvey, health_of
 from broker.health.conditions import Condition, Finding
 from broker.health.trouble_reasons import NodeView
-from metadata.broker_reports import ClusterTroubles, SetAsideRecords, StoreReport
+from metadata.broker_reports import (
+    BrokerReport,
+    ClusterTroubles,
+    SetAsideRecords,
+    StoreReport,
+    UnreachedPort,
+    troubles_of,
+)
 from metadata.requests import ConfigChange, CreateTopicRequest
 from tests.metadata.world import SESSION_MS, World
 
@@ -240,3 +247,17 @@ def test_h3_a_take_over_that_the_registry_could_not_serve_is_advised_with_its_co
     assert has_condition == (
         "only when enough replicas are in sync" in health(world, view=view(store=store)).reasons[-1]
     )
+
+
+@pytest.mark.parametrize(("linked_to_1", "linked_to_2"), [((2, 3), (1, 3)), ((2,), (1, 3)), ((2,), (1,))])
+def test_a_fenced_node_that_loses_large_packets_is_not_said_to_hang_or_to_be_down(linked_to_1, linked_to_2):
+    world = cluster()
+    stop_brokers(world, 3)
+    port = UnreachedPort(broker_id=1, owner_id=3, address="three:9092", error="", loses_large_packets=True)
+    reports = {
+        1: BrokerReport(linked=linked_to_1, unreached=tuple({3} - {*linked_to_1}), unreached_ports=(port,)),
+        2: BrokerReport(linked=linked_to_2),
+    }
+    troubles = troubles_of(reports, controller_id=1, silent=[3], without_disk=[])
+    conditions = {finding.condition for finding in health(world, view=view(troubles=troubles)).findings}
+    assert {Condition.LARGE_PACKETS_LOST, Condition.UNDER_REPLICATED} == conditions - {Condition.LINK_CUT}
