@@ -203,6 +203,13 @@ BY_SUBJECT: Final = {
             page="docs/guides/consumer-groups.md#when-retention-overtakes-a-group",
         ),
         Metric("kraft_groups", Kind.GAUGE, "Groups that this node coordinates, by type and state.", ["type", "state"]),
+        Metric(
+            "kraft_groups_omitted",
+            Kind.GAUGE,
+            "Groups without a series of their own for `lag` (beyond 10,000 committed offsets on the node) or for "
+            "`members` (beyond 10,000 groups with members).",
+            ["series"],
+        ),
     ],
     "Queues": [
         Metric(
@@ -234,6 +241,11 @@ BY_SUBJECT: Final = {
             Kind.GAUGE,
             "Dead letters that were neither tried again nor discarded.",
             ["sharegroup", "topic"],
+        ),
+        Metric(
+            "kraft_share_group_topics_omitted",
+            Kind.GAUGE,
+            "Pairs of share group and topic that have no series, because the node already reports 1,000.",
         ),
     ],
     "Schedules": [

@@ -5,6 +5,7 @@ the lags, from the first scrape on and for as long as scrapes go on. A scrape on
 
 The number of series is limited. Beyond `SERIES_MAX` committed offsets, the lags of further groups become one sum
 without a group label. Lags in topics that have no series of their own become one sum for each group.
+`kraft_groups_omitted` counts the groups that a limit leaves out.
 """
 
 from __future__ import annotations
@@ -63,6 +64,8 @@ class GroupSeries:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._found: list[_Found] = []
+        self._omitted_count = 0
+        """How many groups with offsets got no series of their own in the last round."""
         self._gathering: asyncio.Task[None] | None = None
         self._scraped_s = 0.0
 
@@ -113,7 +116,10 @@ class GroupSeries:
                 await turns.pause_if_due()
         for (kind, state), count in sorted(states.items()):
             counts.add(count, labels_of(type=kind, state=state))
-        return [counts, members]
+        omitted = Family("kraft_groups_omitted")
+        omitted.add(self._omitted_count, labels_of(series="lag"))
+        omitted.add(max(0, with_members - SERIES_MAX), labels_of(series="members"))
+        return [counts, members, omitted]
 
     async def _gather(self) -> None:
         now_s = asyncio.get_running_loop().time
@@ -123,19 +129,21 @@ class GroupSeries:
             with suppress(RefusedError):
                 self._found = await self._find()
             await asyncio.sleep(max(PAUSE_S, PAUSE_FACTOR * (now_s() - began_s)))
-        self._found = []
+        self._found, self._omitted_count = [], 0
 
     async def _find(self) -> list[_Found]:
-        turns, committed = LoopTurns(), list[_CommittedOffset]()
+        turns, committed, omitted_count = LoopTurns(), list[_CommittedOffset](), 0
         by_topic: dict[str, set[TopicPartition]] = {}
         for shard in self._context.node.groups.shards():
             for group_id, group in list(shard.groups.items()):
                 shown = group_id if len(committed) + len(group.offsets) <= SERIES_MAX else ""
+                omitted_count += bool(group.offsets) and shown != group_id
                 for one, at in list(group.offsets):
                     committed.append(_CommittedOffset(shard, shown, one, at.offset))
                     by_topic.setdefault(one.topic, set()).add(one)
                     await turns.pause_if_due()
                 await turns.pause_if_due()
+        self._omitted_count = omitted_count
         states: States = {}
         for partitions in by_topic.values():
             states |= await states_of(self._context, partitions, as_node=True)

@@ -1,12 +1,12 @@
 """Metrics of the jobs of the share groups that this node coordinates, by group and topic.
 
 The numbers are those that the partitions' leaders have last reported. Only the first `SERIES_MAX` pairs of group and
-topic have series.
+topic have series, and `kraft_share_group_topics_omitted` counts the others.
 """
 
 from __future__ import annotations
 
-from itertools import groupby, islice
+from itertools import groupby
 from typing import TYPE_CHECKING, Final
 
 from api.http.groups.queue_counts import counts_of
@@ -31,7 +31,12 @@ async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
         if shard.leads and not shard.replica.is_cut_off
         for topic, views in groupby(watched, key=lambda view: view.state.topic_name)
     )
-    for group_id, topic, views in islice(pairs, SERIES_MAX):
+    omitted, omitted_count = Family("kraft_share_group_topics_omitted"), 0
+    for index, (group_id, topic, views) in enumerate(pairs):
+        await turns.pause_if_due()
+        if index >= SERIES_MAX:
+            omitted_count += 1
+            continue
         counts, names = counts_of(views, now_ms), {"sharegroup": group_id, "topic": topic}
         cleared_count = sum((view.progress or view.state).cleared_count for view in views)
         # Include the letters that were tried again or discarded, because a counter must never fall.
@@ -44,5 +49,5 @@ async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
             age.add((counts.oldest_age_ms or 0) / 1000, labels_of(**names))
             for state in ("waiting", "acquired", "delayed", "dying"):
                 jobs.add(getattr(counts, f"{state}_count"), labels_of(**names, state=state))
-        await turns.pause_if_due()
-    return [lag, jobs, age, lost, letters]
+    omitted.add(omitted_count)
+    return [lag, jobs, age, lost, letters, omitted]

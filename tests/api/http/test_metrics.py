@@ -274,4 +274,5 @@ async def test_names_without_bound_are_summed(api, monkeypatch):
     }
     assert [1, 2, 3 + 4 + 6] == [found.sum("kafka_topic_partitions", topic=name) for name in ("first", "second", "")]
     assert 3 + 2 == found.sum("kafka_consumergroup_lag", consumergroup="", topic="")
+    assert [1, 0] == [found.sum("kraft_groups_omitted", series=name) for name in ("lag", "members")]
     assert 1 + 2 + 3 + 4 + 2 == found.sum(f"{TRAFFIC}_messagesin_total", topic=""), "with the two committed offsets"
