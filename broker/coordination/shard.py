@@ -36,6 +36,8 @@ READ_BYTES: Final = 16 * 1024
 """How much of the log a loading shard reads before it lets other tasks run. With small batches that takes some ms."""
 LOAD_RECORDS: Final = 200
 """How many records a loading shard gives to its core before it lets other tasks run."""
+LOAD_BYTES: Final = 128 * 1024
+"""The same limit for the size of these records. The state of one queue can have hundreds of KiB."""
 BATCH_BYTES: Final = 512 * 1024
 """The size at which a long write ends a batch and begins the next one."""
 WATERMARK_WAIT_MS: Final = 1_000
@@ -141,9 +143,15 @@ class Shard(ABC, Generic[Core]):
         while offset < end_offset and self.leads:
             offset = await self._read_from(offset, latest)
             await asyncio.sleep(0)
-        records = list(latest.items())
-        for at in range(0, len(records), LOAD_RECORDS):
-            self._load(records[at : at + LOAD_RECORDS])
+        records, size_bytes = [], 0
+        for key, value in latest.items():
+            records.append((key, value))
+            if (size_bytes := size_bytes + len(value)) >= LOAD_BYTES or len(records) >= LOAD_RECORDS:
+                self._load(records)
+                records, size_bytes = [], 0
+                await asyncio.sleep(0)
+        if records:
+            self._load(records)
             await asyncio.sleep(0)
 
     async def _read_from(self, offset: int, latest: dict[bytes, bytes]) -> int:

@@ -44,7 +44,7 @@ async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> Coor
     offsets: OffsetsByGroup = {}
     for shard, group in [(owner, group) for owner in shards for group in owner.groups.values()]:
         if isinstance(group, ShareGroup):
-            if copies := list(group.copies()):
+            if copies := await pace.collect(group.copies()):
                 offsets[group.group_id] = copies
         elif group.offsets and group.state is not GroupState.DEAD:
             # A checkpoint does not store cuts, so an outdated commit in it could never be moved back (G4).

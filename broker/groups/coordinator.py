@@ -171,7 +171,7 @@ class GroupCoordinator:
     def start_groups(self, now: Callable[[], Now]) -> Iterable[int]:
         """Build the groups from the loaded records, and start the sessions of their members.
 
-        Yields each group's number of members, so that the driver can pause between groups.
+        Yields each group's number of members, so that the driver can pause between groups and within large ones.
 
         A conversion writes the records of the new kind before it deletes the old records. So if an id has both a
         classic record and records of another kind, a conversion in either direction was interrupted. The classic record
@@ -189,6 +189,7 @@ class GroupCoordinator:
                 # Loading an offset has created an empty classic group, which only served to hold the offsets.
                 loaded.offsets = loaded.offsets if group is None else group.offsets
                 loaded.stored_count, group = 1, loaded
+                yield from loaded.load_in_steps(records, now())
             self.groups[group_id].start_sessions(now())
             yield len(self.groups[group_id].members)
         while self._departed:  # an interrupted write has deleted only the record of their group

@@ -6,10 +6,10 @@ store to expire its offsets. Listeners only read a `Group`. They change a group 
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import ClassVar, Final, Literal, NamedTuple, Protocol
+from typing import Any, ClassVar, Final, Literal, NamedTuple, Protocol
 
 from broker.coordination.effects import LogRecord, Now
 from broker.groups.offsets import GroupOffsets, OffsetsToCommit, TopicPartition
@@ -177,6 +177,13 @@ class Group(ABC):
     @abstractmethod
     def renew_session(self, member_id: str, now: Now) -> None:
         """Restart the member's session timeout, after a commit or at a new coordinator. Ignore an unknown member."""
+
+    def load_in_steps(self, loaded: Sequence[Any], now: Now) -> Iterator[int]:  # noqa: ARG002 - for other kinds
+        """Load the part of the group's records that is too large for one step of `Kind.load`.
+
+        Yields wherever the work may pause, with the cost of that step as a number of members.
+        """
+        return iter(())
 
     def start_sessions(self, now: Now) -> None:
         """Start the deadlines of a group that was loaded or converted."""

@@ -9,7 +9,7 @@ from enum import IntEnum
 from typing import Final, Literal, NamedTuple, TypeAlias
 from uuid import UUID
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from broker.calls.messages import BrokerCall
 from broker.groups.share.settings import Presets
@@ -45,6 +45,9 @@ class SaveShares(BrokerCall[list[bool]], frozen=True):
 
     group_id: str
     shares: list[SavedShare]
+    bases: dict[int, int] = field(default_factory=dict)
+    """The indexes in `shares` that have only a change (`broker/groups/share/updates.py`), each with the sequence of the
+    write that it changes. If the coordinator lacks that write, it refuses the call. Empty before metadata version 8."""
 
 
 class EnlistWorkers(BrokerCall[Presets | None], frozen=True):

@@ -1,11 +1,13 @@
 """What the parts of share groups have in common: their tasks, and their calls to coordinators and leaders."""
 
+import asyncio
+
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import Answer, BrokerCall
 from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
 from broker.node_context import NodeContext
-from metadata.image import CONTINUITY_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
+from metadata.image import CONTINUITY_METADATA_VERSION, LONGEVITY_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -22,6 +24,7 @@ class ShareContext:
         self.tasks = node.tasks.child()
         self._parsed: tuple[object, ShareSettings] | None = None
         """The last result of `settings_of_group`, with what it was made from."""
+        self._turn = asyncio.Lock()
 
     @property
     def has_version_5(self) -> bool:
@@ -33,12 +36,22 @@ class ShareContext:
         """Whether all nodes know the calls and the fields that metadata version 7 adds."""
         return self.node.image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION
 
+    @property
+    def has_version_8(self) -> bool:
+        """Whether all nodes can store the changes of a queue's state."""
+        return self.node.image.cluster_metadata_version >= LONGEVITY_METADATA_VERSION
+
     def settings_of_group(self, group_id: str, presets: Presets | None) -> ShareSettings:
         """Return the settings in force. The thousands of queues of a large group ask in a row, and share one result."""
         sources = self.node.image.group_configs.get(group_id, {}), presets, self.groups.settings
         if self._parsed is None or self._parsed[0] != sources:
             self._parsed = sources, settings_of(values_in_force(*sources))
         return self._parsed[1]
+
+    async def wait_for_turn(self) -> None:
+        """Return in a turn of the loop in which no other call of this method returns."""
+        async with self._turn:
+            await asyncio.sleep(0)
 
     async def ask_coordinator(self, group_id: str, call: BrokerCall[Answer]) -> Answer:
         """Return the answer of the group's coordinator; raises RefusedError or OutcomeUnknownError."""

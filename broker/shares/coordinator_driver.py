@@ -157,7 +157,7 @@ class ShareCoordinatorDriver:
         return await _result(answer)
 
     async def save(self, call: SaveShares) -> list[bool]:
-        answer = self._ask(call.group_id, lambda core, now: core.save(call.group_id, call.shares, now))
+        answer = self._ask(call.group_id, lambda core, now: core.save(call.group_id, call.shares, call.bases, now))
         return await _result(answer)
 
     async def enlist(self, call: EnlistWorkers) -> Presets | None:

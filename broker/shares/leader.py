@@ -243,8 +243,10 @@ class ShareLeader:
                 queues[partition] = refused
         await _wait_until_open([queue for queue in queues.values() if isinstance(queue, Queue)])
         ended: list[list[tuple[int, int]]] = []
-        sequences: dict[Queue, int] = {}
+        sequences, pace = dict[Queue, int](), Pace()
         for partition, lock_id, verdict, first, end in call.settlements:
+            if pace.is_due:
+                await pace.pause_if_due()
             queue = queues[partition]
             if isinstance(queue, Queue) and queue.is_open:
                 now_ms = queue.end_due_locks()

@@ -18,18 +18,19 @@ from typing import Final, NamedTuple
 from msgspec import structs
 
 from broker.groups.share.state import ShareState, StoredReason, WaitingLetters
+from broker.groups.share.updates import OFFSET_BYTES, grouped_reasons
 
 RANGES_MAX: Final = 1_000
 """The number of ranges of waiting letters from which on no range may be split.
 
-Clearing a letter in the middle of a range splits the range, and every write of the state has all ranges.
+Clearing a letter in the middle of a range splits the range, so the state would otherwise grow with the letters.
 """
 STORED_REASONS_BYTES_MAX: Final = 16 * 1024
-"""The most bytes of failure reasons to store, because every write has them all. Further reasons stay in memory."""
+"""The most bytes of failure reasons in a stored state. Further reasons stay in memory."""
 CLEARED_UNSEALED_MAX: Final = 1_000
 """How many cleared letters without a seal the book remembers, which is as many as one request may name.
 
-Their offsets are in every write of the state, until the last letter without a seal is cleared.
+Their offsets stay in the state until the last letter without a seal is cleared.
 """
 _SIGNATURE_BYTES: Final = 10
 
@@ -50,20 +51,47 @@ class LetterBook:
         self._cleared_unsealed = dict.fromkeys(stored.cleared_unsealed_offsets)
         self._next_number: int | None = None
         self._reasons = {offset: reason.text for reason in stored.reasons for offset in reason.offsets}
+        self._stored_offsets = {reason.text: dict.fromkeys(reason.offsets) for reason in stored.reasons}
+        """The part of `_reasons` that has fitted into `STORED_REASONS_BYTES_MAX`, as the offsets of each text."""
+        self._stored_bytes = sum(len(one.text.encode()) + OFFSET_BYTES * len(one.offsets) for one in stored.reasons)
+        self._changed_reasons: dict[int, str] = {}
+        self._changed_letters: dict[int, WaitingLetters] = {}
+        self.has_changed_unsealed = False
+        """Whether the cleared letters without a seal have changed. Only a whole state can store that."""
 
     # ---- reasons
 
     def note_reason(self, offsets: Iterable[int], reason: str) -> None:
-        self._reasons.update(dict.fromkeys(offsets, reason))
+        """Remember why these jobs have failed. `reason` must not be empty."""
+        for offset in offsets:
+            self._forget_reason(offset)
+            self._reasons[offset] = reason
+            added_bytes = OFFSET_BYTES + (0 if reason in self._stored_offsets else len(reason.encode()))
+            if self._stored_bytes + added_bytes <= STORED_REASONS_BYTES_MAX:
+                self._stored_bytes += added_bytes
+                self._stored_offsets.setdefault(reason, {})[offset] = None
+                self._changed_reasons[offset] = reason
 
     def reason(self, offset: int) -> str | None:
         """The last reason that a worker has given for an unfinished job."""
         return self._reasons.get(offset)
 
-    def forget_reasons(self, is_unfinished: Callable[[int], bool]) -> None:
-        """Forget the reasons of finished jobs. This is done in bulk, so that accepting a job costs nothing more."""
-        if self._reasons:
-            self._reasons = {offset: text for offset, text in self._reasons.items() if is_unfinished(offset)}
+    def forget_reasons(self, finished: Iterable[range], is_unfinished: Callable[[int], bool]) -> None:
+        """Forget the reasons of the `finished` jobs, unless their offsets have become jobs again since."""
+        for offsets in finished if self._reasons else ():
+            for offset in filter(self._reasons.__contains__, offsets):
+                if not is_unfinished(offset):
+                    self._forget_reason(offset)
+
+    def _forget_reason(self, offset: int) -> None:
+        text = self._reasons.pop(offset, "")
+        if offset in self._stored_offsets.get(text, ()):
+            del self._stored_offsets[text][offset]
+            self._stored_bytes -= OFFSET_BYTES
+            self._changed_reasons[offset] = ""
+            if not self._stored_offsets[text]:
+                del self._stored_offsets[text]
+                self._stored_bytes -= len(text.encode())
 
     # ---- seals
 
@@ -118,13 +146,14 @@ class LetterBook:
 
     def add(self, number: int, offset: int) -> None:
         """Note that letter `number`, for the job at `offset`, is committed and waits for an operator."""
-        self._reasons.pop(offset, None)
+        self._forget_reason(offset)
         if (index := self._index_of(number - 1)) is None:
-            self._waiting.insert(self._count_up_to(number), WaitingLetters(number, 1, offset))
+            index = self._count_up_to(number)
+            self._replace(index, index, [WaitingLetters(number, 1, offset)])
         else:
             before = self._waiting[index]
             lowest_offset = min(before.lowest_offset, offset)
-            self._waiting[index] = WaitingLetters(before.first_number, before.count + 1, lowest_offset)
+            self._replace(index, index + 1, [WaitingLetters(before.first_number, before.count + 1, lowest_offset)])
 
     def is_waiting(self, number: int) -> bool:
         return self._index_of(number) is not None
@@ -138,12 +167,19 @@ class LetterBook:
         after = structs.replace(letters, first_number=number + 1, count=letters.count - before.count - 1)
         if before.count and after.count and len(self._waiting) >= RANGES_MAX:
             return False
-        self._waiting[index : index + 1] = [part for part in (before, after) if part.count]
+        self._replace(index, index + 1, [part for part in (before, after) if part.count])
         return True
 
     def remove_all(self) -> None:
-        self._waiting.clear()
+        self._replace(0, len(self._waiting), [])
+        self.has_changed_unsealed |= bool(self._cleared_unsealed)
         self._cleared_unsealed.clear()
+
+    def _replace(self, index: int, end_index: int, ranges: list[WaitingLetters]) -> None:
+        """Replace the ranges of waiting letters from `index` to below `end_index`, and note that change."""
+        removed = [WaitingLetters(letters.first_number) for letters in self._waiting[index:end_index]]
+        self._changed_letters.update((letters.first_number, letters) for letters in removed + ranges)
+        self._waiting[index:end_index] = ranges
 
     def note_cleared_unsealed(self, offset: int, *, is_last: bool) -> None:
         """Remember that the unsealed letter of the job at `offset` was cleared, so that it is not cleared twice.
@@ -152,6 +188,7 @@ class LetterBook:
         `is_last` means that no other unsealed letter waits, and then all these offsets are forgotten.
         """
         self._cleared_unsealed[offset] = None
+        self.has_changed_unsealed = True
         if is_last:
             self._cleared_unsealed.clear()
         elif len(self._cleared_unsealed) > CLEARED_UNSEALED_MAX:
@@ -171,22 +208,25 @@ class LetterBook:
 
     # ---- the stored form
 
-    def stored_in(self, state: ShareState) -> ShareState:
-        """Return `state` with this book's key, waiting letters and reasons filled in."""
-        if not (self.key or self.cleared_count or self._reasons or state.reasons):
+    def stored_in(self, state: ShareState, *, is_change: bool = False) -> ShareState:
+        """Return `state` with this book's key, waiting letters and reasons filled in, or only with their changes."""
+        if not (self.key or self.cleared_count or self._reasons or self._changed_reasons or state.reasons):
             return state
-        offsets_by_text: dict[str, list[int]] = {}
-        size_bytes = 0
-        for offset, text in self._reasons.items():
-            size_bytes += 8 if text in offsets_by_text else 8 + len(text.encode())
-            if size_bytes > STORED_REASONS_BYTES_MAX:
-                break
-            offsets_by_text.setdefault(text, []).append(offset)
+        if is_change:
+            letters, unsealed = list(self._changed_letters.values()), []
+            reasons = grouped_reasons(self._changed_reasons)
+        else:
+            letters, unsealed = list(self._waiting), list(self._cleared_unsealed)
+            reasons = [StoredReason(text, list(offsets)) for text, offsets in self._stored_offsets.items()]
         return structs.replace(
             state,
             seal_key=self.key,
-            waiting_letters=list(self._waiting),
+            waiting_letters=letters,
             cleared_count=self.cleared_count,
-            cleared_unsealed_offsets=list(self._cleared_unsealed),
-            reasons=[StoredReason(text, offsets) for text, offsets in offsets_by_text.items()],
+            cleared_unsealed_offsets=unsealed,
+            reasons=reasons,
         )
+
+    def forget_changes(self) -> None:
+        """Make the present book the base of the next change that `stored_in` fills in."""
+        self._changed_reasons, self._changed_letters, self.has_changed_unsealed = {}, {}, False

@@ -15,6 +15,7 @@ Invariants:
 import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -89,6 +90,17 @@ class JobCount(NamedTuple):
     at_most: int
 
 
+class Form(Enum):
+    """The forms in which a state is stored."""
+
+    MERGED = auto()
+    """The whole state before metadata version 8, in which adjacent runs that are alike become one range."""
+    WHOLE = auto()
+    """The whole state with one range for each run, so that a later change can name the ranges."""
+    CHANGE = auto()
+    """Only what has changed since the previous write (`broker/groups/share/updates.py`)."""
+
+
 class Run:
     """Unfinished records with consecutive offsets and the same state."""
 
@@ -107,6 +119,17 @@ class Run:
         self.is_stored = False
         """Whether the lock is stored, and so survives a change of leader. Only renewed HTTP locks are stored."""
         self.past = NO_PAST
+
+    def stored(self, now_ms: float, wall_ms: int | None) -> StoredRange:
+        """Return the stored form. A run whose lock ends with this leader is available, without that delivery."""
+        first, count, delivery_count, lock = self.first, self.end - self.first, self.delivery_count, self.lock
+        if lock is not None and self.is_stored:
+            return StoredRange(first, count, delivery_count, int(ACQUIRED), lock.duration_ms, lock.epoch, lock.number)
+        if self.state is ACQUIRED:
+            return StoredRange(first, count, delivery_count - 1, int(AVAILABLE))
+        wait_ms = max(0, math.ceil(self.due_ms - now_ms)) if self.state is DELAYED else 0
+        due_at_ms = wall_ms + wait_ms if wait_ms and wall_ms is not None else 0
+        return StoredRange(first, count, delivery_count, int(self.state), wait_ms, due_at_ms=due_at_ms)
 
 
 class SharePartition:
@@ -143,10 +166,20 @@ class SharePartition:
         self._available_from = 0
         """The offset at which `next_span` begins its search, because no available run begins below it."""
         self._lock_number = 0
+        self._locked: dict[Run, None] = {}
+        """The runs that have a lock, so that no request has to search for them among thousands of delayed runs."""
+        self._changed: dict[int, Run | None] = {}
+        """The runs that have changed since `forget_changes`, by their first offset. A removed run is None."""
+        self.finished: list[range] = []
+        """The offsets of the runs that were removed since `forget_changes`."""
         for one in stored.ranges:
             run = self._add(one.first_offset, one.first_offset + one.count, one.delivery_count)
             state = RecordState(one.state)
-            self._set(run, state, now_ms + one.rest_ms(wall_ms) if state in (ACQUIRED, DELAYED) else NEVER_MS)
+            rest_ms = one.rest_ms(max(wall_ms, stored.written_at_ms))
+            self._set(run, state, now_ms + rest_ms if state in (ACQUIRED, DELAYED) else NEVER_MS)
+            # A delay whose stored end is missing or too late stays changed, or the next leader would begin it again.
+            if state is not DELAYED or one.due_at_ms == wall_ms + rest_ms or 0 < one.due_at_ms < wall_ms:
+                del self._changed[run.first]
             if state is ACQUIRED:
                 run.lock, run.is_stored = Lock(one.lock_epoch, one.lock_number, None, one.wait_ms), True
                 run.locked_ms = now_ms
@@ -196,6 +229,7 @@ class SharePartition:
             last = self._runs[-1] if self._runs else None
             if last and last.end == first and last.lock is lock and last.delivery_count == 1 and last.past is NO_PAST:
                 last.end = end
+                self._changed[last.first] = last
                 self.counts[ACQUIRED] += end - first
                 self.unfinished_count += end - first
                 return
@@ -325,7 +359,7 @@ class SharePartition:
 
     def give_back_by_lock(self, lock_id: tuple[int, int]) -> None:
         """Make all records under an HTTP worker's lock available again, without counting a delivery."""
-        for run in list(self._runs):
+        for run in list(self._locked):
             if (lock := run.lock) is not None and lock.member_id is None and (lock.epoch, lock.number) == lock_id:
                 self.give_back(run.first, run.end, lock)
 
@@ -337,7 +371,7 @@ class SharePartition:
 
     def release_all(self, member_id: str, now_ms: float) -> bool:
         """Release all records that the member has locked, without a delay. Return whether it had any."""
-        runs = [run for run in self._runs if run.lock is not None and run.lock.member_id == member_id]
+        runs = [run for run in self._locked if run.lock is not None and run.lock.member_id == member_id]
         self._release(runs, now_ms, 0)
         return bool(runs)
 
@@ -355,6 +389,7 @@ class SharePartition:
                 assert run.lock is not None
                 # A renewal. From now on an HTTP worker's lock is stored, so that it survives a change of leader.
                 run.is_stored = run.lock.member_id is None
+                self._changed[run.first] = run
                 self._set_due(run, now_ms + run.lock.duration_ms)
 
     def _release(self, runs: list[Run], now_ms: float, delay_ms: int | None) -> None:
@@ -388,13 +423,9 @@ class SharePartition:
         """End the locks and delays whose time has come; returns whether there were any."""
         if now_ms < self.due_ms:
             return False
-        self.due_ms = NEVER_MS
-        unlocked, has_ended = [], False
-        for run in self._runs:
-            if run.due_ms > now_ms:
-                self.due_ms = min(self.due_ms, run.due_ms)
-                continue
-            has_ended = True
+        unlocked, ended = [], [run for run in self._runs if run.due_ms <= now_ms]
+        self.due_ms = min([run.due_ms for run in self._runs if run.due_ms > now_ms], default=NEVER_MS)
+        for run in ended:
             if run.lock is None:
                 self._set(run, AVAILABLE, NEVER_MS)
             elif run.lock.renews_first and not run.is_stored and run.past.lost_count < LOST_DELIVERIES_MAX:
@@ -404,26 +435,33 @@ class SharePartition:
             else:
                 unlocked.append(run)
         self._release(unlocked, now_ms, 0)
-        return has_ended
+        return bool(ended)
 
     def skip_time(self, skipped_ms: int) -> None:
         """Move the ends of all locks and delays `skipped_ms` earlier, as if that time had passed."""
         for run in self._runs:
             run.locked_ms -= skipped_ms
             self._set_due(run, run.due_ms - skipped_ms)
+            self._changed[run.first] = run
 
     def longest_run_ms(self, now_ms: float) -> int | None:
         """Return for how long the job with the oldest lock has been with its worker, or None if no worker has a job."""
-        since_ms = min((run.locked_ms for run in self._runs), default=NEVER_MS) if self.counts[ACQUIRED] else NEVER_MS
+        since_ms = min((run.locked_ms for run in self._locked), default=NEVER_MS)
         return None if since_ms == NEVER_MS else int(now_ms - since_ms)
 
     def http_locks_end_ms(self, now_ms: float) -> float:
         """Return the time at which the last lock of an HTTP worker ends unless renewed, or `now_ms` without locks."""
         end_ms = now_ms
-        for run in self._runs:
+        for run in self._locked:
             if run.lock is not None and run.lock.member_id is None:
                 end_ms = max(end_ms, min(run.due_ms, now_ms + run.lock.duration_ms))
         return end_ms
+
+    def all_http_locks(self) -> Iterator[tuple[tuple[int, int], range]]:
+        """Yield the same as `http_locks`, for all offsets and in any order."""
+        for run in self._locked:
+            if run.lock is not None and run.lock.member_id is None:
+                yield (run.lock.epoch, run.lock.number), range(run.first, run.end)
 
     def http_locks(self, first: int, end: int) -> Iterator[tuple[tuple[int, int], range]]:
         """Yield the lock's (epoch, number) and the offsets of each run in [first, end) that an HTTP worker holds."""
@@ -463,47 +501,36 @@ class SharePartition:
 
     # ---- the stored form
 
-    def stored(self, now_ms: float, *, sequence: int, log_epoch: int, wall_ms: int | None = None) -> ShareState:
+    def stored(
+        self, now_ms: float, *, sequence: int, log_epoch: int, wall_ms: int | None = None, form: Form = Form.MERGED
+    ) -> ShareState:
         """Return the state to store at the coordinator, from which the next leader would go on.
-
-        A record whose lock ends with this leader is stored as available, and that delivery is not counted.
 
         `wall_ms` is None before metadata version 5. The state then has none of the fields of that version.
         """
-        ranges: list[StoredRange] = []
-        for run in self._runs:
-            first, count, state = run.first, run.delivery_count, run.state
-            if run.lock is not None and run.is_stored:
-                lock = run.lock
-                ranges.append(
-                    StoredRange(
-                        first, run.end - first, count, ACQUIRED.value, lock.duration_ms, lock.epoch, lock.number
-                    )
-                )
-                continue
-            if state is ACQUIRED:
-                count, state = count - 1, AVAILABLE
-            wait_ms = max(0, math.ceil(run.due_ms - now_ms)) if state is DELAYED else 0
-            if ranges:
-                last = ranges[-1]
-                is_alike = last.delivery_count == count and last.state == state and last.wait_ms == wait_ms
-                if is_alike and last.first_offset + last.count == first:
-                    first = ranges.pop().first_offset
-            due_at_ms = wall_ms + wait_ms if wait_ms and wall_ms is not None else 0
-            ranges.append(StoredRange(first, run.end - first, count, state.value, wait_ms, due_at_ms=due_at_ms))
+        if form is Form.CHANGE:
+            changed = self._changed.items()
+            ranges = [StoredRange(at) if run is None else run.stored(now_ms, wall_ms) for at, run in changed]
+        else:
+            ranges = [run.stored(now_ms, wall_ms) for run in self._runs]
         return structs.replace(
             self._stored,
             sequence=sequence,
             log_epoch=log_epoch,
             next_offset=self.next_offset,
-            ranges=ranges,
+            ranges=_merged(ranges) if form is Form.MERGED else ranges,
             dead_count=self.dead_count,
             dropped_count=self.dropped_count,
             expired_count=self.expired_count,
             expired_at_ms=self.expired_at_ms,
             expired_count_min=0 if wall_ms is None else self.expired_count_min,
             whole_from_offset=-1 if wall_ms is None else self.whole_from_offset,
+            written_at_ms=wall_ms if wall_ms and self.counts[DELAYED] and form is not Form.MERGED else 0,
         )
+
+    def forget_changes(self) -> None:
+        """Make the present state the base of the next change that `stored` returns."""
+        self._changed, self.finished = {}, []
 
     # ---- runs
 
@@ -519,7 +546,7 @@ class SharePartition:
 
     def _add(self, first: int, end: int, delivery_count: int) -> Run:
         """Append a run of available records after all other runs, and return it."""
-        run = Run(first, end, delivery_count)
+        run = self._changed[first] = Run(first, end, delivery_count)
         self._runs.append(run)
         self._firsts.append(first)
         if first < self._available_from:  # noqa: PLR1730 - faster than `min`
@@ -533,6 +560,11 @@ class SharePartition:
         self.counts[run.state] -= run.end - run.first
         self.counts[state] += run.end - run.first
         run.state, run.lock, run.is_stored, run.locked_ms = state, None, False, NEVER_MS
+        self._changed[run.first] = run
+        if state is ACQUIRED:
+            self._locked[run] = None
+        elif run in self._locked:
+            del self._locked[run]
         if state is AVAILABLE and run.first < self._available_from:
             self._available_from = run.first
         self._set_due(run, due_ms)
@@ -561,6 +593,9 @@ class SharePartition:
             rest.state, rest.lock, rest.due_ms, rest.is_stored = run.state, run.lock, run.due_ms, run.is_stored
             rest.locked_ms, rest.past = run.locked_ms, run.past
             run.end = offset
+            self._changed[run.first], self._changed[offset] = run, rest
+            if run.state is ACQUIRED:
+                self._locked[rest] = None
             self._runs.insert(index, rest)
             self._firsts.insert(index, offset)
         return index
@@ -571,7 +606,24 @@ class SharePartition:
         for run in runs:
             index = bisect_right(self._firsts, run.first) - 1
             del self._runs[index], self._firsts[index]
+            if run.state is ACQUIRED:
+                del self._locked[run]
+            self._changed[run.first] = None
+            self.finished.append(range(run.first, run.end))
             self.counts[run.state] -= run.end - run.first
             count += run.end - run.first
         self.unfinished_count -= count
         return count
+
+
+def _merged(ranges: list[StoredRange]) -> list[StoredRange]:
+    """Join the adjacent ranges that have the same state and no lock."""
+    merged = ranges[:1]
+    for one in ranges[1:]:
+        last = merged[-1]
+        is_next = last.first_offset + last.count == one.first_offset and one.state != ACQUIRED
+        if is_next and (last.delivery_count, last.state, last.wait_ms) == (one.delivery_count, one.state, one.wait_ms):
+            merged[-1] = structs.replace(last, count=last.count + one.count)
+        else:
+            merged.append(one)
+    return merged

@@ -30,6 +30,7 @@ from broker.shares.http_workers import HttpWorkers
 from broker.shares.job_finder import READS_MAX, Acquired, JobFinder
 from broker.shares.job_log import JobLog, KeptReads
 from broker.shares.letter_book import LetterBook
+from broker.shares.next_write import NextWrite
 from broker.shares.partition import ACQUIRED, AVAILABLE, DELAYED, EXHAUSTED, NEVER_MS, REJECTED, Limits, SharePartition
 from broker.shares.state_writer import FIRST_PAUSE_S, PAUSE_S_MAX, StateWriter
 from runtime.background.backoff import Backoff
@@ -46,6 +47,8 @@ OFFER_S: Final = 0.05
 """How long a queue waits for the HTTP workers that it has woken to take the records, before it wakes all others."""
 TIMER_MS_MIN: Final = 5.0
 COPY_PAUSE_S: Final = 1.0
+RANGES_WITHOUT_TURN_MAX: Final = 50
+"""A state with more ranges is loaded in a turn of the loop of its own, because many queues open at the same time."""
 LETTERS_MAX: Final = 500
 LETTER_BYTES_MAX: Final = 512 * 1024
 """The size at which a batch of dead letters takes no further letter. Its last letter may take it beyond this size."""
@@ -103,6 +106,7 @@ class Queue:
         self._context = context
         self._clock = context.node.clock
         self._saved_sequence = 0
+        self._next_write = NextWrite(ShareState(), self.used_ms, 0)
         self._failure: str | None = "its state is being read"
         """Why the queue can't read or store its state at the coordinator now, or None if the last call succeeded."""
         self._log = JobLog(replica, kept)
@@ -136,6 +140,8 @@ class Queue:
                     self.presets = self.presets if opened.presets is None else opened.presets
                     self.apply_settings()
                     start_offset = await self._start_offset() if opened.state.next_offset == NOT_STARTED else None
+                    if len(opened.state.ranges) > RANGES_WITHOUT_TURN_MAX:
+                        await self._context.wait_for_turn()
                     end_offset = await self._shared_end_offset(opened.state)
                     if not self.is_closed:
                         self._load(opened.state, start_offset, end_offset)
@@ -155,7 +161,9 @@ class Queue:
         """
         replica = self.replica
         self.apply_settings()
-        core = SharePartition(state, self._limits(), self._clock.monotonic_ms(), self._clock.wall_ms())
+        now_ms, wall_ms = self._clock.monotonic_ms(), self._clock.wall_ms()
+        core = SharePartition(state, self._limits(), now_ms, wall_ms)
+        self._next_write = NextWrite(state, now_ms, wall_ms)
         if start_offset is not None:
             core.next_offset = start_offset
         core.truncate(end_offset)
@@ -268,21 +276,27 @@ class Queue:
     def is_saved(self, sequence: int) -> bool:
         return sequence <= self._saved_sequence
 
-    def to_save(self) -> SavedShare:
+    def to_save(self) -> tuple[SavedShare, int | None]:
         now_ms = self._clock.monotonic_ms()
         wall_ms = self._clock.wall_ms() if self._context.has_version_5 else None
-        state = self.core.stored(now_ms, sequence=self.sequence, log_epoch=self.leader_epoch, wall_ms=wall_ms)
+        state, base = self._next_write.build(
+            self.core,
+            self.letters,
+            (now_ms, wall_ms),
+            sequence=self.sequence,
+            log_epoch=self.leader_epoch,
+            has_version_8=self._context.has_version_8,
+        )
+        self.sequence = state.sequence
         if self.core.dropped_count > self._noted_dropped_count:
             self.dropped_at_ms, self._noted_dropped_count = self._clock.wall_ms(), self.core.dropped_count
-        self.letters.forget_reasons(self.core.is_unfinished)
-        if self._context.has_version_5:
-            state = self.letters.stored_in(state)
-            if state.dropped_at_ms != self.dropped_at_ms:
-                state = structs.replace(state, dropped_at_ms=self.dropped_at_ms)
-        return SavedShare(self.partition, state, self._http_use(now_ms))
+        if wall_ms is not None and state.dropped_at_ms != self.dropped_at_ms:
+            state = structs.replace(state, dropped_at_ms=self.dropped_at_ms)
+        return SavedShare(self.partition, state, self._http_use(now_ms)), base
 
     def on_saved(self, sequence: int) -> None:
         self._saved_sequence = sequence
+        self._next_write.on_saved(sequence)
         if self._failure is not None:
             self._failure = None
             self._on_progress()
@@ -579,7 +593,7 @@ class Queue:
 
     def current_http_workers(self) -> list[HttpWorker]:
         """Return the HTTP workers that hold locks or have asked for records recently, and forget all other workers."""
-        locks = self.core.http_locks(0, self.core.next_offset)
+        locks = self.core.all_http_locks()
         last_locks = self.core.last_locks() if self._dying_count else ()
         return self.http_workers.forget_ended(locks, last_locks, self._clock.monotonic_ms())
 

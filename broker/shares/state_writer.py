@@ -10,6 +10,7 @@ from typing import Final, Protocol
 
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import SavedShare
+from broker.groups.share.updates import size_bytes
 from broker.shares.calls import SAVE_WAIT_S, SaveShares
 from runtime.background.backoff import Alarm, Backoff
 from runtime.background.tasks import Tasks
@@ -19,6 +20,8 @@ FIRST_PAUSE_S: Final = 0.01
 PAUSE_S_MAX: Final = 0.25
 SAVED_AT_ONCE: Final = 500
 """The most states in one call, because this broker and the coordinator each handle a call in one turn of the loop."""
+SAVED_BYTES_AT_ONCE: Final = 128 * 1024
+"""The size at which a call takes no further state, for the same reason."""
 
 
 class Saved(Protocol):
@@ -27,7 +30,8 @@ class Saved(Protocol):
     @property
     def is_closed(self) -> bool: ...
 
-    def to_save(self) -> SavedShare: ...
+    def to_save(self) -> tuple[SavedShare, int | None]:
+        """Return the whole state and None, or a change and the sequence of the write that it changes."""
 
     def on_saved(self, sequence: int) -> None: ...
 
@@ -104,20 +108,33 @@ class StateWriter:
 
     async def _write(self, changed: list[Saved]) -> bool:
         """Send the states and pass each outcome to its queue. Return False if a call itself has failed."""
-        for start in range(0, len(changed), SAVED_AT_ONCE):
+        start = 0
+        while start < len(changed):
             if start:
                 await asyncio.sleep(0)  # a coordinator on this broker may have answered without a pause
-            some = changed[start : start + SAVED_AT_ONCE]
-            shares = [one.to_save() for one in some]
+            call = self._next_call(changed[start : start + SAVED_AT_ONCE])
             try:
-                outcomes = await self._save(SaveShares(self._group_id, shares))
+                outcomes = await self._save(call)
             except (RefusedError, OutcomeUnknownError) as error:
                 for one in changed[start:]:
                     one.on_save_failed(error.message)
                 return False
-            for one, share, is_saved in zip(some, shares, outcomes, strict=True):
+            for one, share, is_saved in zip(changed[start : start + len(outcomes)], call.shares, outcomes, strict=True):
                 if is_saved:
                     one.on_saved(share.state.sequence)
                 else:
                     one.on_fenced()
+            start += len(outcomes)
         return True
+
+    def _next_call(self, changed: list[Saved]) -> SaveShares:
+        """Return a call with the states of the first queues in `changed`, up to about `SAVED_BYTES_AT_ONCE`."""
+        call, call_bytes = SaveShares(self._group_id, [], {}), 0
+        for index, one in enumerate(changed):
+            share, base = one.to_save()
+            call.shares.append(share)
+            if base is not None:
+                call.bases[index] = base
+            if (call_bytes := call_bytes + size_bytes(share.state)) >= SAVED_BYTES_AT_ONCE:
+                break
+        return call

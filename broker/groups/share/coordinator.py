@@ -22,7 +22,9 @@ from broker.groups.context import GroupContext
 from broker.groups.share.group import HTTP_IDLE_MS, Assigned, EncodedState, ShareGroup, ShareMember, state_record
 from broker.groups.share.settings import Presets, presets_are_for_all, safe_presets
 from broker.groups.share.state import Opened, SavedShare, SharedPartition, ShareState
+from broker.groups.share.updates import REWRITTEN_BYTES_MAX, size_bytes, unchanged
 from metadata.group_configs import SHARE_HEARTBEAT_INTERVAL
+from metadata.image import LONGEVITY_METADATA_VERSION
 from wire.decoding import TEXT_BYTES_MAX
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.share_group_heartbeat import (
@@ -40,6 +42,8 @@ WAITING_INTERVAL_MS: Final = 500
 """The heartbeat interval of a member that has no partitions, or that still waits for a leader to choose the start."""
 STATES_AT_ONCE: Final = 1_000
 """How many states of partitions one step creates or deletes, where that work may be divided."""
+SNAPSHOT_BYTES_AT_ONCE: Final = 320 * 1024
+"""The size of snapshots after which a `save` stores only updates, because many partitions can be due at once."""
 NAME_SHOWN_MAX: Final = 249
 
 Result = TypeVar("Result")
@@ -252,23 +256,37 @@ class ShareCoordinator:
             raise RefusedError(ErrorCode.FENCED_LEADER_EPOCH, reason)
         epoch = max(position, state.epoch + 1)
         state = structs.replace(state, epoch=epoch, quorum_id=quorum_id, leader_epoch=leader_epoch)
-        group.put_state(partition, state)
+        has_updates = self.context.image().cluster_metadata_version >= LONGEVITY_METADATA_VERSION
+        if has_updates and size_bytes(state) > REWRITTEN_BYTES_MAX:
+            group.change_state(partition, unchanged(state), may_snapshot=False)
+        else:
+            group.put_state(partition, state)
         return Opened(state, group.presets)
 
-    def save(self, group_id: str, shares: Sequence[SavedShare], now: Now) -> list[bool]:
-        """Store the states that a leader has sent, and return False for each that is fenced (see `SaveShares`).
+    def save(self, group_id: str, shares: Sequence[SavedShare], bases: Mapping[int, int], now: Now) -> list[bool]:
+        """Store the states and changes that a leader has sent, and return False for each that is fenced.
 
-        A late write with a lower sequence is ignored, and counts as a success.
+        `SaveShares` describes the arguments. A late write with a lower sequence is ignored, and counts as a success.
+        Raises RefusedError if a change is based on a write that this coordinator does not have.
         """
-        group, outcomes = self.groups.get(group_id), []
-        for partition, state, http_use in shares:
-            stored = None if group is None else group.state_of(partition)
-            is_current = stored is not None and stored.epoch == state.epoch
-            outcomes.append(is_current)
-            if group is not None and stored is not None and is_current and state.sequence >= stored.sequence:
-                # An unchanged state is written too, because its commit proves that this broker still coordinates.
+        if (group := self.groups.get(group_id)) is None:
+            return [False] * len(shares)
+        outcomes, current = [], []
+        for index, share in enumerate(shares):
+            stored, base = group.state_of(share.partition), bases.get(index)
+            outcomes.append(is_current := stored is not None and stored.epoch == share.state.epoch)
+            if stored is not None and is_current and share.state.sequence >= stored.sequence:
+                if base is not None and stored.sequence not in (base, share.state.sequence):
+                    raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "its coordinator has lost an earlier write")
+                current.append((share, base is not None))
+        snapshot_bytes = 0
+        # An unchanged state is written too, because its commit proves that this broker still coordinates.
+        for (partition, state, http_use), is_change in current:
+            if not is_change:
                 group.put_state(partition, state)
-                group.note_http_use(partition, http_use, now)
+            elif snapshot := group.change_state(partition, state, may_snapshot=snapshot_bytes < SNAPSHOT_BYTES_AT_ONCE):
+                snapshot_bytes += size_bytes(snapshot)
+            group.note_http_use(partition, http_use, now)
         return outcomes
 
     # ---- operators

@@ -22,6 +22,7 @@ from broker.groups.share import records
 from broker.groups.share.assignor import Placement, Plan
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import NOT_STARTED, HttpUse, RecordState, SharedPartition, ShareState, StoredRange
+from broker.groups.share.updates import NO_CHAIN, Chain, applied, replayed, size_bytes
 from metadata.group_configs import SHARE_SESSION_TIMEOUT
 from metadata.image import Image, Topic
 from metadata.integers import MAX_INT32
@@ -118,6 +119,8 @@ class ShareGroup(Group):
         """How many HTTP workers the leaders have reported last. The coordinator asks them every few seconds."""
         self._context = context
         self._journal = context.journal
+        self._chains: dict[SharedPartition, Chain] = {}
+        """The updates that follow a partition's snapshot in the log. Most partitions have none, and no entry."""
         self._started: dict[UUID, tuple[int, ...]] = {}
         """The cached results of `started_partitions`."""
         self._plan: Plan | None = None
@@ -130,6 +133,7 @@ class ShareGroup(Group):
 
     @classmethod
     def load(cls, group_id: str, loaded: Sequence[KindRecord], context: GroupContext, now: Now) -> Self:
+        """Build the group with its members and presets. `load_in_steps` adds the states of its partitions."""
         group = cls(group_id, context, wall_ms=now.wall_ms)
         assignments = {
             key.member_id: value
@@ -141,11 +145,6 @@ class ShareGroup(Group):
                 group.generation_id = max(group.generation_id, value.epoch)
             elif isinstance(key, records.SharePresetsKey):
                 group.presets = {one.name: one.value for one in value.presets}
-            elif isinstance(key, records.ShareStateKey):
-                group.states.setdefault(key.topic_id, {})[key.partition] = value
-                # Only locks that were renewed over HTTP are stored, so such a lock shows that the group is in use.
-                locked_ms = max((one.wait_ms for one in value.ranges if one.state == RecordState.ACQUIRED), default=0)
-                group.note_http_use(SharedPartition(key.topic_id, key.partition), HttpUse(None, locked_ms), now)
             elif isinstance(key, records.ShareGroupMemberMetadataKey):
                 current = assignments.get(key.member_id) or records.ShareGroupCurrentMemberAssignmentValue()
                 member = replace(
@@ -160,6 +159,28 @@ class ShareGroup(Group):
                 group.generation_id = max(group.generation_id, member.epoch)
         group.state = GroupState.STABLE if len(group.members) else GroupState.EMPTY
         return group
+
+    def load_in_steps(self, loaded: Sequence[KindRecord], now: Now) -> Iterator[int]:
+        """Build each partition's state from its snapshot and its updates, and delete the updates that do not fit."""
+        updates: dict[SharedPartition, dict[int, records.ShareStateUpdate]] = {}
+        for key, value in loaded:
+            if isinstance(key, records.ShareStateUpdateKey):
+                updates.setdefault(SharedPartition(key.topic_id, key.partition), {})[key.index] = value
+                yield 0
+        acquired = RecordState.ACQUIRED
+        for key, value in loaded:
+            if isinstance(key, records.ShareStateKey):
+                partition = SharedPartition(key.topic_id, key.partition)
+                state, chain = replayed(value, updates.get(partition, {}))
+                self._set_state(partition, state, chain)
+                # Only locks that were renewed over HTTP are stored, so such a lock shows that the group is in use.
+                locked_ms = max((one.wait_ms for one in state.ranges if one.state == acquired), default=0)
+                self.note_http_use(partition, HttpUse(None, locked_ms), now)
+                yield size_bytes(state) // 1024
+        for partition, indexes in updates.items():
+            length = self._chains.get(partition, NO_CHAIN).length
+            if unfit := [index for index in indexes if index >= length]:
+                self._journal.repair(self._update_record(partition, index, None) for index in unfit)
 
     # ---- members
 
@@ -277,7 +298,7 @@ class ShareGroup(Group):
                 waiting = tuple((part.first_number, part.count, part.lowest_offset) for part in state.waiting_letters)
                 queue = QueueCopy(
                     next_offset=state.next_offset,
-                    unfinished=tuple(map(_unlocked, state.ranges)),
+                    unfinished=tuple(_unlocked(one, state.written_at_ms) for one in state.ranges),
                     dead_count=state.dead_count,
                     dropped_count=state.dropped_count,
                     expired_count=state.expired_count,
@@ -341,15 +362,51 @@ class ShareGroup(Group):
             self.put_state(SharedPartition(topic_id, index), None)
 
     def put_state(self, partition: SharedPartition, state: ShareState | None, record: LogRecord | None = None) -> None:
-        """Set or delete a partition's state. `record` is its `state_record`, if the caller has that already."""
-        former = self._set_state(partition, state)
+        """Set or delete a partition's whole state. `record` is its `state_record`, if the caller has that already."""
+        # The snapshot goes first, because the old updates are needed until the log has it.
+        written = [record or state_record(self.group_id, partition, state)]
+        if partition in self._chains:
+            written += self._update_tombstones(partition)
+        self._write_state(partition, state, NO_CHAIN, written)
+
+    def change_state(self, partition: SharedPartition, change: ShareState, *, may_snapshot: bool) -> ShareState | None:
+        """Apply a change to a partition's state, and store it as an update, or as a snapshot if one is due and allowed.
+
+        Return the new state if it was stored as a snapshot. This needs metadata version 8.
+        """
+        former, chain = self.states[partition.topic_id][partition.partition], self._chains.get(partition, NO_CHAIN)
+        state = applied(former, change)
+        if may_snapshot and chain.is_too_long(change, state):
+            self.put_state(partition, state)
+            return state
+        chain, update = chain.extended(former, change)
+        self._write_state(partition, state, chain, [self._update_record(partition, chain.length - 1, update)])
+        return None
+
+    def _write_state(
+        self, partition: SharedPartition, state: ShareState | None, chain: Chain, written: list[LogRecord]
+    ) -> None:
+        former_chain = self._chains.get(partition, NO_CHAIN)
+        former = self._set_state(partition, state, chain)
 
         def undo(_: Now) -> None:
-            self._set_state(partition, former)
+            self._set_state(partition, former, former_chain)
 
-        self._journal.write([record or state_record(self.group_id, partition, state)], undo)
+        self._journal.write(written, undo)
 
-    def _set_state(self, partition: SharedPartition, state: ShareState | None) -> ShareState | None:
+    def _update_record(
+        self, partition: SharedPartition, index: int, update: records.ShareStateUpdate | None
+    ) -> LogRecord:
+        return kind_record(records.ShareStateUpdateKey(self.group_id, *partition, index), update)
+
+    def _update_tombstones(self, partition: SharedPartition) -> list[LogRecord]:
+        return [self._update_record(partition, index, None) for index in range(self._chains[partition].length)]
+
+    def _set_state(self, partition: SharedPartition, state: ShareState | None, chain: Chain) -> ShareState | None:
+        if chain.length:
+            self._chains[partition] = chain
+        else:
+            self._chains.pop(partition, None)
         topic_id, index = partition
         states = self.states.setdefault(topic_id, {})
         former = states.pop(index, None)
@@ -426,16 +483,16 @@ class ShareGroup(Group):
     def tombstones(self) -> list[LogRecord]:
         keys = [records.ShareStateKey(self.group_id, *partition) for partition, _ in self.partitions()]
         last = records.SharePresetsKey(self.group_id), records.ShareGroupMetadataKey(self.group_id)
-        return [kind_record(key, None) for key in (*keys, *last)]
+        updates = [record for partition in self._chains for record in self._update_tombstones(partition)]
+        return [*(kind_record(key, None) for key in keys), *updates, *(kind_record(key, None) for key in last)]
 
 
 SHARE_KIND: Final = Kind(records.VALUES, ShareGroup.load)
 
 
-def _unlocked(stored: StoredRange) -> UnfinishedJobs:
+def _unlocked(stored: StoredRange, written_at_ms: int) -> UnfinishedJobs:
     """Convert a range of unfinished jobs for a checkpoint. A locked job becomes available, with one delivery fewer."""
     if stored.state == RecordState.ACQUIRED:
         return UnfinishedJobs(stored.first_offset, stored.count, stored.delivery_count - 1, "available", 0)
-    return UnfinishedJobs(
-        stored.first_offset, stored.count, stored.delivery_count, RecordState(stored.state).name.lower(), stored.wait_ms
-    )
+    state, wait_ms = RecordState(stored.state).name.lower(), stored.rest_ms(written_at_ms)
+    return UnfinishedJobs(stored.first_offset, stored.count, stored.delivery_count, state, wait_ms)

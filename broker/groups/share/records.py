@@ -1,11 +1,13 @@
 """The records of share groups in the offsets topic.
 
-Types 10, 11 and 14 are Kafka's. Types 1000 and 1001 are Kraft's own, and replace Kafka's topic `__share_group_state`.
+Types 10, 11 and 14 are Kafka's. Types 1000 to 1002 are Kraft's own, and replace Kafka's topic `__share_group_state`.
 Kafka's types 12 and 13 store a target assignment. Kraft does not need them, because it computes that from the members.
 """
 
 from typing import ClassVar, Final
 from uuid import UUID
+
+from msgspec import field
 
 from broker.groups.share.state import ShareState
 from wire.schema import NEVER, NO_UUID, Int8, Int32, Int64, Message, Versions, empty
@@ -77,6 +79,27 @@ class SharePresetsKey(Message, frozen=True):
     group_id: str = ""
 
 
+class ShareStateUpdateKey(Message, frozen=True):
+    """Names an update of the state that `ShareStateKey` names (`updates.py`). Written from metadata version 8 on."""
+
+    wire_versions: ClassVar = Versions(1002, 1002, flexible_from=NEVER)
+
+    group_id: str = ""
+    topic_id: UUID = NO_UUID
+    partition: Int32 = 0
+    index: Int32 = 0
+
+
+class ShareStateUpdate(Message, frozen=True):
+    """A change of the state that has this epoch and this sequence."""
+
+    wire_versions: ClassVar = _VALUE
+
+    base_epoch: Int64 = 0
+    base_sequence: Int64 = 0
+    change: ShareState = field(default_factory=ShareState)
+
+
 class Preset(Message, frozen=True):
     name: str = ""
     value: str = ""
@@ -94,4 +117,5 @@ VALUES: Final[dict[type[Message], type[Message]]] = {
     ShareGroupCurrentMemberAssignmentKey: ShareGroupCurrentMemberAssignmentValue,
     ShareStateKey: ShareState,
     SharePresetsKey: SharePresetsValue,
+    ShareStateUpdateKey: ShareStateUpdate,
 }

@@ -1,9 +1,9 @@
-"""The stored state of a share group in one partition of a topic. One record holds the whole state.
+"""The stored state of a share group in one partition of a topic.
 
-The partition's leader computes the state, and the group's coordinator keeps it in the offsets topic. Its size depends
-only on the unfinished records (Q5). The names and the order of the fields are part of the format that is stored and
-sent to other brokers. A tagged field is not stored while it has its default. So the fields of metadata version 5 must
-keep their defaults until the cluster has that version.
+The partition's leader computes the state, and the group's coordinator keeps it in the offsets topic (`updates.py`). Its
+size depends only on the unfinished records (Q5). The names and the order of the fields are part of the format that is
+stored and sent to other brokers. A tagged field is not stored while it has its default. So the fields of a later
+metadata version must keep their defaults until the cluster has that version.
 """
 
 from enum import IntEnum
@@ -99,7 +99,8 @@ class ShareState(Message, frozen=True):
     """Fences former leaders: only the leader that got this epoch may write the state (Q3). The epoch rises when a
     leader opens the state, and at a reset."""
     sequence: Int64 = 0
-    """Counts the writes of the leader that has `epoch`, so that the coordinator can ignore a write that comes late."""
+    """Counts the writes of the leader that has `epoch`, so that the coordinator can ignore a write that comes late.
+    From metadata version 8 on, two different writes never have the same epoch and sequence."""
     reset_epoch: Int64 = 0
     """The `epoch` that the last reset gave to the state. Receipts from earlier epochs are invalid."""
     quorum_id: UUID = NO_UUID
@@ -144,6 +145,9 @@ class ShareState(Message, frozen=True):
     cleared_unsealed_offsets: Annotated[list[Int64], tag(15)] = empty()
     """The job offsets of the latest letters without a seal that were tried again or discarded. They are kept while
     other such letters wait, so that no letter is subtracted from `dead_count` twice."""
+    written_at_ms: Annotated[Int64, tag(16)] = 0
+    """The leader's wall time at this write, or 0 if no record is delayed. The `wait_ms` of an unchanged range is older,
+    so its rest is measured from this time. Stored from metadata version 8 on."""
 
     @property
     def start_offset(self) -> int:

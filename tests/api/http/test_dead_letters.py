@@ -66,6 +66,13 @@ def leader_queue(queue):
     return queue.api.cluster.leader(queue.topic).node.shares.leader.queue(queue.name, (queue.topic.topic_id, 0))
 
 
+def stored_state(queue):
+    """The state that the group's coordinator has."""
+    nodes = queue.api.cluster.running_nodes
+    groups = [shard.core.shares.groups.get(queue.name) for node in nodes for shard in node.groups.loaded_shards()]
+    return next(filter(None, groups)).state_of(leader_queue(queue).partition)
+
+
 async def replace_leader(queue):
     """Open the state as a new leader does, so that the next request finds only what was stored."""
     former = leader_queue(queue)
@@ -90,7 +97,7 @@ async def test_a_letter_has_the_last_reason_of_a_valid_lock_also_at_a_new_leader
     await queue.acquire(lock_ms=100, timeout=30_000)
     await queue.described(dead_count=1)
     assert ["é" * 500] == await reasons(queue)
-    assert [] == leader_queue(queue).to_save().state.reasons
+    assert [] == stored_state(queue).reasons
 
 
 async def test_chosen_and_then_all_letters_run_once_more_beside_a_worker(nodes, monkeypatch):
@@ -212,7 +219,7 @@ async def test_before_metadata_version_5_nothing_new_is_stored_and_such_letters_
     with monkeypatch.context() as patch:
         patch.setattr(ShareContext, "has_version_5", False)
         queue = await failed_queue(nodes, *"ab")
-        state = leader_queue(queue).to_save().state
+        state = stored_state(queue)
         assert (0, [], []) == (state.seal_key, state.waiting_letters, state.reasons)
     assert (0, dict.fromkeys((0, 1), "it has no seal"), 2) == outcome(await retry(queue))
     assert (1, {}, 1) == outcome(await retry(queue, 1))
@@ -225,7 +232,7 @@ async def test_before_metadata_version_5_nothing_new_is_stored_and_such_letters_
     assert 1 == len(await reasons(queue))
     assert (1, {}, 0) == outcome(await retry(queue, 0))
     assert [("a", 1)] == deliveries(await queue.acquire())
-    assert [] == leader_queue(queue).to_save().state.cleared_unsealed_offsets
+    assert [] == stored_state(queue).cleared_unsealed_offsets
 
 
 async def test_a_dropped_job_is_in_health_also_at_a_new_leader(nodes):

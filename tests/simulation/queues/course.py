@@ -1,8 +1,11 @@
 """Runs in which workers take the records of transactions as jobs, while they and the cluster fail (Q1 to Q5)."""
 
+from contextlib import ExitStack
 from typing import Any, Final
+from unittest.mock import patch
 
 from broker.groups.host import OFFSETS_TOPIC
+from broker.groups.share import updates
 from broker.groups.share.state import SharedPartition
 from broker.shares.dead_letters import HEADER_PREFIX
 from metadata import group_configs as keys
@@ -49,6 +52,14 @@ class QueueCourse(MixedFaultsCourse):
         self._workers = [kind(cluster, next(self._history.client_numbers), self._ledger) for kind in WORKERS]
 
     async def run(self) -> None:
+        """In every other run the small states of these queues get chains of updates, as large states do."""
+        with ExitStack() as stack:
+            if self._cluster.seed % 2:
+                stack.enter_context(patch.object(updates, "REWRITTEN_BYTES_MAX", updates.RANGE_BYTES))
+                stack.enter_context(patch.object(updates.Chain, "is_too_long", lambda chain, *_: chain.length >= 5))
+            await self._run_and_check()
+
+    async def _run_and_check(self) -> None:
         await super().run()
         for worker in self._workers:
             worker.is_calm = True
