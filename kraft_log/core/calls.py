@@ -87,6 +87,8 @@ class Options(TypedDict, total=False):
     """Whether to return only the first page of a list. By default the answer's `data` has the items of all pages."""
     headers: Mapping[str, str]
     """More HTTP headers for the request."""
+    _first_attempt_s: float
+    """A shorter wait for the first attempt, which doubles with each timeout until it reaches `attempt_s`."""
     _token_keeper: TokenKeeper | None
     """Set only by `LastingSession`."""
 

@@ -47,6 +47,11 @@ REBALANCE_TIMEOUT_S: Final = 300.0
 REBALANCE_TIMEOUT_S_MAX: Final = 3_600
 DELETE_S: Final = 5.0
 PROBE_S: Final = 2.0
+FIRST_ATTEMPT_S: Final = 2.0
+"""How long a poll, a query or a deletion first waits for its response, in case a load balancer chose a frozen node.
+
+Other requests get the full `attempt_s` at once. A commit waits for the replicas, and a retry would queue behind it.
+"""
 HURRIED_RETRIES_S: Final = 0.5
 """How long a stopped member tries again without any answer, so that a proxy's failure does not cost its last commit."""
 
@@ -117,7 +122,7 @@ class Instance:
         """Whether an answer has shown that the group has assigned partitions to the instance."""
         self.is_polling = False
         self.confirmed_s = -math.inf
-        """When the last request was sent whose answer has shown whether a rebalance waits for the instance."""
+        """When the last attempt was sent whose answer has shown whether a rebalance waits for the instance."""
         self.silent_since_s = math.inf
         """Since when the member has waited for an answer without getting one, or else infinity."""
         self.is_patient = True
@@ -129,6 +134,8 @@ class Instance:
         self._incarnation: str | None = None
         """The coordinator's id for the instance, or None if the cluster does not offer numbered requests."""
         self._sequence = self._received = 0
+        self._attempt_sent_s = -math.inf
+        """When `_send` began its last attempt. After a success, that is the attempt which has succeeded."""
         self._topic_ids: dict[str, str | None] = {}
 
     @property
@@ -221,7 +228,7 @@ class Instance:
 
     async def poll(self, wait_s: float, max_records: int | None) -> list[Record]:
         """Return the next records, or an empty list after `wait_s`."""
-        reading, sent_s = self._reading, monotonic()
+        reading = self._reading
         call = CALLS.poll_consumer_instance(
             *self._path,
             timeout=math.ceil(wait_s * 1000),
@@ -238,15 +245,14 @@ class Instance:
         finally:
             self.is_polling = False
         records = reading.decode_json(answer.body) if reading.schema else _decode_packed(answer.body)
-        self.confirmed_s = sent_s
+        self.confirmed_s = self._attempt_sent_s
         self.has_partitions |= bool(records)
         return records
 
     async def ask_for_rebalance(self, timeout_s: float | None = None) -> bool:
         """Return whether a rebalance waits for the instance. Like every request, it keeps the instance alive."""
-        sent_s = monotonic()
         assignment = (await self._send(CALLS.get_consumer_instance_assignment(*self._path), timeout_s)).document()
-        self.confirmed_s, self.has_partitions = sent_s, bool(assignment["partitions"])
+        self.confirmed_s, self.has_partitions = self._attempt_sent_s, bool(assignment["partitions"])
         return bool(assignment.get("must_release"))
 
     async def commit(self, ranges: Ranges, timeout_s: float | None = None) -> None:
@@ -293,7 +299,7 @@ class Instance:
     ) -> Answer:
         """Send a call to the instance with the next number, and follow the instance to a new coordinator."""
         if not self.is_numbered:
-            return await self._deliver(call, timeout_s, retry=retry)
+            return await self._deliver(call._replace(number=self._note_attempt), timeout_s, retry=retry)
         # The wait that a poll asks for does not count against its timeout.
         deadline_s = monotonic() + call.wait_s + (self._cluster.timeout_s if timeout_s is None else timeout_s)
         numbered, is_in_doubt = call._replace(number=self._number, is_repeatable=True), False
@@ -321,7 +327,12 @@ class Instance:
         """Add the next number to a request's target. A retry needs its own, because a number succeeds only once."""
         self._sequence += 1
         numbers = f"incarnation={self._incarnation}&sequence={self._sequence}&received={self._received}"
-        return target + ("&" if "?" in target else "?") + numbers
+        return self._note_attempt(target) + ("&" if "?" in target else "?") + numbers
+
+    def _note_attempt(self, target: str) -> str:
+        """Note that an attempt begins, and return its target unchanged."""
+        self._attempt_sent_s = monotonic()
+        return target
 
     async def _deliver(self, call: Call[Any], timeout_s: float | None = None, *, retry: bool = True) -> Answer:
         """Send a call, and try again while no node is reachable.
@@ -332,12 +343,14 @@ class Instance:
         deadline_s = now_s + (cluster.timeout_s if timeout_s is None else timeout_s)
         self.silent_since_s = min(self.silent_since_s, now_s + call.wait_s)
         doubt: KraftError | None = None
+        options: Options = {"patient": False, "retry": retry, "attempt_s": cluster.attempt_s}
         while True:
-            left_s = deadline_s - monotonic()
+            options["timeout_s"] = deadline_s - monotonic()
+            if call.is_repeatable and call.method in ("GET", "DELETE"):
+                # The requester doubles the limit within a round, and the time that has passed carries it to the next.
+                options["_first_attempt_s"] = max(FIRST_ATTEMPT_S, monotonic() - now_s)
             try:
-                answer = await cluster.request(
-                    call, patient=False, retry=retry, attempt_s=cluster.attempt_s, timeout_s=left_s
-                )
+                answer = await cluster.request(call, **options)
             except Refused:
                 self.silent_since_s = math.inf
                 raise

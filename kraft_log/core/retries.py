@@ -122,6 +122,8 @@ class Attempts:
         elif self._is_repeatable and len(self._call.body or b"") <= UPLOAD_BYTES:
             usual_s = min(usual_s, max(WRITE_ATTEMPT_S, self._timeout_s / 2))
         attempt_s = min(self._options.get("attempt_s", usual_s), left_s)
+        if (first_s := self._options.get("_first_attempt_s")) is not None:
+            attempt_s = min(attempt_s, first_s * 2 ** min(self._timeouts_count, 16))
         return max(WAIT_S_MIN, attempt_s + self._call.wait_s)
 
     def on_silence(self, silence: NoAnswerError, now_s: float, *, has_connected: bool = False) -> Next:

@@ -65,12 +65,12 @@ def load_balancer(program, cluster):
             process.kill()
 
 
-# nginx has no probes, so with a frozen node every third request would wait for its time limit.
 @pytest.mark.parametrize(
     ("program", "blow"),
     [
         pytest.param("nginx", signal.SIGKILL, marks=pytest.mark.ci, id="nginx-dead"),
         pytest.param("haproxy", signal.SIGKILL, marks=pytest.mark.ci, id="haproxy-dead"),
+        pytest.param("nginx", signal.SIGSTOP, id="nginx-frozen"),
         pytest.param("haproxy", signal.SIGSTOP, id="haproxy-frozen"),
     ],
     indirect=["program"],

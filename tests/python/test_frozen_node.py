@@ -1,0 +1,90 @@
+"""A member whose load balancer sends some attempts to a frozen node loses little time, and keeps its partitions."""
+
+import msgspec
+import pytest
+
+from kraft_log import OutcomeUnknown, Unavailable
+from kraft_log.core.blocking_runtime import run
+from kraft_log.core.calls import Answer
+from kraft_log.core.instance import Instance, Reading
+from kraft_log.core.retries import Attempts, NoAnswerError
+
+
+class Balancer:
+    """One address with the client's real rules for retries, on a clock that only the waits move."""
+
+    timeout_s, attempt_s = 60.0, 10.0
+
+    def __init__(self):
+        self.runtime = self
+        self.now_s, self.frozen_count, self.waits_s = 0.0, 0, []
+        self.created = {"incarnation": "i"}
+
+    async def sleep(self, seconds):
+        self.now_s += seconds
+
+    async def request(self, call, **options):
+        attempts = Attempts(call, options, servers_count=1, timeout_s=self.timeout_s, now_s=self.now_s)
+        while True:
+            if call.number is not None:
+                call.number(call.target)
+            if len(self.waits_s) >= self.frozen_count:
+                document = self.created | {"partitions": []}
+                return Answer(200, {}, b"\x90" if "/records" in call.target else msgspec.json.encode(document))
+            self.waits_s.append(attempts.answer_s(self.now_s))
+            self.now_s += self.waits_s[-1]
+            silence = NoAnswerError("balancer", "timed out", is_sent=True)
+            silence.has_timed_out = True
+            attempts.on_silence(silence, self.now_s)
+
+
+@pytest.fixture
+def balancer(monkeypatch):
+    balancer = Balancer()
+    monkeypatch.setattr("kraft_log.core.instance.monotonic", lambda: balancer.now_s)
+    return balancer
+
+
+def join(balancer, *, then_frozen):
+    instance = Instance(balancer, Reading(["t"], "g"), dict)
+    run(instance.join(lambda: True))
+    balancer.frozen_count = then_frozen
+    return instance
+
+
+@pytest.mark.parametrize(
+    ("send", "waits_s"),
+    [
+        pytest.param(lambda instance: instance.poll(0, None), [2, 4, 6.1, 10], id="poll"),
+        pytest.param(lambda instance: instance.ask_for_rebalance(), [2, 4, 6.1, 10], id="query"),
+        pytest.param(lambda instance: instance.delete(), [2, 3], id="deletion"),
+        pytest.param(lambda instance: instance.commit({("t", 0): (0, 1)}), [10, 10, 10], id="commit"),
+    ],
+)
+def test_the_first_attempt_is_short_and_grows_but_not_for_a_commit(balancer, send, waits_s):
+    run(send(join(balancer, then_frozen=len(waits_s))))
+    assert pytest.approx(waits_s) == balancer.waits_s
+
+
+def test_a_confirmation_dates_from_the_attempt_that_has_succeeded(balancer):
+    instance = join(balancer, then_frozen=3)
+    run(instance.poll(1, None))
+    assert 0 < balancer.now_s == instance.confirmed_s
+    balancer.frozen_count += 3
+    run(instance.ask_for_rebalance())
+    assert balancer.now_s == instance.confirmed_s
+
+
+def test_a_query_that_fails_confirms_nothing(balancer):
+    instance = join(balancer, then_frozen=100)
+    with pytest.raises(Unavailable):
+        run(instance.ask_for_rebalance())
+    assert instance.confirmed_s < 0
+
+
+def test_a_poll_without_a_number_is_not_cut_short_because_it_cannot_be_retried(balancer):
+    balancer.created = {}
+    instance = join(balancer, then_frozen=1)
+    with pytest.raises(OutcomeUnknown):
+        run(instance.poll(0, None))
+    assert [10] == balancer.waits_s
