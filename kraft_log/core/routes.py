@@ -2025,6 +2025,7 @@ class Routes:
         max_records: int | None = None,
         format: Literal["auto", "binary", "decoded", "json", "schema", "string"] | None = None,
         max_value_bytes: int | None = None,
+        topic_id: str | None = None,
     ) -> Call[bytes]:
         """Follow or search the records of a partition.
 
@@ -2045,6 +2046,7 @@ class Routes:
                 "max_records": max_records,
                 "format": format,
                 "max_value_bytes": max_value_bytes,
+                "topic_id": topic_id,
             },
             accept="application/x-ndjson",
             wait_s=(timeout or 0) / 1000,
@@ -2068,6 +2070,7 @@ class Routes:
         max_records: int | None = None,
         format: Literal["auto", "binary", "decoded", "json", "schema", "string"] | None = None,
         max_value_bytes: int | None = None,
+        topic_id: str | None = None,
     ) -> Call[bytes]:
         """Follow or search the records of a topic.
 
@@ -2088,6 +2091,7 @@ class Routes:
                 "max_records": max_records,
                 "format": format,
                 "max_value_bytes": max_value_bytes,
+                "topic_id": topic_id,
             },
             accept="application/x-ndjson",
             wait_s=(timeout or 0) / 1000,
