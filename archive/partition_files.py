@@ -53,7 +53,11 @@ class PartitionFiles:
             yield entry
 
     async def read_object(self, entry: Entry) -> StoredObject:
-        stored = decode_object(await self.store.read(self.prefix + entry.name), place=self._place(entry.name))
+        """Download a whole object with one request, and check its CRCs."""
+        data = await self.store.read(self.prefix + entry.name)
+        if len(data) < entry.head_bytes + entry.size_bytes:
+            raise cut_file(self.store, self.prefix + entry.name, entry.head_bytes + entry.size_bytes)
+        stored = decode_object(data, place=self._place(entry.name))
         self._check_head(entry, stored.head)
         return stored
 

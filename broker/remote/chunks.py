@@ -9,12 +9,15 @@ import asyncio
 import struct
 from array import array
 from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterable, Iterator
 from typing import Final
 from uuid import UUID
 
+from archive import objects
+from archive.manifests import Entry
 from archive.objects import ObjectHead
 from broker.remote.budget import Budget
-from wire.record_batch import HEADER_BYTES, LENGTH_END
+from wire.record_batch import HEADER_BYTES, LENGTH_END, Buffer
 
 CACHE_BYTES: Final = 32 << 20
 UNREAD_BYTES: Final = 20 << 20
@@ -30,24 +33,26 @@ class Chunk:
     """One downloaded block: the batches for the offsets [base_offset, end_offset), except batches without records."""
 
     __slots__ = (
-        "aborts", "ahead", "base_offset", "data", "end_offset", "ends", "following", "positions", "size_bytes",
-        "source",
+        "aborts", "ahead", "base_offset", "data", "end_offset", "ends", "following", "following_costs",
+        "object_end_offset", "positions", "size_bytes", "source",
     )  # fmt: skip
 
-    def __init__(self, source: Source, head: ObjectHead, index: int, data: bytes, *, ahead: int) -> None:
+    def __init__(
+        self, source: Source, head: ObjectHead, index: int, data: Buffer, *, ahead: int, later: Iterable[Entry] = ()
+    ) -> None:
         """Make the chunk for block number `index` of the object, from the block's `data`.
 
         `index` may be `len(head.blocks)`. The chunk then stands for the offsets without records at the object's end.
+        `later` are some of the objects that follow, in order.
         """
         blocks = head.blocks
         self.source = source
         self.base_offset = blocks[index - 1].end_offset if index else head.base_offset
         self.end_offset = blocks[index].end_offset if index < len(blocks) else head.end_offset
-        self.following = tuple(dict.fromkeys((*(block.end_offset for block in blocks[index:]), head.end_offset)))
-        """The offsets at which the following chunks begin.
-
-        The last of these offsets is the start of the next object.
-        """
+        self.object_end_offset = head.end_offset
+        offsets, costs = zip(*_chunks_after(head, index, later), strict=True)
+        self.following, self.following_costs = array("q", offsets), array("q", costs)
+        """The offsets at which the following chunks begin, also in later objects, and the memory that each needs."""
         self.aborts = tuple(
             one for one in head.aborts if one.marker_offset >= self.base_offset and one.first_offset < self.end_offset
         )
@@ -58,7 +63,7 @@ class Chunk:
         """For each batch, the position at which it begins in `data`, and in `ends` the offset after its last record."""
         self.data = self._index(data)
 
-    def _index(self, data: bytes) -> bytes:
+    def _index(self, data: Buffer) -> bytes:
         """Fill `positions` and `ends`, and return a copy of `data` without the batches that have no records."""
         at, empty = 0, []
         while at < len(data):
@@ -95,6 +100,28 @@ class Chunk:
 def cost_of(head: ObjectHead, index: int) -> int:
     """Return the approximate memory in bytes of the chunk for block number `index` of an object."""
     return OVERHEAD_BYTES + (head.blocks[index].size_bytes if index < len(head.blocks) else 0)
+
+
+def is_small(entry: Entry) -> bool:
+    """Return whether the object has at most one block, so that it is downloaded whole."""
+    return entry.size_bytes <= objects.BLOCK_BYTES
+
+
+def _chunks_after(head: ObjectHead, index: int, later: Iterable[Entry]) -> Iterator[tuple[int, int]]:
+    """Yield the first offset and the cost of each chunk after block number `index`, as far as these are known.
+
+    Only its head says where the blocks of a large object begin, so the first block of such an object comes last.
+    """
+    for at, block in enumerate(head.blocks[index:], index + 1):
+        if block.end_offset < head.end_offset:
+            yield block.end_offset, cost_of(head, at)
+    offset = head.end_offset
+    for entry in later:
+        if not is_small(entry):
+            break
+        yield offset, OVERHEAD_BYTES + entry.size_bytes
+        offset = entry.end_offset
+    yield offset, OVERHEAD_BYTES + objects.BLOCK_BYTES
 
 
 class ChunkCache:

@@ -90,10 +90,10 @@ class IndexFiles:
                     if entry.newest_ms >= since_ms:
                         yield entry
 
-    async def object_at(self, key: Key, manifest: Manifest, offset: int) -> Entry:
-        """Return the entry of the object that covers `offset`, which must lie within the manifest."""
+    async def objects_at(self, key: Key, manifest: Manifest, offset: int) -> tuple[Entry, ...]:
+        """Return the object that covers `offset`, which must lie within the manifest, and the rest of its page."""
         pages = entries_from(manifest.pages, offset)
-        return entries_from(await self.page(key, pages[0]) if pages else manifest.objects, offset)[0]
+        return entries_from(await self.page(key, pages[0]) if pages else manifest.objects, offset)
 
     def add(self, name: str, content: Content) -> None:
         self.forget(name)

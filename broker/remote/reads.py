@@ -4,6 +4,9 @@ A read never waits: it takes records from the cache, or starts a download and re
 fetch, so it finishes even if every fetch times out first. An answer has batches of only one object, together with the
 aborted transactions that this object lists (T1).
 
+While a reader continues, more and more of the next chunks are downloaded in advance, also from later objects. A quiet
+partition gets a tiny object at each checkpoint, so the time to read it would otherwise be that of its many requests.
+
 Invariant (R4): when the store fails, the reader gets a retriable error and never skips a record.
 """
 
@@ -12,19 +15,27 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
+from archive.manifests import Entry
+from archive.objects import ObjectHead
 from archive.store import CutFileError, MissingFileError, StoreError
 from broker.errors import StoreUnavailableError
 from broker.event_log import logger
-from broker.remote.chunks import Chunk, ChunkCache, Source, cost_of
-from broker.remote.context import RemoteContext
+from broker.remote import chunks
+from broker.remote.chunks import Chunk, ChunkCache, Source, cost_of, is_small
+from broker.remote.context import Key, RemoteContext
 from broker.remote.index_files import IndexFiles
 from broker.replication.stored_records import StoredRead, StoredSlice
 from logstore.log_answers import LogSlice
 from logstore.partition_log import PartitionLog
 from metadata.remote.remote_state import StoredPartition
 from runtime.background.tasks import Tasks
+from wire.record_batch import Buffer
 
-AHEAD_MAX: Final = 8
+AHEAD_MAX: Final = 64
+AHEAD_BYTES_MAX: Final = 9 << 20
+"""How far the downloads may be ahead of one reader: `AHEAD_MAX` small objects, or eight whole blocks."""
+AHEAD_DOWNLOADS_MAX: Final = 128
+"""With this many downloads under way, no read-ahead starts."""
 DOWNLOADS_MAX: Final = 2_000
 """The limit on downloads, including those that wait for memory. At the limit, a reader gets nothing and asks again."""
 FAILURE_KEPT_S: Final = 1.0
@@ -125,7 +136,7 @@ class StoredReads:
             if offset < chunk.end_offset:
                 break
             self._read_ahead(chunk, wanted)
-            chunk = self.cache.find(chunk.source, offset) if offset < first.following[-1] else None
+            chunk = self.cache.find(chunk.source, offset) if offset < first.object_end_offset else None
         if not parts:
             return StoredSlice(LogSlice(b"", wanted.offset, wanted.offset))
         # Copy the batches, because a view would keep its whole chunk in memory while a slow client reads a part of it.
@@ -160,14 +171,16 @@ class StoredReads:
 
         Read-ahead stops when half of the budget is taken, so that it delays no reader that waits.
         """
-        budget = self.cache.budget
-        spare_count = (budget.limit_bytes // 2 - budget.taken_bytes) // chunk.size_bytes
-        for offset in chunk.following[: chunk.ahead]:
-            if offset >= wanted.log.log_start_offset or spare_count <= 0:
+        budget, ahead = self.cache.budget, min(2 * chunk.ahead, AHEAD_MAX)
+        spare_bytes, distance_bytes = budget.limit_bytes // 2 - budget.taken_bytes, 0
+        for offset, cost in zip(chunk.following[: chunk.ahead], chunk.following_costs, strict=False):
+            distance_bytes += cost
+            if offset >= wanted.log.log_start_offset or distance_bytes > AHEAD_BYTES_MAX:
                 return
             if (chunk.source, offset) not in self._downloads and self.cache.find(chunk.source, offset) is None:
-                spare_count -= 1
-                ahead = min(2 * chunk.ahead, AHEAD_MAX)
+                spare_bytes -= cost
+                if spare_bytes < 0 or len(self._downloads) >= AHEAD_DOWNLOADS_MAX:
+                    return
                 self._start(chunk.source, offset, _Download(wanted.log, wanted.on_download, ahead))
 
     def _start(self, source: Source, offset: int, download: _Download) -> _Download:
@@ -203,22 +216,32 @@ class StoredReads:
             raise StoreError(gap_reason(download.log, stored))
         if stored.manifest is None or offset < stored.start_offset:
             return  # deleted meanwhile, as the next read finds
-        entry = await index.object_at(key, await index.manifest(key, stored), offset)
-        head = await index.head(key, entry)
-        at, data = head.block_index(offset), b""
+        entry, *later = (await index.objects_at(key, await index.manifest(key, stored), offset))[: AHEAD_MAX + 1]
+        head = None if is_small(entry) else await index.head(key, entry)
+        cost = chunks.OVERHEAD_BYTES + entry.size_bytes if head is None else cost_of(head, head.block_index(offset))
         began_s = self._context.now_s
-        await self.cache.budget.take(cost_of(head, at))
-        is_added = False
+        await self.cache.budget.take(cost)
         try:
             if self._context.now_s - began_s < WANTED_S or await self._is_wanted(download):
-                if at < len(head.blocks):
-                    data = await index.files(key).read_blocks(entry, head.blocks[at : at + 1])
+                head, data = await self._read_block(key, entry, head, offset)
                 self.downloaded_bytes += len(data)
-                self.cache.add(Chunk(source, head, at, data, ahead=download.ahead))
-                is_added = True
+                chunk = Chunk(source, head, head.block_index(offset), data, ahead=download.ahead, later=later)
+                cost -= chunk.size_bytes
+                self.cache.add(chunk)
         finally:
-            if not is_added:
-                self.cache.budget.give_back(cost_of(head, at))
+            self.cache.budget.give_back(cost)
+
+    async def _read_block(
+        self, key: Key, entry: Entry, head: ObjectHead | None, offset: int
+    ) -> tuple[ObjectHead, Buffer]:
+        """Return an object's head and its block for `offset`. Without `head`, both come with the same request."""
+        files = self._index.files(key)
+        if head is not None:
+            blocks = head.blocks[head.block_index(offset) :][:1]
+            return head, await files.read_blocks(entry, blocks) if blocks else b""
+        whole = await files.read_object(entry)
+        block = next(iter(whole.head.blocks[whole.head.block_index(offset) :]), None)
+        return whole.head, b"" if block is None else whole.batches[block.position : block.position + block.size_bytes]
 
     async def _is_wanted(self, download: _Download) -> bool:
         """Return whether a download that has waited long for memory is still worth making.

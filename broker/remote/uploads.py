@@ -252,7 +252,7 @@ class Uploads:
 
     async def _note_oldest(self, led: LedPartition, name: str | None, manifest: Manifest) -> None:
         if name is not None:
-            led.oldest = name, await self._index.object_at(led.log.key, manifest, manifest.start_offset)
+            led.oldest = name, (await self._index.objects_at(led.log.key, manifest, manifest.start_offset))[0]
 
     async def _add_objects(
         self, led: LedPartition, files: PartitionFiles, draft: Manifest, writer: Writer, *, is_fresh: bool

@@ -8,8 +8,8 @@ from typing import Final, TypeVar
 from archive.checkpoints import Checkpoint, PartitionCopy, checkpoint_numbers, read_checkpoint
 from archive.frames import damaged_file
 from archive.lost_index import LOST_FILE, rebuild_manifest
-from archive.manifests import Manifest, entries_from
-from archive.objects import BLOCK_BYTES, ObjectHead
+from archive.manifests import Entry, Manifest, entries_from
+from archive.objects import BLOCK_BYTES, ObjectHead, StoredObject
 from archive.partition_files import PartitionFiles
 from archive.store import MissingFileError, Store, StoreError
 from broker.replication.fetched import Fetched, visible_batches
@@ -17,6 +17,7 @@ from logstore.log_answers import LogSlice
 from wire.record_batch import RecordBatch
 
 PIECE_BLOCKS: Final = 4
+OBJECTS_AT_ONCE: Final = 16
 
 T = TypeVar("T")
 
@@ -89,8 +90,7 @@ async def read_pieces(
     The first piece may begin before `offset`, and the caller must skip these batches.
     """
     batches_end = 0
-    async for entry in files.objects_from(manifest, offset):
-        stored = await files.read_object(entry) if entry.size_bytes <= blocks_max * BLOCK_BYTES else None
+    async for entry, stored in _with_small_objects(files, manifest, offset, blocks_max * BLOCK_BYTES):
         head = await files.read_head(entry) if stored is None else stored.head
         if head.blocks and head.blocks[0].base_offset < batches_end:
             # The objects overlap. Release 0.2.0 could write such a copy, by continuing the store's history with the
@@ -105,6 +105,38 @@ async def read_pieces(
             blocks = head.blocks[index : index + blocks_max]
             data = await files.read_blocks(entry, blocks)
             yield _piece(head, data, blocks[0].base_offset, blocks[-1].end_offset)
+
+
+async def _with_small_objects(
+    files: PartitionFiles, manifest: Manifest, offset: int, bytes_max: int
+) -> AsyncGenerator[tuple[Entry, StoredObject | None], None]:
+    """Yield the entry of each object from `offset` on, and the object itself unless it has more than `bytes_max`.
+
+    Neighbouring objects are downloaded together, up to `bytes_max` in all, because a quiet partition has many tiny
+    ones. A StoreError is raised only when it is the turn of its object.
+    """
+
+    async def download(entry: Entry) -> StoredObject | StoreError | None:
+        try:
+            return await files.read_object(entry) if entry.size_bytes <= bytes_max else None
+        except StoreError as error:
+            return error
+
+    async def neighbours() -> AsyncGenerator[list[Entry], None]:
+        for page in (*entries_from(manifest.pages, offset), None):
+            some: list[Entry] = []
+            for entry in entries_from(manifest.objects if page is None else await files.read_page(page), offset):
+                if len(some) == OBJECTS_AT_ONCE or sum(one.size_bytes for one in (*some, entry)) > bytes_max:
+                    yield some
+                    some = []
+                some.append(entry)
+            yield some
+
+    async for some in neighbours():
+        for entry, outcome in zip(some, await asyncio.gather(*map(download, some)), strict=True):
+            if isinstance(outcome, StoreError):
+                raise outcome
+            yield entry, outcome
 
 
 def _piece(head: ObjectHead, data: bytes | memoryview, offset: int, end_offset: int) -> Fetched:
