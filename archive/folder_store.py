@@ -79,7 +79,21 @@ class FolderStore:
         return await self._run("read", key, read)
 
     async def list(self, prefix: str) -> AsyncIterator[str]:
-        def names_in(folder: str) -> Sequence[str]:
+        folders = [prefix]
+        while folders:
+            for name in await self._keys_in(folders.pop()):
+                if name.endswith("/"):
+                    folders.append(name)
+                else:
+                    yield name
+
+    async def folders(self, prefix: str) -> Sequence[str]:
+        return [key[len(prefix) : -1] for key in await self._keys_in(prefix) if key.endswith("/")]
+
+    async def _keys_in(self, folder: str) -> Sequence[str]:
+        """Return the keys of what lies directly in `folder`. The key of a folder ends with a slash."""
+
+        def scan() -> Sequence[str]:
             try:
                 with os.scandir(self._root / folder) as entries:
                     return [folder + entry.name + ("/" if entry.is_dir() else "") for entry in entries]
@@ -87,14 +101,7 @@ class FolderStore:
                 self._check_root()
                 return ()
 
-        folders = [prefix]
-        while folders:
-            folder = folders.pop()
-            for name in await self._run("list", folder or "the files", lambda: names_in(folder)):  # noqa: B023 - awaited here
-                if name.endswith("/"):
-                    folders.append(name)
-                else:
-                    yield name
+        return await self._run("list", folder or "the files", scan)
 
     async def sizes(self, prefix: str) -> dict[str, int]:
         def measure() -> dict[str, int]:

@@ -52,7 +52,16 @@ class PartitionKey(NamedTuple):
 
 
 def partition_prefix(topic_id: UUID, partition: int) -> str:
-    return f"{TOPICS_PREFIX}{topic_id.hex}/{partition}/"
+    return f"{topic_prefix(topic_id)}{partition}/"
+
+
+def topic_prefix(topic_id: UUID) -> str:
+    return f"{TOPICS_PREFIX}{topic_id.hex}/"
+
+
+def parse_topic_folder(name: str) -> UUID | None:
+    """Return the id of the topic whose folder has this name, or None for any other name."""
+    return UUID(name) if re.fullmatch("[0-9a-f]{32}", name) else None
 
 
 def parse_key(key: str) -> PartitionKey | None:

@@ -243,6 +243,10 @@ class S3Store:
             for file in files:
                 yield file["path"]
 
+    async def folders(self, prefix: str) -> Sequence[str]:
+        found = await self._request("list", prefix, lambda: self._reader.list_with_delimiter_async(prefix))
+        return [folder.rstrip("/").rpartition("/")[2] for folder in found["common_prefixes"]]
+
     async def sizes(self, prefix: str) -> dict[str, int]:
         return {file["path"]: file["size"] async for files in self._listing(prefix) for file in files}
 

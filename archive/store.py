@@ -75,6 +75,10 @@ class Store(Protocol):
         """
         ...
 
+    async def folders(self, prefix: str) -> Sequence[str]:
+        """Return the names of the folders directly beneath `prefix`, which ends with a slash. No file is listed."""
+        ...
+
     async def sizes(self, prefix: str) -> dict[str, int]:
         """Return the size in bytes of each file beneath `prefix`, by key. The prefix is empty or ends with a slash."""
         ...

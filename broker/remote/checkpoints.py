@@ -44,7 +44,7 @@ from broker.remote.context import Key, RemoteContext
 from broker.remote.leaders import Leaders
 from broker.remote.losses import Losses
 from broker.remote.ownership import Ownership
-from broker.remote.sweep import Settled, Sweep
+from broker.remote.sweep import Listing, Sweep
 from broker.schedules.host import ScheduleHost
 from broker.steps import collect
 from kraft.errors import QuorumError
@@ -64,8 +64,6 @@ OFFSETS_ATTEMPTS: Final = 10
 OFFSETS_PAUSE_S: Final = 0.3
 ANSWER_WITHIN_S: Final = 100.0
 CALL_GRACE_S: Final = 10.0
-SWEEP_PAUSE: Final = 9
-"""The least pause after a sweep, as a multiple of the sweep's duration. So sweeps take at most a tenth of the time."""
 FAILURES: Final = (StoreError, RefusedError, OutcomeUnknownError, QuorumError)
 PAGES_BYTES_MAX: Final = 128 << 20
 """The most bytes of compressed schedules in such a checkpoint. Nodes hold a whole checkpoint in memory."""
@@ -140,12 +138,14 @@ class Checkpoints:
         self._tasks = tasks
         self._interval_s = context.node.config.remote.checkpoint_interval_ms / 1000
         self._due_s = context.now_s + self._interval_s
-        self._retry_at_s = self._sweep_at_s = 0.0
+        self._retry_at_s = 0.0
         self._failures = 0
         self._is_due = asyncio.Event()
         self._writing = asyncio.Lock()
         self._sweeping: asyncio.Task[None] | None = None
-        self._settled: dict[Key, Settled] = {}
+        self._unswept: tuple[Checkpoint, Image] | None = None
+        """The newest checkpoint that waits for its sweep, and the image from which it was made."""
+        self._listings: dict[Key, Listing] = {}
         self._losses = Losses(context, leaders)
         incoming = context.coordinators.calls.incoming
         incoming.serve(StoreTails, lambda _: leaders.store_tails(TAILS_TIMEOUT_S))
@@ -164,7 +164,7 @@ class Checkpoints:
             await wait_for_event(self._is_due, TICK_S if is_used() else None)
             if not (context.controller.is_active and is_used()):
                 self.troubles.clear()
-                self.foreign_count = 0
+                self.foreign_count, self._listings = 0, {}
                 continue
             may_begin = context.now_s >= self._retry_at_s and context.node.broker_epoch is not None
             if may_begin and (context.now_s >= self._due_s or not self._ownership.is_owner):
@@ -280,8 +280,9 @@ class Checkpoints:
         logger().info("checkpoint written", number=written.number, stale_partitions=len(written.stale_partitions))
         if written.lacks:
             logger().warning("checkpoint incomplete", number=written.number, reason=written.lacks[0])
-        if context.now_s >= self._sweep_at_s and (self._sweeping is None or self._sweeping.done()):
-            self._sweeping = self._tasks.start(self._sweep(checkpoint, image), "sweep")
+        self._unswept = checkpoint, image
+        if self._sweeping is None or self._sweeping.done():
+            self._sweeping = self._tasks.start(self._sweep_until_current(), "sweep")
         return written
 
     async def _current_offsets(self) -> OffsetsByGroup | None:
@@ -359,10 +360,16 @@ class Checkpoints:
         former_ids = () if (newest := self._ownership.newest) is None else newest.former_cluster_ids
         return replace(state, number=number, token=token, topics=tuple(topics), former_cluster_ids=former_ids)
 
+    async def _sweep_until_current(self) -> None:
+        """Sweep after the newest checkpoint, and again if another checkpoint was written meanwhile."""
+        while (unswept := self._unswept) is not None:
+            self._unswept = None
+            await self._sweep(*unswept)
+
     async def _sweep(self, checkpoint: Checkpoint, image: Image) -> None:
-        context, began_s = self._context, self._context.now_s
+        context = self._context
         try:
-            swept = await Sweep(context, self._ownership.store, checkpoint, image, self._settled).run()
+            swept = await Sweep(context, self._ownership.store, checkpoint, image, self._listings).run()
             self.foreign_count = swept.foreign_count
             self.deleted_count += swept.deleted_count
             self.troubles.pop("sweep", None)
@@ -375,8 +382,6 @@ class Checkpoints:
             self._note_trouble("sweep", f"nothing more is deleted in the store: {error}")
         except (RefusedError, OutcomeUnknownError, QuorumError):
             return  # the next controller sweeps
-        finally:
-            self._sweep_at_s = context.now_s + SWEEP_PAUSE * (context.now_s - began_s)
 
 
 def _with_records(copy: TopicCopy, image: Image, tails: Tails) -> TopicCopy:

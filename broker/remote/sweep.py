@@ -10,31 +10,44 @@ Invariant (R3): a file stays if one of the last two checkpoints names it, or if 
 another quorum wrote also stays, unless a checkpoint shows that the file was dropped, because a recovered quorum does
 not know all commits.
 
-The sweep compares the named files with the listed files, so it also finds the partitions that have lost a file.
+A year of one partition has 100,000 objects, so a sweep does not list the whole store:
+
+1. For each *retired* checkpoint, which is any before the last two, it deletes the files that only this checkpoint
+   names, and then the checkpoint. It lists the partitions of deleted topics, and those for which that is cheaper than
+   to compare their manifests.
+2. It lists the partitions whose turn has come, which happens at least once a day. That finds the files that no
+   checkpoint has ever named, and the partitions that have lost a file.
 """
 
+import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterable
-from contextlib import suppress
+from collections.abc import Iterable
+from contextlib import nullcontext, suppress
 from typing import Final, NamedTuple
 from uuid import UUID
 
 from archive.checkpoints import Checkpoint, checkpoint_key, checkpoint_numbers, read_checkpoint
-from archive.manifests import entries_from
-from archive.names import TOPICS_PREFIX, FileKind, PartitionKey, parse_key
+from archive.lost_index import LOST_FILE
+from archive.names import TOPICS_PREFIX, FileKind, PartitionKey, parse_key, parse_topic_folder, topic_prefix
 from archive.partition_files import PartitionFiles
-from archive.store import DamagedFileError, MissingFileError, Store
+from archive.store import Store
 from broker.remote.context import Key, RemoteContext
-from broker.steps import Pace, runs
+from broker.remote.named_files import Copies, dropped_names, names_in
+from broker.steps import Pace, gather, keep, runs
 from metadata.image import Image
+from metadata.remote.topic_rules import is_stored
 
 RETIRED_AT_ONCE: Final = 10
-"""How many retired checkpoints one sweep reads and deletes. All checkpoints before the last two are retired."""
+"""How many retired checkpoints are in memory together."""
+PARTITIONS_AT_ONCE: Final = 16
 DELETED_AT_ONCE: Final = 1_000
+LISTED_AT_ONCE: Final = 1_000
+"""How many files one request to a bucket lists."""
+SMALL_STORE_REQUESTS: Final = 32
+"""A store that this many requests can list is listed whole by every sweep."""
+TURN_S: Final = 20 * 3600.0
+"""The longest time until a partition is listed again. The rest of a day is left for a sweep that is late."""
 BARRIER_TIMEOUT_S: Final = 5.0
-
-Copies = frozenset[tuple[str, int]]
-"""The manifests that some checkpoints name for one partition, each with the start offset from which it is needed."""
 
 
 class Swept(NamedTuple):
@@ -47,94 +60,204 @@ class Swept(NamedTuple):
     """The partitions for which one of the last two checkpoints names a file that the store does not have."""
 
 
-class Settled(NamedTuple):
-    """The result of sweeping one partition.
+class Listing(NamedTuple):
+    """What the last listing of one partition has found."""
 
-    The next sweep skips the partition if `fingerprint` shows that its files and its checkpoints are unchanged, unless
-    the partition lacks files.
-    """
-
-    fingerprint: int
-    foreign_count: int
+    files_count: int
+    next_s: float = 0.0
+    """When the partition is to be listed again, by the loop's clock."""
+    fingerprint: int | None = None
+    """A hash of the partition's files and checkpoints. While it stays the same, no manifest needs to be read."""
+    foreign_count: int = 0
     lacks_files: bool = False
 
 
 class Sweep:
     """One pass over the store after a checkpoint, which deletes the files that are not needed.
 
-    The caller keeps `settled` from one sweep to the next, so that unchanged partitions are skipped. `run` raises
-    StoreError, and as `MetadataQuorum.barrier` does.
+    The caller keeps `listings` from one sweep to the next. `run` raises StoreError, and as `MetadataQuorum.barrier`
+    does.
     """
 
     def __init__(
-        self, context: RemoteContext, store: Store, checkpoint: Checkpoint, image: Image, settled: dict[Key, Settled]
+        self, context: RemoteContext, store: Store, checkpoint: Checkpoint, image: Image, listings: dict[Key, Listing]
     ) -> None:
         self._context = context
         self._store = store
         self._checkpoint = checkpoint
         self._image = image
-        self._settled = settled
+        self._listings = listings
         self._kept: defaultdict[Key, set[tuple[str, int]]] = defaultdict(set)
         self._retired: defaultdict[Key, set[tuple[str, int]]] = defaultdict(set)
+        """The copies of the retired checkpoints that are being handled."""
+        self._retired_count = 0
         self._topic_ids: set[UUID] = set()
         """The ids of the topics in any checkpoint that this sweep has read, whether kept or retired."""
+        self._listed: set[Key] = set()
+        self._listing_large = asyncio.Lock()
+        """Large partitions are listed one at a time, because all their names are in memory meanwhile."""
         self._deleted_count = 0
         self._is_complete = True
-        self._pace = Pace()
 
     async def run(self) -> Swept:
         earlier = [number for number in await checkpoint_numbers(self._store) if number < self._checkpoint.number]
-        retired = earlier[:-1]
         kept = [self._checkpoint, *[await read_checkpoint(self._store, number) for number in earlier[-1:]]]
         for checkpoint in kept:
             await self._note(checkpoint, self._kept)
-        for number in retired[:RETIRED_AT_ONCE]:
-            with suppress(MissingFileError, DamagedFileError):
-                await self._note(await read_checkpoint(self._store, number), self._retired)
-        before = dict(self._settled)
-        self._settled.clear()
-        async for key, files in _by_partition(self._store):
-            self._settled[key] = await self._sweep_partition(key, files, before.get(key))
-        # Retired checkpoints go last, because they are the evidence for which files of other quorums were dropped.
-        await self._store.delete([checkpoint_key(number) for number in retired[:RETIRED_AT_ONCE]])
+        keys = await self._partitions()
+        for key in self._listings.keys() - keys:
+            del self._listings[key]
+        self._retired_count = len(earlier[:-1])
+        for numbers in runs(earlier[:-1], RETIRED_AT_ONCE):
+            await self._retire(numbers, keys)
         has_topics = any(topic.has_records for checkpoint in kept for topic in checkpoint.topics)
-        is_last = self._is_complete and not has_topics and len(retired) <= RETIRED_AT_ONCE
-        lacking = [key for key in self._kept if key not in self._settled or self._settled[key].lacks_files]
-        foreign_count = sum(settled.foreign_count for settled in self._settled.values())
-        return Swept(self._deleted_count, foreign_count, is_last, lacking)
+        await self._list_in_turn(keys, lists_all=not has_topics)
+        lacking = [key for key, listing in self._listings.items() if listing.lacks_files]
+        foreign_count = sum(listing.foreign_count for listing in self._listings.values())
+        return Swept(self._deleted_count, foreign_count, self._is_complete and not has_topics, lacking)
 
     async def _note(self, checkpoint: Checkpoint, copies: defaultdict[Key, set[tuple[str, int]]]) -> None:
+        pace = Pace()
         for topic in checkpoint.topics:
             self._topic_ids.add(topic.topic_id)
             for index, copy in enumerate(topic.partitions):
                 if copy.manifest is not None:
                     copies[topic.topic_id, index].add((copy.manifest, copy.start_offset))
-            await self._pace.pause_if_due()
+            await pace.pause_if_due()
 
-    async def _sweep_partition(self, key: Key, files: list[PartitionKey], before: Settled | None) -> Settled:
+    # ---- which partitions
+
+    async def _partitions(self) -> set[Key]:
+        """Return the partitions that may have files.
+
+        The store is asked for a topic's partitions if the image can't tell, or if no earlier sweep has seen the topic.
+        """
+        keys = {*self._kept, *(key for key in self._listings if self._is_stored(key[0]))}
+        seen_ids = {topic_id for topic_id, _ in self._listings}
+
+        async def add_partitions(topic_id: UUID) -> None:
+            if topic_id in seen_ids and self._is_stored(topic_id):
+                keys.update((topic_id, index) for index in range(len(self._image.topics[topic_id].partitions)))
+            else:
+                names = await self._store.folders(topic_prefix(topic_id))
+                keys.update((topic_id, int(name)) for name in names if name.isascii() and name.isdigit())
+
+        topic_ids = filter(None, map(parse_topic_folder, await self._store.folders(TOPICS_PREFIX)))
+        for some in runs(topic_ids, PARTITIONS_AT_ONCE):
+            await gather(map(add_partitions, some))
+        return keys
+
+    def _is_stored(self, topic_id: UUID) -> bool:
+        return (topic := self._image.topics.get(topic_id)) is not None and is_stored(topic.configs)
+
+    def _requests_to_list(self, key: Key) -> int:
+        """Estimate how many requests a listing takes. Before the first listing, each manifest counts as one file."""
+        listing = self._listings.get(key)
+        files_count = self._image.remote.partition(*key).number if listing is None else listing.files_count
+        return 1 + files_count // LISTED_AT_ONCE
+
+    async def _retire(self, numbers: list[int], keys: set[Key]) -> None:
+        """Delete the files that only these retired checkpoints name, and then the checkpoints."""
+        for number in numbers:
+            with suppress(*LOST_FILE):
+                await self._note(await read_checkpoint(self._store, number), self._retired)
+        deleted_ids = self._topic_ids - self._image.topics.keys()
+        changed = [key for key, copies in self._retired.items() if not copies <= self._kept.get(key, set())]
+        for some in runs(sorted({*changed, *(key for key in keys if key[0] in deleted_ids)}), PARTITIONS_AT_ONCE):
+            await gather(map(self._retire_partition, some))
+        self._retired.clear()
+        # The checkpoints go last, because they are the evidence for which files of other quorums were dropped (R3).
+        await self._store.delete([checkpoint_key(number) for number in numbers])
+
+    async def _retire_partition(self, key: Key) -> None:
+        if key in self._listed and not self._listings[key].foreign_count:
+            return  # it has only needed files left
+        if key in self._kept and self._is_stored(key[0]) and self._requests_to_list(key) > self._retired_count:
+            with suppress(*LOST_FILE):  # the listing finds out what is lost
+                await self._delete_by_name(key)
+                return
+        await self._sweep_partition(key)
+
+    async def _list_in_turn(self, keys: set[Key], *, lists_all: bool) -> None:
+        """List the partitions whose turn has come, until a newer checkpoint waits for its sweep.
+
+        So even the first sweep of a controller, which finds that all are due, does not delay the next deletions.
+        """
+        lists_all = lists_all or sum(map(self._requests_to_list, keys)) <= SMALL_STORE_REQUESTS
+
+        def turn_s(key: Key) -> float:
+            listing = self._listings.get(key, Listing(0))
+            is_left_over = not self._is_stored(key[0]) and not listing.foreign_count
+            return -1.0 if is_left_over or listing.lacks_files else listing.next_s
+
+        now_s = self._context.now_s
+        turns = await Pace().collect((turn_s(key), key) for key in keys - self._listed)
+        due = sorted(turn for turn in turns if lists_all or turn[0] <= now_s)
+        for some in runs(due, PARTITIONS_AT_ONCE):
+            await gather(self._sweep_partition(key) for _, key in some)
+            latest = self._context.image.remote.checkpoint
+            if not lists_all and some[0][0] >= 0 and latest is not None and latest.number > self._checkpoint.number:
+                return
+
+    # ---- one partition
+
+    async def _delete_by_name(self, key: Key) -> None:
+        """Delete the files that the retired copies name and the kept copies do not, without a listing.
+
+        Raises MissingFileError or DamagedFileError if a kept copy can't be read, and deletes nothing then.
+        """
+        partition, kept, retired = PartitionFiles(self._store, *key), self._kept[key], self._retired[key]
+        number, own_id = self._image.remote.partition(*key).number, self._image.quorum_id
+        files = await _parsed(partition, await dropped_names(partition, kept, retired - kept))
+        dropped = await keep(lambda one: one.writer_id != own_id or one.number <= number, files)
+        await self._delete(partition, dropped)
+        if (listing := self._listings.get(key)) is not None:
+            # The count is an estimate, which must fall if a partition shrinks. Each checkpoint has added two files.
+            files_count = max(0, listing.files_count + 2 * len(retired - kept) - len(dropped))
+            self._listings[key] = listing._replace(files_count=files_count)
+
+    async def _sweep_partition(self, key: Key) -> None:
+        """List a partition, delete its files that are not needed, and note the result."""
+        async with self._listing_large if self._requests_to_list(key) > 1 else nullcontext():
+            partition, names, pace = PartitionFiles(self._store, *key), set[str](), Pace()
+            async for path in self._store.list(partition.prefix):
+                names.add(path.removeprefix(partition.prefix))
+                await pace.pause_if_due()
+            listing = await self._delete_unnamed(partition, names)
+        # Each partition has its own period, so that the turns spread out although the first sweep lists all.
+        share = 0.5 + (key[0].int + 389 * key[1]) % 1_000 / 2_000
+        self._listings[key] = listing._replace(next_s=self._context.now_s + share * TURN_S)
+        self._listed.add(key)
+
+    async def _delete_unnamed(self, partition: PartitionFiles, names: set[str]) -> Listing:
+        """Delete those of a partition's listed files that are not needed, and remove them from `names`."""
+        key = partition.topic_id, partition.partition
         kept, retired = frozenset(self._kept.get(key, ())), frozenset(self._retired.get(key, ()))
         is_gone = await self._is_gone(key[0])
         number = self._image.remote.partition(*key).number
         state = kept, retired, number, is_gone
-        if before is not None and not before.lacks_files and before.fingerprint == _fingerprint(state, files):
+        if (before := self._listings.get(key)) is not None and before.fingerprint == hash((state, frozenset(names))):
             return before
-        partition = PartitionFiles(self._store, *key)
         try:
-            named = await self._names(partition, kept, is_needed=True)
-        except (MissingFileError, DamagedFileError):
+            named = await names_in(partition, kept, is_needed=True)
+        except LOST_FILE:
             # Any object here may be one that the lost manifest or page names, so all stay (R3).
             self._is_complete = False
-            return Settled(0, 0, lacks_files=True)
-        unnamed = [one for one in files if one.name not in named]
-        own_id = self._image.quorum_id
+            return Listing(len(names), lacks_files=True)
+        unnamed, own_id = await _parsed(partition, names - named), self._image.quorum_id
         # A file with a higher number than the committed manifest may belong to an upload that is still under way.
-        garbage = [one for one in unnamed if one.writer_id == own_id and (is_gone or one.number <= number)]
-        foreign = [one for one in unnamed if one.writer_id != own_id]
+        garbage = await keep(lambda one: one.writer_id == own_id and (is_gone or one.number <= number), unnamed)
+        foreign = await keep(lambda one: one.writer_id != own_id, unnamed)
         dropped = await self._dropped(partition, foreign, kept, retired) if foreign else []
         await self._delete(partition, [*garbage, *dropped])
-        deleted = {*garbage, *dropped}
-        fingerprint = _fingerprint(state, (file for file in files if file not in deleted))
-        return Settled(fingerprint, len(foreign) - len(dropped), lacks_files=len(files) - len(unnamed) < len(named))
+        names.difference_update(one.name for one in (*garbage, *dropped))
+        lacks_files = not named <= names
+        return Listing(
+            len(names),
+            fingerprint=None if lacks_files else hash((state, frozenset(names))),
+            foreign_count=len(foreign) - len(dropped),
+            lacks_files=lacks_files,
+        )
 
     async def _is_gone(self, topic_id: UUID) -> bool:
         """Return whether the topic is certainly deleted, so that this quorum's unnamed files of it may all be deleted.
@@ -168,32 +291,8 @@ class Sweep:
         for name, _ in kept | retired:
             if (manifest := parse_key(partition.prefix + name)) is not None:
                 numbers[manifest.writer_id] = max(manifest.number, numbers.get(manifest.writer_id, 0))
-        once_named = await self._names(partition, frozenset((name, 0) for name, _ in kept | retired), is_needed=False)
+        once_named = await names_in(partition, frozenset((name, 0) for name, _ in kept | retired), is_needed=False)
         return [one for one in foreign if one.name in once_named or one.number <= numbers.get(one.writer_id, 0)]
-
-    async def _names(self, partition: PartitionFiles, copies: Copies, *, is_needed: bool) -> set[str]:
-        """Return the names of the manifests, pages and objects of these copies.
-
-        With `is_needed`, a missing or damaged manifest or page raises its error. Otherwise such a file is skipped,
-        because an earlier sweep may have deleted it.
-        """
-        names: set[str] = set()
-        pages = set()
-        for name, start_offset in sorted(copies):
-            names.add(name)
-            with suppress(*(() if is_needed else (MissingFileError, DamagedFileError))):
-                manifest = await partition.read_manifest(name)
-                names.update(entry.name for entry in entries_from(manifest.objects, start_offset))
-                for page in entries_from(manifest.pages, start_offset):
-                    first_offset = max(start_offset, page.base_offset)
-                    if (page.name, first_offset) not in pages:
-                        pages.add((page.name, first_offset))
-                        names.add(page.name)
-                        with suppress(*(() if is_needed else (MissingFileError, DamagedFileError))):
-                            names.update(
-                                one.name for one in entries_from(await partition.read_page(page), first_offset)
-                            )
-        return names
 
     async def _delete(self, partition: PartitionFiles, files: list[PartitionKey]) -> None:
         """Delete these files: first objects, then pages, then manifests.
@@ -207,21 +306,6 @@ class Sweep:
                 self._deleted_count += len(keys)
 
 
-def _fingerprint(state: object, files: Iterable[PartitionKey]) -> int:
-    return hash((state, frozenset(one.name for one in files)))
-
-
-async def _by_partition(store: Store) -> AsyncIterator[tuple[Key, list[PartitionKey]]]:
-    """List the store, and yield each partition's key together with all of that partition's files."""
-    files: list[PartitionKey] = []
-    pace = Pace()
-    async for key in store.list(TOPICS_PREFIX):
-        if (found := parse_key(key)) is None:
-            continue
-        if files and (found.topic_id, found.partition) != (files[0].topic_id, files[0].partition):
-            yield (files[0].topic_id, files[0].partition), files
-            files = []
-        files.append(found)
-        await pace.pause_if_due()
-    if files:
-        yield (files[0].topic_id, files[0].partition), files
+async def _parsed(partition: PartitionFiles, names: Iterable[str]) -> list[PartitionKey]:
+    """Return the parts of these names, without the names that are not Kraft's."""
+    return list(filter(None, await Pace().collect(parse_key(partition.prefix + name) for name in names)))

@@ -71,6 +71,11 @@ class BucketServer:
     def listing(self, query):
         after = query.get("continuation-token") or query.get("start-after", "")
         keys = sorted(key for key in self.files if key.startswith(query["prefix"]) and key > after)
+        if "delimiter" in query:
+            paths = [key.removeprefix(query["prefix"]) for key in keys]
+            folders = sorted({query["prefix"] + path.partition("/")[0] + "/" for path in paths if "/" in path})
+            rows = "".join(f"<CommonPrefixes><Prefix>{folder}</Prefix></CommonPrefixes>" for folder in folders)
+            return web.Response(text=f"<ListBucketResult>{rows}</ListBucketResult>")
         order = {key: position for position, key in enumerate(self.files)}
         rows = "".join(
             f"<Contents><Key>{key}</Key><Size>{len(self.files[key])}</Size>"

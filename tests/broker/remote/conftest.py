@@ -22,7 +22,6 @@ async def quickly(monkeypatch, small_objects):
         (commits, "URGENT_PAUSE_S", 0.002),
         (checkpoints, "TICK_S", 0.02),
         (checkpoints, "RETRY_MAX_S", 0.05),
-        (checkpoints, "SWEEP_PAUSE", 0),
         (ownership, "LOOK_S", 0.2),
         (ownership, "RETRY_FIRST_S", 0.01),
         (ownership, "RETRY_MAX_S", 0.05),

@@ -7,7 +7,7 @@ from typing import Any, Final
 from unittest.mock import patch
 
 from archive import manifests, objects
-from broker.remote import chunks
+from broker.remote import chunks, sweep
 from metadata.requests import ConfigChange
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.tiering.checkers import StoreCheckers
@@ -21,8 +21,11 @@ SMALL_SIZES: Final = (
     (chunks, "OVERHEAD_BYTES", 50),
     (chunks, "CACHE_BYTES", 25_000),
     (chunks, "UNREAD_BYTES", 15_000),
+    (sweep, "LISTED_AT_ONCE", 12),
+    (sweep, "SMALL_STORE_REQUESTS", 0),
+    (sweep, "TURN_S", 4.0),
 )
-"""So that a run has many blocks, pages and evictions."""
+"""So that a run has many blocks, pages and evictions, and both ways of sweeping."""
 
 
 class TieredCluster(SimulatedCluster):

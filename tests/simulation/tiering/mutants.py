@@ -55,7 +55,8 @@ def sweep_ignores_the_number() -> Iterator[None]:
     sweep = Sweep._sweep_partition
 
     def sweep_all(self: Sweep, key: Any, *args: Any) -> Any:
-        topics = {key[0]: {key[1]: replace(NOTHING_STORED, number=2**62)}}
+        topics = dict(self._image.remote.topics)
+        topics[key[0]] = {**topics.get(key[0], {}), key[1]: replace(NOTHING_STORED, number=2**62)}
         self._image = replace(self._image, remote=replace(self._image.remote, topics=topics))
         return sweep(self, key, *args)
 

@@ -94,6 +94,10 @@ class SimulatedStore:
         for key in keys:
             yield key
 
+    async def folders(self, prefix: str) -> Sequence[str]:
+        paths = [key.removeprefix(prefix) async for key in self.list(prefix)]
+        return sorted({path.partition("/")[0] for path in paths if "/" in path})
+
     async def sizes(self, prefix: str) -> dict[str, int]:
         await self._travel()
         sizes = {key: len(data) for key, data in sorted(self.content.files.items()) if key.startswith(prefix)}
