@@ -9,7 +9,8 @@ to each partition in four steps:
 4. The coordinator commits the end of the intent, together with each schedule's end or next time.
 
 A successor that finds an intent begins with the revocation. A replaced coordinator can't commit an intent, so it sends
-nothing that its successor does not know of. A schedule whose record was not written is postponed, and keeps the reason.
+nothing that its successor does not know of. A schedule whose record was not written
+waits at an obstacle (`timetable.py`).
 """
 
 import asyncio
@@ -43,7 +44,7 @@ from broker.schedules.records import (
     schedule_record,
 )
 from broker.schedules.shard import ScheduleShard, present_at
-from broker.schedules.timetable import WHOLE_TOPIC
+from broker.schedules.timetable import WHOLE_TOPIC, Cause
 from broker.schedules.timing import Occurrence, occurrence
 from broker.steps import Pace
 from metadata.access.acls import Operation, ResourceType
@@ -60,9 +61,10 @@ ROUND_WAIT_S: Final = 0.5
 """How long the next round waits for a partition of the last round, before it goes on with the other partitions."""
 LOOK_S: Final = 1.0
 """The longest sleep. Timers follow the monotonic clock, so they would not notice that the wall clock was set."""
-PAUSE_MS_MIN: Final = 100
-OUTAGE_PAUSE_MS_MAX: Final = 5_000
-REFUSAL_PAUSE_MS_MAX: Final = 30_000
+PROBE_PAUSE_MS: Final = 5_000
+"""The pause between two retries at an obstacle that lasts."""
+PROBE_GAPS_MS: Final = {Cause.OUTAGE: 250, Cause.PERMISSION: 500, Cause.RECORD: 1_000}
+"""The least time from one retry of a coordinator to its next, on average. With many obstacles, each waits longer."""
 _PRODUCER_ERRORS: Final = (
     ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
     ErrorCode.INVALID_PRODUCER_EPOCH,
@@ -101,6 +103,8 @@ class Deliveries:
         self._busy: set[tuple[UUID, int]] = set()
         """The partitions with a delivery under way. Each has only one at a time, as its intents share a key."""
         self._turns = itertools.count(shard.replica.partition)
+        self._counted_obstacles = (-LOOK_S, 0)
+        """When the obstacles of all topics were counted last, and their number."""
 
     def start(self) -> None:
         """Hold the schedules of inherited intents before any request can change them, and begin to deliver."""
@@ -139,6 +143,9 @@ class Deliveries:
             topic, timetable = self._node.image.topics.get(topic_id), self._core.timetable(topic_id)
             is_deleted = topic is None and topic_id != RECEIPTS
             timetable.stalls.pop(WHOLE_TOPIC, None)
+            if is_deleted:
+                timetable.retry_all()
+            timetable.begin_retries(present.earliest_ms, ROUND_RECORDS, self._probe_pause_ms)
             if not (due := timetable.due(TIME_MS_MAX * 2 if is_deleted else present.earliest_ms, ROUND_RECORDS)):
                 break
             digests = [entry.digest for entry in due]
@@ -148,7 +155,10 @@ class Deliveries:
                 timetable.stalls[WHOLE_TOPIC] = (
                     "the topic is a read-only copy: `kraft mirror promote` or the end of `kraft restore` opens it"
                 )
-                await self._node.leader_changes.sleep(LOOK_S)
+                # A change of the topic ends the wait. It grows with the number of topics, so that all cost little.
+                changed = self._shard.topic_changes[topic_id] = asyncio.Event()
+                await wait_for_event(changed, LOOK_S * len(self._served))
+                del self._shard.topic_changes[topic_id]
             else:
                 await self._round(topic, digests, present.earliest_ms)
         self._served.remove(topic_id)
@@ -195,17 +205,17 @@ class Deliveries:
         """Read a due schedule and check its record. If the record is refused, postpone the schedule and return None."""
         entry = self._core.entry(topic.topic_id, digest)
         assert entry is not None, "the schedule is held"
-        due_ms = entry.time_ms
         try:
             schedule = reader.read(entry.offset, Schedule)
-            due_ms, owner = schedule.due_ms, Identity(*schedule.owner)
+            owner = Identity(*schedule.owner)
             if not self._around.authorizer.may(owner, Operation.WRITE, ResourceType.TOPIC, topic.name):
                 reason = f"their owner {owner.principal} needs WRITE on the topic: `kraft acl grant` gives that right"
-                raise RefusedError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, reason)  # noqa: TRY301 - like the other checks
+                self._postpone_one(topic.topic_id, digest, reason, Cause.PERMISSION)
+                return None
             check_size(schedule, limit_bytes)
-            return _Due(digest, schedule, occurrence(schedule.timing, due_ms, now_ms))
+            return _Due(digest, schedule, occurrence(schedule.timing, schedule.due_ms, now_ms))
         except RefusedError as refused:
-            self._postpone_one(topic.topic_id, digest, due_ms, refused.message, is_outage=False)
+            self._postpone_one(topic.topic_id, digest, refused.message, Cause.RECORD)
             return None
 
     def _next_partition(self, topic: Topic) -> int:
@@ -216,18 +226,28 @@ class Deliveries:
         return next(free, first % count)
 
     def _postpone(self, topic_id: UUID, some: Iterable[_Due], reason: str) -> None:
-        for due in some:
-            self._postpone_one(topic_id, due.digest, due.schedule.due_ms, reason, is_outage=True)
+        """Postpone schedules whose partition takes no writes.
 
-    def _postpone_one(self, topic_id: UUID, digest: bytes, due_ms: int, reason: str, *, is_outage: bool) -> None:
-        """Try a schedule again after a quarter of the time that it is late, so that long trouble costs little."""
+        Those that may go to any partition get their own obstacle, because they need not wait for this partition.
+        """
+        topic = self._node.image.topics.get(topic_id)
+        has_others = topic is not None and len(topic.partitions) > 1
+        for due in some:
+            may_move = has_others and due.schedule.key is None and due.schedule.partition is None
+            own_reason = f"{reason} (another partition is tried next)" if may_move else reason
+            self._postpone_one(topic_id, due.digest, own_reason, Cause.OUTAGE)
+
+    def _postpone_one(self, topic_id: UUID, digest: bytes, reason: str, cause: Cause) -> None:
         present = present_at(self._node)
-        now_ms = max(due_ms, 0 if present is None else present.earliest_ms)
-        pause_ms_max = OUTAGE_PAUSE_MS_MAX if is_outage else REFUSAL_PAUSE_MS_MAX
-        pause_ms = min(max((now_ms - due_ms) // 4, PAUSE_MS_MIN), pause_ms_max)
-        self._core.timetable(topic_id).postpone(
-            digest, reason, due_ms=due_ms, until_ms=now_ms + pause_ms, is_outage=is_outage
-        )
+        self._core.timetable(topic_id).postpone(digest, reason, cause, 0 if present is None else present.earliest_ms)
+
+    def _probe_pause_ms(self, cause: Cause) -> int:
+        """Return the longest pause between retries at one obstacle, so that all obstacles together cost little."""
+        counted_s, count = self._counted_obstacles
+        if (now_s := self._node.loop.time()) >= counted_s + LOOK_S:
+            count = sum(timetable.obstacles_count for timetable in self._core.timetables.values())
+            self._counted_obstacles = now_s, count
+        return max(PROBE_PAUSE_MS, count * PROBE_GAPS_MS[cause])
 
     # ---- one batch
 
@@ -266,7 +286,7 @@ class Deliveries:
         for index, message in invalid:
             # The rest of such a message may quote the record, which not every reader of the reason may see.
             reason = message.partition(": ")[0]
-            self._postpone_one(topic_id, some[index].digest, some[index].schedule.due_ms, reason, is_outage=False)
+            self._postpone_one(topic_id, some[index].digest, reason, Cause.RECORD)
 
     async def _resume(self, intent: Intent) -> None:
         """Finish a delivery that an earlier coordinator has begun."""
@@ -300,6 +320,7 @@ class Deliveries:
 
     async def _settle(self, intent: Intent, written: list[_Due]) -> None:
         """Commit the end of an intent, and the end or the next time of each schedule whose record was written."""
+        self._core.timetable(intent.topic_id).on_written(due.digest for due in written)
         records = []
         for digest, schedule, when in written:
             if when.next_ms is None:

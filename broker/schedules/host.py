@@ -93,9 +93,8 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
         topic = self._topic_in(image)
         self._authorizer.guard_topic(None if topic is None else topic.name)
         super().on_image_change(image, delta)
-        for shard in self.loaded_shards() if delta.deleted_topics else ():
-            for topic_id in delta.deleted_topics.keys() & shard.core.timetables.keys():
-                shard.release(topic_id, ())
+        for shard in self.loaded_shards():
+            shard.on_image_change(delta)
 
     def _serve_calls(self) -> None:
         """Begin to answer calls. A call that comes before this node knows the topic is refused, and repeated."""

@@ -20,7 +20,9 @@ from broker.schedules.calls import ANSWER_S
 from broker.schedules.core import ScheduleCore
 from broker.schedules.log_events import EVENTS
 from broker.schedules.records import ENTRY, RECEIPTS, Intent, content_in
+from broker.schedules.timetable import Cause
 from metadata.deciding.clock_comparison import APART_MS_MAX
+from metadata.delta import Delta
 from runtime.background.backoff import Alarm
 from wire.codec import DecodeError
 from wire.errors import ErrorCode, RefusedError
@@ -64,6 +66,8 @@ class ScheduleShard(Shard[ScheduleCore]):
         self.inherited: list[Intent] = []
         """The deliveries that earlier coordinators have begun and not finished."""
         self.releases = Alarm()
+        self.topic_changes: dict[UUID, asyncio.Event] = {}
+        """For each read-only topic whose deliveries wait, the event that is set when it changes or is deleted."""
         self.has_work = asyncio.Event()
         self._on_start = on_start
 
@@ -114,6 +118,23 @@ class ScheduleShard(Shard[ScheduleCore]):
         if code is not ErrorCode.NONE:
             reason = f"{self.replica.name} takes no writes: start its brokers, or free space on their disks"
             raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)
+
+    def on_image_change(self, delta: Delta) -> None:
+        """Retry the schedules whose obstacle this change may have removed, and drop those of deleted topics."""
+        timetables = self.core.timetables
+        for topic_ids, causes in (
+            (timetables if delta.broker_configs_changed else delta.changed_configs, tuple(Cause)),
+            (timetables if delta.access_changed else (), (Cause.PERMISSION,)),
+            (timetables if delta.changed_brokers else delta.changed_partitions, (Cause.OUTAGE,)),
+        ):
+            for topic_id in timetables.keys() & topic_ids:
+                if timetables[topic_id].obstacles_count:
+                    timetables[topic_id].retry_all(causes)
+                    self.release(topic_id, ())
+        for topic_id in timetables.keys() & delta.deleted_topics:
+            self.release(topic_id, ())
+        for topic_id in self.topic_changes.keys() & {*delta.changed_configs, *delta.deleted_topics}:
+            self.topic_changes[topic_id].set()
 
     def release(self, topic_id: UUID, digests: Iterable[bytes]) -> None:
         """End the hold on these schedules, and wake the changes and deliveries that may wait for them."""

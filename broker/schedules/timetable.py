@@ -1,11 +1,17 @@
 """Orders the schedules that one coordinator has of one topic, and knows where their records are in the log (pure).
 
 A schedule takes about 60 bytes here. Its id and its record stay in the log.
+
+A schedule whose record could not be written waits at an *obstacle*, together with all others that have failed for the
+same reason. Only a few of them are retried from time to time, so waiting costs the same however many they are. When one
+of these succeeds, or the cause may be gone, all are retried.
 """
 
-from collections.abc import Iterator
-from dataclasses import dataclass
-from itertools import islice, takewhile
+import heapq
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from itertools import chain, islice, takewhile
 from typing import Final, NamedTuple
 
 from broker.schedules.records import DIGEST_BYTES, TIME_BYTES
@@ -16,12 +22,14 @@ PLACE_BYTES: Final = TIME_BYTES + OFFSET_BYTES
 OBSTACLES_MAX: Final = 255
 """The most different reasons that a timetable keeps, because an entry has one byte for the number of its reason."""
 WHOLE_TOPIC: Final = -1
+PROBE_RECORDS: Final = 5
+"""How many schedules are retried to find out whether an obstacle is still there."""
+PAUSE_MS_MIN: Final = 100
 
 
 class Entry(NamedTuple):
     digest: bytes
     time_ms: int
-    """When the schedule is due, or when it is tried again if its record could not be written."""
     offset: int
     """The offset of the schedule's latest record in the coordinator's log."""
 
@@ -31,16 +39,49 @@ class Entry(NamedTuple):
         return self.time_ms.to_bytes(TIME_BYTES) + self.offset.to_bytes(OFFSET_BYTES) + self.digest
 
 
+class Cause(Enum):
+    """The kinds of obstacles, which differ in what removes them."""
+
+    OUTAGE = auto()
+    """The partition takes no writes, which may pass by itself."""
+    PERMISSION = auto()
+    RECORD = auto()
+    """The topic refuses the record itself."""
+
+
 @dataclass(slots=True)
 class Obstacle:
     """A reason why some due records are not written."""
 
     reason: str
-    due_ms: int
-    """The earliest due time of the schedules that have met this obstacle."""
-    is_outage: bool
-    """Whether the obstacle may pass by itself. Otherwise the topic refuses the records."""
+    cause: Cause
+    probe_ms: int
+    """When the next few schedules are retried."""
+    pause_ms: int = PAUSE_MS_MIN
     count: int = 0
+    """The number of schedules that have this reason: those that wait, and those that are being retried."""
+    waiting: SortedRows = field(default_factory=lambda: SortedRows(PLACE_BYTES + DIGEST_BYTES))
+    last_retried: bytes = b""
+    """The position of the schedule that was retried last. Retries go round, so that every schedule gets its turn."""
+    urgent_count: int = 0
+    """How many schedules are to be retried without a pause."""
+
+    def retry_all(self) -> None:
+        self.urgent_count, self.probe_ms, self.pause_ms = len(self.waiting), 0, PAUSE_MS_MIN
+
+    def take_retries(self, now_ms: int, count_max: int, pause_ms_max: int) -> list[bytes]:
+        """Remove and return the positions of the waiting schedules whose retry is due."""
+        count = min(self.urgent_count, count_max)
+        self.urgent_count -= count
+        if self.probe_ms <= now_ms and count_max:
+            count = max(count, min(PROBE_RECORDS, count_max))
+            self.probe_ms, self.pause_ms = now_ms + self.pause_ms, min(2 * self.pause_ms, pause_ms_max)
+        rows = chain(self.waiting.rows_from(self.last_retried + b"\0"), self.waiting.rows_from(b""))
+        taken = list(islice(rows, min(count, len(self.waiting))))
+        for position in taken:
+            self.waiting.remove(position)
+            self.last_retried = position
+        return taken
 
 
 class Overdue(NamedTuple):
@@ -54,6 +95,7 @@ class Timetable:
 
     def __init__(self) -> None:
         self._by_time = SortedRows(PLACE_BYTES + DIGEST_BYTES)
+        """The positions of the schedules that do not wait at an obstacle."""
         self._by_digest = SortedRows(DIGEST_BYTES + PLACE_BYTES + 1)
         """Each row ends with the number of the schedule's obstacle, which is 0 if it has none."""
         self._obstacles: dict[int, Obstacle] = {}
@@ -63,7 +105,7 @@ class Timetable:
         """Why the delivery to a partition, or to the `WHOLE_TOPIC`, does not go on."""
 
     def __len__(self) -> int:
-        return len(self._by_time)
+        return len(self._by_digest)
 
     def get(self, digest: bytes) -> Entry | None:
         row = self._by_digest.find(digest)
@@ -73,36 +115,42 @@ class Timetable:
         """Add a schedule, or replace the schedule with the same digest."""
         self.remove(entry.digest)
         position = entry.position
-        self._by_time.add(position)
+        (self._obstacles[obstacle_number].waiting if obstacle_number else self._by_time).add(position)
         self._by_digest.add(entry.digest + position[:PLACE_BYTES] + obstacle_number.to_bytes())
 
     def remove(self, digest: bytes) -> None:
         if (row := self._by_digest.find(digest)) is None:
             return
         self._by_digest.remove(row)
-        self._by_time.remove(row[DIGEST_BYTES:-1] + digest)
-        if (obstacle := self._obstacles.get(row[-1])) is not None:
+        position, obstacle = row[DIGEST_BYTES:-1] + digest, self._obstacles.get(row[-1])
+        (obstacle.waiting if obstacle and obstacle.waiting.find(position) else self._by_time).remove(position)
+        if obstacle is not None:
             obstacle.count -= 1
             if not obstacle.count:
                 del self._obstacles[row[-1]]
 
     def entries_after(self, position: bytes = b"") -> Iterator[Entry]:
         """Yield the entries after `position` in the order of their times. The timetable must not change meanwhile."""
-        return (_entry(row, row[PLACE_BYTES:]) for row in self._by_time.rows_from(position + b"\0"))
+        parts = (self._by_time, *(obstacle.waiting for obstacle in self._obstacles.values()))
+        return map(_entry_at, heapq.merge(*(rows.rows_from(position + b"\0") for rows in parts)))
+
+    def _unhindered(self) -> Iterator[Entry]:
+        """Yield the schedules that are neither held nor waiting at an obstacle, in the order of their times."""
+        return (entry for entry in map(_entry_at, self._by_time.rows_from(b"")) if entry.digest not in self.held)
 
     def next_time(self) -> int | None:
-        """Return the earliest time of a schedule that is not held, or None if there is no such schedule."""
-        return next((entry.time_ms for entry in self.entries_after() if entry.digest not in self.held), None)
+        """Return the earliest time of a retry or of a schedule that is not held, or None if there is neither."""
+        times = [0 if one.urgent_count else one.probe_ms for one in self._obstacles.values() if one.waiting]
+        return min([*times, *(entry.time_ms for entry in islice(self._unhindered(), 1))], default=None)
 
     def due(self, now_ms: int, count_max: int) -> list[Entry]:
-        """Return the first schedules whose time has come and that are not held (D1)."""
-        due = takewhile(lambda entry: entry.time_ms <= now_ms, self.entries_after())
-        return list(islice((entry for entry in due if entry.digest not in self.held), count_max))
+        """Return the first schedules whose time has come, and that are neither held nor waiting at an obstacle (D1)."""
+        return list(islice(takewhile(lambda entry: entry.time_ms <= now_ms, self._unhindered()), count_max))
 
     # ---- records that could not be written
 
-    def postpone(self, digest: bytes, reason: str, *, due_ms: int, until_ms: int, is_outage: bool = False) -> None:
-        """Move a due schedule back, so that it holds up no other schedule. The log keeps its real time."""
+    def postpone(self, digest: bytes, reason: str, cause: Cause, now_ms: int) -> None:
+        """Let a due schedule wait at an obstacle, so that it holds up no other schedule."""
         entry = self.get(digest)
         assert entry is not None, "only a held schedule is postponed"
         number = next((number for number, known in self._obstacles.items() if known.reason == reason), None)
@@ -110,15 +158,40 @@ class Timetable:
             free = (number for number in range(1, OBSTACLES_MAX) if number not in self._obstacles)
             number = next(free, OBSTACLES_MAX)
             reason = reason if number < OBSTACLES_MAX else "the record is refused: see the reasons of other schedules"
-        obstacle = self._obstacles.setdefault(number, Obstacle(reason, due_ms, is_outage))
-        obstacle.due_ms = min(obstacle.due_ms, due_ms)
-        obstacle.count += 1
-        self.put(entry._replace(time_ms=until_ms), number)
+            self._obstacles.setdefault(number, Obstacle(reason, cause, now_ms + PAUSE_MS_MIN))
+        self._obstacles[number].count += 1
+        self.put(entry, number)
+
+    def begin_retries(self, now_ms: int, count_max: int, pause_ms_max: Callable[[Cause], int]) -> None:
+        """Make the waiting schedules due whose retry has come, until `count_max` schedules are due."""
+        count_max -= len(self.due(now_ms, count_max)) if self._obstacles else 0
+        for obstacle in self._obstacles.values():
+            for position in obstacle.take_retries(now_ms, count_max, pause_ms_max(obstacle.cause)):
+                self._by_time.add(position)
+                count_max -= 1
+
+    def retry_all(self, causes: Collection[Cause] = tuple(Cause)) -> None:
+        """Retry all schedules that wait for one of these causes, because it may be gone."""
+        for number, obstacle in self._obstacles.items():
+            if obstacle.cause in causes or number == OBSTACLES_MAX:  # the last obstacle has any causes
+                obstacle.retry_all()
+
+    def on_written(self, digests: Iterable[bytes]) -> None:
+        """Retry all schedules that have met the same obstacle as one of these, whose records are written now."""
+        for obstacle in filter(None, map(self._obstacle_of, digests if self._obstacles else ())):
+            obstacle.retry_all()
 
     def obstacle_of(self, digest: bytes) -> str | None:
         """Return why the last attempt to write the schedule's record has failed, or None if none has failed."""
+        return None if (obstacle := self._obstacle_of(digest)) is None else obstacle.reason
+
+    def _obstacle_of(self, digest: bytes) -> Obstacle | None:
         row = self._by_digest.find(digest)
-        return None if row is None or not row[-1] else self._obstacles[row[-1]].reason
+        return None if row is None else self._obstacles.get(row[-1])
+
+    @property
+    def obstacles_count(self) -> int:
+        return len(self._obstacles)
 
     @property
     def stall(self) -> str | None:
@@ -126,24 +199,24 @@ class Timetable:
 
     def has_deliverable(self, until_ms: int) -> bool:
         """Whether a record that is due by `until_ms` is still to be written, and the topic has not refused it."""
-        if not self or WHOLE_TOPIC in self.stalls:
+        if WHOLE_TOPIC in self.stalls:
             return False
-        is_postponed = any(one.is_outage and one.due_ms <= until_ms for one in self._obstacles.values())
-        return is_postponed or next(self.entries_after()).time_ms <= until_ms
+        passing = (one.waiting for one in self._obstacles.values() if one.cause is Cause.OUTAGE or one.urgent_count)
+        return any(_entry_at(rows.first).time_ms <= until_ms for rows in (self._by_time, *passing) if rows)
 
     def overdue(self, before_ms: int) -> Overdue | None:
         """Describe the schedules that were due before `before_ms`, or return None if there are none."""
         if not self._obstacles and int.from_bytes(self._by_time.first[:TIME_BYTES]) >= before_ms:
             return None  # every heartbeat asks this of every topic
-        parts = [Overdue(one.count, one.due_ms, one.reason) for one in self._obstacles.values()]
-        parts = [part for part in parts if part.due_ms < before_ms]
-        if count := self._by_time.count_below(max(before_ms, 0).to_bytes(TIME_BYTES)):
-            parts.append(Overdue(count, next(self.entries_after()).time_ms, self.stall))
-        if not parts:
+        parts = [rows for rows in (self._by_time, *(one.waiting for one in self._obstacles.values())) if rows]
+        if not (count := sum(rows.count_below(max(before_ms, 0).to_bytes(TIME_BYTES)) for rows in parts)):
             return None
-        # A postponed schedule is in two parts while its next attempt is late too.
-        count = min(len(self), sum(part.schedules_count for part in parts))
-        return min(parts, key=lambda part: part.due_ms)._replace(schedules_count=count)
+        oldest = _entry_at(min(rows.first for rows in parts))
+        return Overdue(count, oldest.time_ms, self.obstacle_of(oldest.digest) or self.stall)
+
+
+def _entry_at(position: bytes) -> Entry:
+    return _entry(position, position[PLACE_BYTES:])
 
 
 def _entry(place: bytes, digest: bytes) -> Entry:

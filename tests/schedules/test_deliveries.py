@@ -5,7 +5,7 @@ import datetime as dt
 
 import pytest
 
-from broker.schedules import changes, core, host
+from broker.schedules import changes, core, deliveries, host, timetable
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
@@ -167,6 +167,34 @@ async def test_a_schema_is_checked_when_the_record_is_scheduled_and_when_it_is_d
     assert "does not begin with a byte 0" in await site.obstacle("plain")
 
 
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize(
+    ("obstacle", "remedy"),
+    [
+        ({"cleanup_policy": "compact"}, {"cleanup_policy": "delete"}),
+        ({"max_message_bytes": "210"}, {"max_message_bytes": None}),
+        ({"mirror_source": "other:x"}, {"mirror_source": None}),
+    ],
+)
+async def test_refused_records_do_not_wait_for_a_retry_when_their_topic_changes(site, monkeypatch, obstacle, remedy):
+    monkeypatch.setattr(timetable, "PAUSE_MS_MIN", 1000 * HOUR_S)
+    monkeypatch.setattr(deliveries, "LOOK_S", HOUR_S)
+    entries = [{"id": str(at), "value": text("x" * 50), "delay_s": HOUR_S} for at in range(60)]
+    await site.http("POST", "/topics/t/schedules:batch", json={"entries": entries})
+    await site.configure(**obstacle)
+    site.move_time(HOUR_S + 1)
+    site.node.coordinators.schedules.hurry(0, [1])
+    await eventually(lambda: _all_have_obstacles(site))
+    await site.configure(**remedy)
+    assert 60 == len(await site.delivered())
+
+
+async def _all_have_obstacles(site):
+    await site.pending()
+    timetables = [one.timetables[site.node.image.topic_ids["t"]] for one in site.cores()]
+    return all(one.stall or not (one.held or one.due(2**47, 1)) for one in timetables)
+
+
 async def test_a_read_only_topic_waits_and_holds_up_no_other_topic(site):
     await site.create("copy", mirror_source="other:x")
     await site.schedule("waits", "copy", id="w", delay_s=0)
@@ -194,7 +222,8 @@ async def test_a_users_topic_may_have_the_name_of_the_internal_topic(site):
     assert (await site.http("GET", "/topics/__schedules_2"))["is_internal"]
 
 
-async def test_each_delivery_needs_the_right_of_its_owner(tmp_path):
+async def test_each_delivery_needs_the_right_of_its_owner(tmp_path, monkeypatch):
+    monkeypatch.setattr(timetable, "PAUSE_MS_MIN", 1000 * HOUR_S)  # so only the new ACL can cause the retry
     async with scheduling_site(tmp_path, settings=CLOSED) as site:
         for user in ("root", "alice"):
             request = AlterUserRequest(name=user, credentials=credentials_of(user, salt=b"salt"))

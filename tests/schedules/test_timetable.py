@@ -7,7 +7,7 @@ import pytest
 
 from broker.schedules import sorted_rows
 from broker.schedules.records import digest_of
-from broker.schedules.timetable import OBSTACLES_MAX, Entry, Timetable
+from broker.schedules.timetable import OBSTACLES_MAX, PROBE_RECORDS, Cause, Entry, Timetable
 
 
 def test_a_timetable_agrees_with_a_dict(monkeypatch):
@@ -41,7 +41,7 @@ def test_a_postponed_schedule_stays_overdue_until_it_ends():
     timetable, digests = Timetable(), [digest_of(str(number)) for number in range(OBSTACLES_MAX + 9)]
     for number, digest in enumerate(digests):
         timetable.put(Entry(digest, 10 + number, number))
-        timetable.postpone(digest, f"reason {number}", due_ms=10 + number, until_ms=9_000)
+        timetable.postpone(digest, f"reason {number}", Cause.RECORD, 9_000)
     assert [] == timetable.due(8_999, 9)
     assert (len(digests), 10, "reason 0") == timetable.overdue(5_000)
     assert "reason 7" == timetable.obstacle_of(digests[7])
@@ -49,6 +49,59 @@ def test_a_postponed_schedule_stays_overdue_until_it_ends():
     for digest in digests:
         timetable.remove(digest)
     assert timetable.overdue(5_000) is None
+
+
+def refused_timetable(count):
+    timetable = Timetable()
+    for number in range(count):
+        timetable.put(Entry(digest_of(str(number)), 10, number))
+        timetable.postpone(digest_of(str(number)), "refused", Cause.RECORD, 10)
+    return timetable
+
+
+def retry(timetable, now_ms, is_accepted=lambda _: False):
+    """Run rounds as a coordinator does, and return the offsets of the schedules that were tried."""
+    tried = []
+    while (next_ms := timetable.next_time()) is not None and next_ms <= now_ms:
+        timetable.begin_retries(now_ms, 20, lambda _: 5_000)
+        for entry in timetable.due(now_ms, 20):
+            tried.append(entry.offset)
+            if is_accepted(entry.offset):
+                timetable.on_written([entry.digest])
+                timetable.remove(entry.digest)
+            else:
+                timetable.postpone(entry.digest, "refused", Cause.RECORD, now_ms)
+    return tried
+
+
+@pytest.mark.parametrize("count", [40, 1_000])
+def test_refused_schedules_cost_the_same_however_many_they_are_and_each_gets_its_turn(count):
+    timetable = refused_timetable(count)
+    for now_ms in range(0, 60_000, 100):
+        retry(timetable, now_ms)
+    tried = [offset for now_ms in range(60_000, 100_000, 100) for offset in retry(timetable, now_ms)]
+    assert 8 * PROBE_RECORDS == len(tried) == len(set(tried))
+    assert (count, 10, "refused") == timetable.overdue(50_000)
+    assert list(range(count)) == [entry.offset for entry in timetable.entries_after()]
+
+
+def test_d2_one_success_or_a_change_has_all_schedules_retried():
+    timetable = refused_timetable(300)
+    assert len(retry(timetable, 200, lambda offset: offset % 3 == 0)) < 600
+    assert 200 == len(timetable)
+    timetable.retry_all([Cause.OUTAGE, Cause.PERMISSION])
+    assert [] == retry(timetable, 200)
+    timetable.retry_all([Cause.RECORD])
+    retry(timetable, 200, lambda offset: offset == 151)
+    assert 199 == len(timetable)
+
+
+def test_retries_leave_room_for_a_schedule_that_has_just_become_due():
+    timetable = refused_timetable(100)
+    timetable.put(fresh := Entry(digest_of("fresh"), 150, 100))
+    timetable.retry_all()
+    timetable.begin_retries(200, 20, lambda _: 5_000)
+    assert fresh == timetable.due(200, 20)[19]
 
 
 @pytest.mark.long
