@@ -15,7 +15,7 @@ from uuid import UUID
 from msgspec import Meta, Raw, Struct, msgpack
 from msgspec.structs import replace
 
-from archive.frames import damaged_file, decode_frame, encode_frame
+from archive.frames import SCHEDULE_FILES_VERSION, damaged_file, decode_frame, encode_frame
 from archive.group_offsets import GroupOffset
 from archive.names import FileName
 from archive.schedules import SchedulePage
@@ -166,7 +166,7 @@ class Checkpoint(Struct, frozen=True, kw_only=True):
     A restore must not use them. The next checkpoint may, once it has the records that this checkpoint lacks.
     """
     earlier_schedules_reason: str = ""
-    """Why the section `SCHEDULES` only repeats that of an earlier checkpoint, or "" if it is up to date."""
+    """Why the schedules only repeat those of an earlier checkpoint, or "" if they are up to date."""
     pattern: str | None = None
     """The expression that selected the topics, if only some were backed up. Release 0.2.0 did not record it."""
     settings: Mapping[str, str] = {}
@@ -188,10 +188,12 @@ GROUP_SETTINGS: Final = "group settings"
 """The name of the section that has the settings of groups, by group id."""
 SCHEDULES: Final = "schedules"
 """The name of the section with a list of `SchedulePage`. The section is missing if no schedule is pending."""
+SCHEDULE_FILES: Final = "schedule files"
+"""The name of the section with a list of `ScheduleFile`, which a cluster's own store has in place of `SCHEDULES`."""
 
 
 def schedule_pages_of(checkpoint: Checkpoint) -> list[SchedulePage]:
-    """Return the pending schedules of the checkpoint's topics."""
+    """Return the pending schedules of the checkpoint's topics, without those in files (`archive.schedule_files`)."""
     if (section := checkpoint.sections.get(SCHEDULES)) is None:
         return []
     topic_ids = {topic.topic_id for topic in checkpoint.topics}
@@ -199,7 +201,9 @@ def schedule_pages_of(checkpoint: Checkpoint) -> list[SchedulePage]:
 
 
 def with_schedule_pages(checkpoint: Checkpoint, pages: list[SchedulePage]) -> Checkpoint:
-    sections = {name: section for name, section in checkpoint.sections.items() if name != SCHEDULES}
+    sections = {
+        name: section for name, section in checkpoint.sections.items() if name not in (SCHEDULES, SCHEDULE_FILES)
+    }
     return replace(checkpoint, sections=sections | ({SCHEDULES: Raw(msgpack.encode(pages))} if pages else {}))
 
 
@@ -224,7 +228,8 @@ def checkpoint_key(number: int) -> str:
 
 
 def encode_checkpoint(checkpoint: Checkpoint) -> bytes:
-    return encode_frame(_KIND, checkpoint)
+    version = SCHEDULE_FILES_VERSION if SCHEDULE_FILES in checkpoint.sections else None
+    return encode_frame(_KIND, checkpoint, version=version)
 
 
 def decode_checkpoint(data: Buffer, *, place: str) -> Checkpoint:

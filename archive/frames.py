@@ -16,6 +16,9 @@ from archive.store import DamagedFileError, NewerFormatError
 from wire.record_batch import Buffer
 
 FORMAT_VERSION: Final = 1
+SCHEDULE_FILES_VERSION: Final = 2
+"""The version of a checkpoint that names files of schedules, which an older reader would leave out of a restore."""
+READ_VERSION_MAX: Final = SCHEDULE_FILES_VERSION
 
 T = TypeVar("T")
 _FIELDS: Final = struct.Struct(">4sHII")  # kind, version, length of the content, its CRC
@@ -23,10 +26,10 @@ _CRC: Final = struct.Struct(">I")  # of the fields, so that damage is not mistak
 PREFIX_BYTES: Final = _FIELDS.size + _CRC.size
 
 
-def encode_frame(kind: bytes, content: msgspec.Struct) -> bytes:
+def encode_frame(kind: bytes, content: msgspec.Struct, *, version: int | None = None) -> bytes:
     """Return the frame for `content`. `kind` is the four bytes that say which kind of file this is."""
     encoded = msgspec.msgpack.encode(content)
-    fields = _FIELDS.pack(kind, FORMAT_VERSION, len(encoded), crc32c(encoded))
+    fields = _FIELDS.pack(kind, version or FORMAT_VERSION, len(encoded), crc32c(encoded))
     return b"".join((fields, _CRC.pack(crc32c(fields)), encoded))
 
 
@@ -46,9 +49,9 @@ def decode_frame(kind: bytes, content_type: type[T], data: Buffer, *, place: str
     found_kind, version, size_bytes, crc = _FIELDS.unpack_from(view)
     if found_kind != kind or _CRC.unpack_from(view, _FIELDS.size)[0] != crc32c(view[: _FIELDS.size]):
         raise damaged_file(place, "it does not begin as such a file does")
-    if version > FORMAT_VERSION:
+    if version > READ_VERSION_MAX:
         raise NewerFormatError(
-            f"{place} has format {version}, and this Kraft reads up to {FORMAT_VERSION}: use a later version of Kraft"
+            f"{place} has format {version}, and this Kraft reads up to {READ_VERSION_MAX}: use a later version of Kraft"
         )
     encoded = view[PREFIX_BYTES : PREFIX_BYTES + size_bytes]
     if len(encoded) < size_bytes or crc32c(encoded) != crc:

@@ -25,12 +25,11 @@ from archive.checkpoints import (
     create_checkpoint,
     read_checkpoint,
     schedule_pages_of,
-    with_schedule_pages,
 )
 from archive.completeness import hold_groups_back, lack_lines, may_lack_results, with_gaps
 from archive.folder_store import FolderStore
 from archive.names import TOPICS_PREFIX, parse_key
-from archive.schedules import SchedulePage
+from archive.schedule_files import schedule_files_of, schedule_sections
 from archive.store import StoreError
 from broker.calls.messages import BrokerCall
 from broker.copying.cluster_state import cluster_state, offsets_in
@@ -44,8 +43,8 @@ from broker.remote.context import Key, RemoteContext
 from broker.remote.leaders import Leaders
 from broker.remote.losses import Losses
 from broker.remote.ownership import Ownership
+from broker.remote.stored_schedules import ScheduleCopy
 from broker.remote.sweep import Listing, Sweep
-from broker.schedules.host import ScheduleHost
 from broker.steps import collect
 from kraft.errors import QuorumError
 from metadata.image import SAFEGUARDS_METADATA_VERSION, Image
@@ -65,8 +64,6 @@ OFFSETS_PAUSE_S: Final = 0.3
 ANSWER_WITHIN_S: Final = 100.0
 CALL_GRACE_S: Final = 10.0
 FAILURES: Final = (StoreError, RefusedError, OutcomeUnknownError, QuorumError)
-PAGES_BYTES_MAX: Final = 128 << 20
-"""The most bytes of compressed schedules in such a checkpoint. Nodes hold a whole checkpoint in memory."""
 
 
 class StoreTails(BrokerCall[list[tuple[UUID, int]]], frozen=True):
@@ -262,7 +259,7 @@ class Checkpoints:
             last = await read_checkpoint(self._ownership.store, previous.number)
             topic_ids = {topic.name: topic.topic_id for topic in last.topics}
             offsets = {group_id: list(committed) for group_id, committed in last.groups.items()}
-        pages, schedules_reason = await self._current_schedules(previous.number)
+        schedules, schedules_reason = await self._current_schedules(previous.number)
         tails = await self._complete_tails()
         token = await announce(context, previous.number + 1, expected=previous)
         image = context.image
@@ -273,7 +270,8 @@ class Checkpoints:
         elif may_lack_results(checkpoint):
             checkpoint = hold_groups_back(checkpoint, await read_checkpoint(self._ownership.store, previous.number))
         checkpoint = await self._with_schemas(checkpoint, previous.number)
-        checkpoint = replace(with_schedule_pages(checkpoint, pages), earlier_schedules_reason=schedules_reason)
+        sections = {**checkpoint.sections, **schedules}
+        checkpoint = replace(checkpoint, sections=sections, earlier_schedules_reason=schedules_reason)
         await publish(context, self._ownership, checkpoint, is_new_store=False)
         self.on_checkpoint()
         written = _summary(checkpoint)
@@ -296,12 +294,16 @@ class Checkpoints:
             await asyncio.sleep(OFFSETS_PAUSE_S)
         return None
 
-    async def _current_schedules(self, previous_number: int) -> tuple[list[SchedulePage], str]:
-        """Return the pending schedules and "", or else those of the previous checkpoint and the reason for that."""
+    async def _current_schedules(self, previous_number: int) -> tuple[dict[str, Raw], str]:
+        """Return the sections for the pending schedules and "", or else the previous checkpoint's and the reason.
+
+        Call it after the groups' offsets are read and before the records are uploaded, as a backup does (D5).
+        """
         try:
-            return await read_schedule_pages(self._context.coordinators.schedules), ""
+            return await ScheduleCopy(self._context, self._ownership.store, previous_number).sections(), ""
         except RefusedError as refused:
-            return schedule_pages_of(await read_checkpoint(self._ownership.store, previous_number)), refused.message
+            previous = await read_checkpoint(self._ownership.store, previous_number)
+            return schedule_sections(schedule_pages_of(previous), schedule_files_of(previous)), refused.message
 
     async def _with_schemas(self, checkpoint: Checkpoint, previous_number: int) -> Checkpoint:
         """Add the registry's schemas to the checkpoint.
@@ -426,23 +428,3 @@ def _summary(checkpoint: Checkpoint) -> WrittenCheckpoint:
         has_stale_groups=checkpoint.has_earlier_groups,
         lacks=lack_lines(checkpoint),
     )
-
-
-async def read_schedule_pages(host: ScheduleHost) -> list[SchedulePage]:
-    """Read the pending schedules for a checkpoint of the cluster's store.
-
-    They are read after the groups' offsets and before the records are uploaded, as in a backup (D5).
-
-    Return all pending schedules. Raises RefusedError if a coordinator does not answer, or if they are too large.
-    """
-    pages: list[SchedulePage] = []
-    following, size_bytes = (0, 0) if host.has_topic else None, 0
-    while following is not None:
-        part = await host.client.export(*following)
-        pages += part.pages
-        size_bytes += sum(len(page.packed) for page in part.pages)
-        if size_bytes > PAGES_BYTES_MAX:
-            reason = f"they take more than {PAGES_BYTES_MAX >> 20} MiB, which only `kraft backup URL` copies"
-            raise RefusedError(ErrorCode.POLICY_VIOLATION, reason)
-        following = part.following
-    return pages

@@ -33,6 +33,7 @@ from archive.partition_files import PartitionFiles
 from archive.store import Store
 from broker.remote.context import Key, RemoteContext
 from broker.remote.named_files import Copies, dropped_names, names_in
+from broker.remote.stored_schedules import unneeded_schedule_files
 from broker.steps import Pace, gather, keep, runs
 from metadata.image import Image
 from metadata.remote.topic_rules import is_stored
@@ -108,6 +109,7 @@ class Sweep:
         for key in self._listings.keys() - keys:
             del self._listings[key]
         self._retired_count = len(earlier[:-1])
+        await self._store.delete(await unneeded_schedule_files(self._store, kept, self._checkpoint.number))
         for numbers in runs(earlier[:-1], RETIRED_AT_ONCE):
             await self._retire(numbers, keys)
         has_topics = any(topic.has_records for checkpoint in kept for topic in checkpoint.topics)

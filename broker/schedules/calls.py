@@ -118,6 +118,36 @@ class ExportSchedules(BrokerCall[ScheduleExport], frozen=True):
     offset: int
 
 
+class ExportStretch(ExportSchedules, frozen=True):
+    """Asks as `ExportSchedules` does, but as if the log ended at `end_offset` (metadata version 8)."""
+
+    end_offset: int
+
+
+class Stretch(Struct, frozen=True, array_like=True):
+    """Some offsets of a coordinator's log, with the number of pending schedules there and the sum of their offsets."""
+
+    start_offset: int
+    end_offset: int
+    count: int
+    offsets_sum: int
+
+
+class Stretches(Struct, frozen=True):
+    """Where a coordinator's pending schedules were at one moment (`stretches.py`)."""
+
+    coordinator_id: UUID
+    """A random id of the coordinator. Another coordinator may have other records at the same offsets, after a loss."""
+    end_offset: int
+    stretches: list[Stretch]
+
+
+class ListStretches(BrokerCall[Stretches], frozen=True):
+    """Asks a coordinator for its stretches (metadata version 8)."""
+
+    shard: int
+
+
 COORDINATOR_CALLS: Final = (
     StoreSchedules,
     CancelSchedule,
@@ -127,6 +157,8 @@ COORDINATOR_CALLS: Final = (
     ListSchedules,
     CountSchedules,
     ExportSchedules,
+    ExportStretch,
+    ListStretches,
 )
 
 

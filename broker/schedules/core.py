@@ -12,6 +12,7 @@ from uuid import UUID
 from broker.coordination.deadlines import Deadlines
 from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
 from broker.schedules.records import ENTRY, NAME_AT, RECEIPTS, time_in
+from broker.schedules.stretches import OffsetCensus
 from broker.schedules.timetable import Entry, Timetable
 from wire.errors import ErrorCode
 
@@ -29,6 +30,7 @@ class ScheduleCore:
         """For each topic, a wall time that is not later than its next schedule that is not held."""
         self.count = 0
         """The number of pending schedules."""
+        self.census = OffsetCensus()
 
     def expire(self, now: Now) -> None:
         """Do nothing, because `Deliveries` watches `wake_times` by the majority's clock."""
@@ -47,13 +49,15 @@ class ScheduleCore:
         """Apply a committed record of a schedule or a receipt. Raises DecodeError if the record is invalid."""
         topic_id, digest = UUID(bytes=key[1:NAME_AT]), key[NAME_AT:]
         timetable = self.timetable(topic_id)
-        count_before = len(timetable)
-        if value is None:
-            timetable.remove(digest)
-        else:
-            timetable.put(Entry(digest, time_in(value), offset))
-        if topic_id != RECEIPTS:
-            self.count += len(timetable) - count_before
+        former = timetable.remove(digest) if value is None else timetable.put(Entry(digest, time_in(value), offset))
+        if topic_id == RECEIPTS:
+            return
+        if former is not None:
+            self.count -= 1
+            self.census.remove(former.offset)
+        if value is not None:
+            self.count += 1
+            self.census.add(offset)
 
     def write(self, call: Call[ErrorCode], records: list[LogRecord], end_offset: Callable[[], int]) -> None:
         """Write the records as one batch. Answer NONE when they are committed, or an error if the log refuses them.

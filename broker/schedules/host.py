@@ -146,6 +146,8 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
             calls.GetSchedule: views.get,
             calls.ListSchedules: views.list_page,
             calls.ExportSchedules: views.export,
+            calls.ExportStretch: views.export,
+            calls.ListStretches: views.stretches,
         }
         return await handlers[type(call)](shard, call)
 

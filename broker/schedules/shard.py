@@ -5,6 +5,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
+from functools import cached_property
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -70,6 +71,10 @@ class ScheduleShard(Shard[ScheduleCore]):
         """For each read-only topic whose deliveries wait, the event that is set when it changes or is deleted."""
         self.has_work = asyncio.Event()
         self._on_start = on_start
+
+    @cached_property
+    def coordinator_id(self) -> UUID:
+        return self.node.machine.new_id()
 
     def _changes_of(self, batch: RecordBatch) -> Mapping[bytes, bytes | None]:
         """Apply the batch's schedules and receipts at once, so that their values are not kept. Return its intents."""

@@ -111,16 +111,18 @@ class Timetable:
         row = self._by_digest.find(digest)
         return None if row is None else _entry(row[DIGEST_BYTES:-1], digest)
 
-    def put(self, entry: Entry, obstacle_number: int = 0) -> None:
-        """Add a schedule, or replace the schedule with the same digest."""
-        self.remove(entry.digest)
+    def put(self, entry: Entry, obstacle_number: int = 0) -> Entry | None:
+        """Add a schedule, and return the schedule with the same digest that it replaces, or None."""
+        former = self.remove(entry.digest)
         position = entry.position
         (self._obstacles[obstacle_number].waiting if obstacle_number else self._by_time).add(position)
         self._by_digest.add(entry.digest + position[:PLACE_BYTES] + obstacle_number.to_bytes())
+        return former
 
-    def remove(self, digest: bytes) -> None:
+    def remove(self, digest: bytes) -> Entry | None:
+        """Remove and return the schedule with this digest, or return None if there is none."""
         if (row := self._by_digest.find(digest)) is None:
-            return
+            return None
         self._by_digest.remove(row)
         position, obstacle = row[DIGEST_BYTES:-1] + digest, self._obstacles.get(row[-1])
         (obstacle.waiting if obstacle and obstacle.waiting.find(position) else self._by_time).remove(position)
@@ -128,6 +130,7 @@ class Timetable:
             obstacle.count -= 1
             if not obstacle.count:
                 del self._obstacles[row[-1]]
+        return _entry_at(position)
 
     def entries_after(self, position: bytes = b"") -> Iterator[Entry]:
         """Yield the entries after `position` in the order of their times. The timetable must not change meanwhile."""

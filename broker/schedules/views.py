@@ -17,17 +17,22 @@ from archive.schedules import Schedule, ScheduleExport
 from broker.coordination.shard import not_coordinator
 from broker.schedules.calls import (
     ExportSchedules,
+    ExportStretch,
     GetSchedule,
     ListSchedules,
+    ListStretches,
     Pending,
+    Stretches,
     TopicSchedules,
 )
 from broker.schedules.log_reading import RecordReader
 from broker.schedules.records import ENTRY, NAME_AT, RECEIPTS, content_in, digest_of
 from broker.schedules.shard import UNCERTAIN_TIME, ScheduleShard, present_at
+from broker.schedules.stretches import stretches_of
 from broker.schedules.timetable import Entry, Timetable
 from broker.steps import Pace
 from logstore.log_answers import DamagedRangeError
+from metadata.integers import MAX_INT64
 from metadata.topic_names import SCHEDULE_SHARDS
 from wire.record_batch import iterate_batches
 
@@ -78,6 +83,12 @@ def summaries(shard: ScheduleShard, *, only_overdue: bool = False) -> Iterator[T
             yield TopicSchedules(topic_id, len(timetable), overdue.due_ms, overdue.schedules_count, reason)
 
 
+async def stretches(shard: ScheduleShard, _: ListStretches) -> Stretches:
+    await shard.confirm()
+    cells, end_offset = sorted(shard.core.census.cells.values()), shard.core.census.end_offset
+    return Stretches(shard.coordinator_id, end_offset, await Pace().collect(stretches_of(cells, end_offset)))
+
+
 async def export(shard: ScheduleShard, call: ExportSchedules) -> ScheduleExport:
     """Return the pending schedules in the next part of the log, also those that are being delivered (D5)."""
     await shard.confirm()
@@ -86,7 +97,8 @@ async def export(shard: ScheduleShard, call: ExportSchedules) -> ScheduleExport:
     replica, pace = shard.replica, Pace()
     offset = max(call.offset, replica.earliest_offset)
     next_shard = (call.shard + 1, 0) if call.shard + 1 < SCHEDULE_SHARDS else None
-    if offset >= replica.high_watermark:
+    end_offset = call.end_offset if isinstance(call, ExportStretch) else MAX_INT64
+    if offset >= min(replica.high_watermark, end_offset):
         return ScheduleExport([], next_shard)
     try:
         found = replica.fetch_now(offset, max_bytes=EXPORT_BYTES).slice
@@ -97,7 +109,7 @@ async def export(shard: ScheduleShard, call: ExportSchedules) -> ScheduleExport:
     pending: defaultdict[UUID, list[Raw]] = defaultdict(list)
     for batch in iterate_batches(found.data):
         for at, _, key, value, _ in batch.records():
-            if key is not None and value is not None and key.startswith(ENTRY):
+            if offset <= at < end_offset and key is not None and value is not None and key.startswith(ENTRY):
                 topic_id = UUID(bytes=key[1:NAME_AT])
                 entry = None if topic_id == RECEIPTS else shard.core.entry(topic_id, key[NAME_AT:])
                 if entry is not None and entry.offset == at:
@@ -109,7 +121,7 @@ async def export(shard: ScheduleShard, call: ExportSchedules) -> ScheduleExport:
         for at in range(0, len(schedules), PAGE_SCHEDULES_MAX)
     )
     # A record that was passed over because a later one has replaced it is followed by that later record.
-    is_at_end = found.next_offset >= replica.high_watermark
+    is_at_end = found.next_offset >= min(replica.high_watermark, end_offset)
     return ScheduleExport(pages, next_shard if is_at_end else (call.shard, found.next_offset))
 
 

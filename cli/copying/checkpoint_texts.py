@@ -4,8 +4,9 @@ import time
 from collections.abc import Sequence
 from typing import Any, Final
 
-from archive.checkpoints import Checkpoint, TopicCopy, schedule_pages_of
+from archive.checkpoints import Checkpoint, TopicCopy
 from archive.completeness import is_complete, lack_lines
+from archive.schedule_files import schedules_count_of
 from cli.terminal.invocation import current
 from cli.terminal.rendering import count
 
@@ -18,10 +19,6 @@ def size_of(checkpoint: Checkpoint) -> int:
 
 def topic_size(topic: TopicCopy) -> int:
     return sum(partition.size_bytes for partition in topic.partitions)
-
-
-def schedules_count_of(checkpoint: Checkpoint) -> int:
-    return sum(page.count for page in schedule_pages_of(checkpoint))
 
 
 def time_text(time_ms: int) -> str:

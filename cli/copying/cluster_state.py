@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from archive.checkpoints import SCHEDULES, SCHEMAS, Checkpoint, TopicCopy, decode_checkpoint
+from archive.checkpoints import SCHEDULE_FILES, SCHEDULES, SCHEMAS, Checkpoint, TopicCopy, decode_checkpoint
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.workers import ATTEMPT_S
 from cli.terminal.failure import Failure
@@ -48,7 +48,8 @@ def select_topics(checkpoint: Checkpoint, pattern: re.Pattern[str] | None) -> Ch
     """
     if pattern is None:
         return keep_topics(checkpoint, lambda _: True)
-    sections = {name: section for name, section in checkpoint.sections.items() if name in (SCHEMAS, SCHEDULES)}
+    kept = SCHEMAS, SCHEDULES, SCHEDULE_FILES
+    sections = {name: section for name, section in checkpoint.sections.items() if name in kept}
     return replace(
         keep_topics(checkpoint, lambda one: pattern.fullmatch(one.name)), settings={}, access=None, sections=sections
     )

@@ -216,6 +216,7 @@ def _name(checkpoint: Checkpoint) -> str:
 async def _check(source: _Source) -> None:
     store = open_store(source.url)
     checkpoint = await _choose(store, source)
+    await schedules_to_restore(store, checkpoint, is_wanted=source.has_schedules, is_renamed=False)
     note_empty_topics(checkpoint)
     async with explaining_deletion(store, checkpoint):
         await check_files(store, checkpoint, reads_objects=True)
@@ -232,7 +233,9 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
     # Listed before the choice, so that a checkpoint that is written meanwhile makes the cluster refuse a take-over.
     newest_number = max(await checkpoint_numbers(store), default=0) if takes_over else 0
     checkpoint = await _choose(store, source, choices.prefix)
-    pages = schedules_to_restore(checkpoint, is_wanted=source.has_schedules, is_renamed=bool(choices.prefix))
+    pages = await schedules_to_restore(
+        store, checkpoint, is_wanted=source.has_schedules, is_renamed=bool(choices.prefix)
+    )
     if choices.prefix:
         checkpoint = with_only_highest_id(replace(checkpoint, groups={}, settings={}, access=None))
     checkpoint = with_schedule_pages(checkpoint, pages)

@@ -7,12 +7,15 @@ among the schedules, among the records, or among both, and a restore loses none 
 from typing import Final
 
 from archive.checkpoints import Checkpoint, schedule_pages_of, with_schedule_pages
+from archive.schedule_files import read_schedules, schedules_count_of
 from archive.schedule_pages import decode_export, halves_of
 from archive.schedules import SchedulePage
+from archive.store import DamagedFileError, MissingFileError, Store
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.schedule_owners import warn_of_stranded_schedules
 from cli.client.smaller_requests import is_too_large_for_proxy
 from cli.copying.workers import ATTEMPT_S, in_threads
+from cli.terminal.failure import Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
@@ -39,16 +42,25 @@ def with_schedules(client: HttpClient, checkpoint: Checkpoint) -> Checkpoint:
     return with_schedule_pages(checkpoint, pages)
 
 
-def schedules_to_restore(checkpoint: Checkpoint, *, is_wanted: bool | None, is_renamed: bool) -> list[SchedulePage]:
-    """Return the checkpoint's schedules, or none if they are not wanted.
+async def schedules_to_restore(
+    store: Store, checkpoint: Checkpoint, *, is_wanted: bool | None, is_renamed: bool
+) -> list[SchedulePage]:
+    """Return the checkpoint's schedules, or none if they are not wanted. Raises Failure if a file of them is lost.
 
     A topic under another name gets them only on request, because its original may still run the same schedules.
     """
-    pages = schedule_pages_of(checkpoint)
-    if pages and is_wanted is None and is_renamed:
-        left_out = count(sum(page.count for page in pages), "pending schedule")
+    if is_wanted is None and is_renamed and (pending_count := schedules_count_of(checkpoint)):
+        left_out = count(pending_count, "pending schedule")
         current().notice(f"With --prefix, the restore leaves out {left_out}, unless you add --with-schedules.")
-    return pages if is_wanted or (is_wanted is None and not is_renamed) else []
+    if not (is_wanted or (is_wanted is None and not is_renamed)):
+        return []
+    try:
+        return await read_schedules(store, checkpoint)
+    except (DamagedFileError, MissingFileError) as error:
+        raise Failure(
+            f"the schedules of checkpoint {checkpoint.number} can't be restored: {error}. Choose another checkpoint "
+            "with --list and --checkpoint, or add --without-schedules"
+        ) from None
 
 
 def note_revived_schedules(own: Checkpoint) -> None:

@@ -62,9 +62,9 @@ def test_every_changed_or_missing_byte_is_damage():
 
 def test_a_later_format_is_named(monkeypatch):
     with monkeypatch.context() as later:
-        later.setattr(frames, "FORMAT_VERSION", 2)
+        later.setattr(frames, "FORMAT_VERSION", 3)
         data = an_object(0, 2).data
-    with pytest.raises(NewerFormatError, match="has format 2"):
+    with pytest.raises(NewerFormatError, match="has format 3"):
         decode_object(data, place="the file")
 
 

@@ -179,9 +179,13 @@ async def test_a_schema_is_checked_when_the_record_is_scheduled_and_when_it_is_d
 async def test_refused_records_do_not_wait_for_a_retry_when_their_topic_changes(site, monkeypatch, obstacle, remedy):
     monkeypatch.setattr(timetable, "PAUSE_MS_MIN", 1000 * HOUR_S)
     monkeypatch.setattr(deliveries, "LOOK_S", HOUR_S)
+    if "mirror_source" in obstacle:  # only a new topic can get this setting
+        await site.http("DELETE", "/topics/t")
+        await site.create("t", **obstacle)
     entries = [{"id": str(at), "value": text("x" * 50), "delay_s": HOUR_S} for at in range(60)]
     await site.http("POST", "/topics/t/schedules:batch", json={"entries": entries})
-    await site.configure(**obstacle)
+    if "mirror_source" not in obstacle:
+        await site.configure(**obstacle)
     site.move_time(HOUR_S + 1)
     site.node.coordinators.schedules.hurry(0, [1])
     await eventually(lambda: _all_have_obstacles(site))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from broker.remote import checkpoints
+from broker.remote import stored_schedules
 from broker.schedules import views
 from cli.copying import backup_run
 from cli.terminal.failure import ExitCode, Failure
@@ -97,7 +97,7 @@ async def test_a_take_over_brings_the_schedules_of_the_last_checkpoint_that_coul
         await site.schedule("stored", delay_s=HOUR_S)
         assert [] == (await lost.checkpoint())["lacks"]
         with monkeypatch.context() as patch:
-            patch.setattr(checkpoints, "PAGES_BYTES_MAX", 1)
+            patch.setattr(stored_schedules, "PAGES_BYTES_MAX", 1)
             (lack,) = (await lost.checkpoint())["lacks"]
         assert "the pending schedules are those of an earlier checkpoint: they take more than" in lack
     async with stored_site(tmp_path / "new", folder) as successor:

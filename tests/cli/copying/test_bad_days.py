@@ -123,7 +123,7 @@ async def test_a_store_of_another_owner_or_a_later_format_is_left_alone(kraft, s
     cases = [
         ("another", None, 1, 4, "has a backup of cluster another"),
         (source.node.cluster_id, uuid.uuid4(), 1, 4, "is the store of this cluster"),
-        (source.node.cluster_id, None, 2, 1, "has format 2"),
+        (source.node.cluster_id, None, 3, 1, "has format 3"),
     ]
     for number, (cluster_id, token, version, code, message) in enumerate(cases, 1):
         with monkeypatch.context() as later:
@@ -134,7 +134,7 @@ async def test_a_store_of_another_owner_or_a_later_format_is_left_alone(kraft, s
         assert message in (await kraft(source, "backup", folder, code=code)).err
         assert before == files_in(folder)
     assert "use a later version" in (await kraft(source, "restore", folder, code=1)).err
-    assert "has format 2" in (await kraft(None, "restore", folder, "--list")).out
+    assert "has format 3" in (await kraft(None, "restore", folder, "--list")).out
 
 
 async def test_r2_a_log_with_another_history_in_the_same_leader_epoch_is_copied_afresh(kraft, tmp_path, folder):

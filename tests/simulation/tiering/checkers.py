@@ -9,6 +9,7 @@ from archive.checkpoints import CHECKPOINTS_PREFIX, Checkpoint, decode_checkpoin
 from archive.manifests import entries_from
 from archive.names import parse_key
 from archive.partition_files import PartitionFiles
+from archive.schedule_files import schedule_files_of
 from archive.store import StoreError
 from broker.remote.uploads import Uploads
 from broker.replication.replica import Replica
@@ -132,8 +133,11 @@ class StoreCheckers:
         }
 
     def may_be_deleted(self, name: str) -> None:
-        found = parse_key(name)
-        if name in (self._last_checkpoints() if found is None else self._needed((found.topic_id, found.partition))):
+        found, last = parse_key(name), self._last_checkpoints()
+        if found is None:
+            checkpoints = [decode_checkpoint(self._content.files[key], place=key) for key in last]
+            last += [file.key for checkpoint in checkpoints for file in schedule_files_of(checkpoint)]
+        if name in (last if found is None else self._needed((found.topic_id, found.partition))):
             raise ViolationError("R3", f"{name} is deleted, although it is needed")
 
     def garbage(self) -> list[str]:
