@@ -5,6 +5,7 @@ All markers of a leader pass through this module, so that the verifications in f
 """
 
 import asyncio
+import math
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
@@ -34,6 +35,7 @@ MARKERS_AT_ONCE: Final = 100
 LIFETIME_MS: Final = 60_000
 """How long a sequence is remembered. By then all batches that were in flight behind a refused batch have arrived."""
 REMEMBERED_MAX: Final = 100_000
+"""The most sequences that are remembered. Beyond that, a batch that may follow a forgotten one is refused once."""
 
 _Key = tuple[UUID, int, int]
 """Identifies one producer in one partition: the topic id, the partition and the producer id."""
@@ -61,6 +63,8 @@ class FirstSequences:
         self._clock = clock
         self._first: OrderedDict[_Key, _First] = OrderedDict()
         """The first sequence of each producer in each partition. The entries that were seen longest ago come first."""
+        self._incomplete_until_ms = -math.inf
+        """Until when `_first` may lack a sequence that still matters, because it was full."""
 
     def check(self, replica: Replica, producer: Producer, sequence: int, *, raises_epochs: bool) -> None:
         """Raise RefusedError if a batch would overtake the first batch of its transaction in this partition.
@@ -89,6 +93,13 @@ class FirstSequences:
         if is_due or accepts_any:
             self._first[key] = _First(producer.epoch, sequence, now_ms)
             self._first.move_to_end(key)
+        is_unknown = first is None or first.epoch != producer.epoch
+        if accepts_any and is_unknown and sequence > 0 and now_ms <= self._incomplete_until_ms:
+            # The producer retries its batches in order, so its real first batch comes next, be it this one or not.
+            raise RefusedError(
+                ErrorCode.NOT_ENOUGH_REPLICAS,
+                f"base_sequence {sequence} was not written, since too many transactions begin at once: retry",
+            )
 
     def on_marker(self, replica: Replica, producer_id: int) -> None:
         """Forget the producer's first sequence in this partition, because a marker has ended its transaction."""
@@ -97,7 +108,7 @@ class FirstSequences:
     def _forget_old(self, now_ms: float) -> None:
         known = self._first
         while known and (len(known) >= REMEMBERED_MAX or now_ms - next(iter(known.values())).seen_ms > LIFETIME_MS):
-            known.popitem(last=False)
+            self._incomplete_until_ms = known.popitem(last=False)[1].seen_ms + LIFETIME_MS
 
 
 def _overtaking_error(code: ErrorCode, sequence: int, first_sequence: int) -> RefusedError:

@@ -260,6 +260,22 @@ async def test_no_batch_overtakes_one_that_was_not_verified(writer, monkeypatch,
     assert [b"a", b"b"] == writer.visible()
 
 
+@pytest.mark.parametrize("first", [0, 7])
+async def test_t1_no_batch_overtakes_a_refused_one_that_the_leader_had_no_room_to_remember(writer, monkeypatch, first):
+    writer.replica().log.known_producers().accept_unknown_producers()
+    await writer.add()
+    fail_one_verification(writer, monkeypatch)
+    batches = [writer.request(b"a", first), writer.request(b"b", first + 1)]
+    with closing(await RawClient.connect(writer.cluster.nodes[0].clients.port)) as client:
+        with monkeypatch.context() as full:
+            full.setattr("broker.transactions.participant.REMEMBERED_MAX", 1)
+            codes = [await produce(client, batch, 10) for batch in batches]
+        codes += [await produce(client, batch, 10) for batch in batches]
+    assert [ErrorCode.NOT_ENOUGH_REPLICAS] * 2 + [0, 0] == codes
+    await writer.end(commits=True, raises_epoch=False)
+    assert [b"a", b"b"] == writer.visible()
+
+
 async def test_t1_a_transaction_with_its_own_epoch_is_not_continued_in_a_log_that_lacks_its_start(writer):
     with closing(await RawClient.connect(writer.cluster.nodes[0].clients.port)) as client:
         codes = [await produce(client, writer.request(b"a", 7), 12) for _ in range(2)]
