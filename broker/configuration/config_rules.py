@@ -22,6 +22,7 @@ from broker.configuration.config_values import ConfigError, Listener, format_end
 from broker.configuration.listener_keys import MAPPING_RULES, ListenerSettings
 from broker.configuration.listener_tls import ClientAuth, tls_choice
 from broker.configuration.node_config import PARTS, NodeConfig, PeerTlsFiles, TlsFiles
+from metadata.bounds import MAX_DIRECTORIES, MAX_LISTENERS
 
 DEFAULT_PEER: Final = ("127.0.0.1", 9093)
 DEFAULT_HTTP: Final = Listener("http", "127.0.0.1", 8082)
@@ -49,6 +50,8 @@ def assemble(
     roles = _roles(values.get("roles"), node_id, voters, settings)
     tls = shared_tls([_existing(values, settings, name) for name in KAFKA_SSL_KEYS])
     kafka = kafka_listeners(values, settings, tls, warnings)
+    if len(kafka.clients) > MAX_LISTENERS:
+        raise refuse(settings["listeners"], f"a node can have at most {MAX_LISTENERS} Kafka listeners")
     fields: dict[str, Any] = {name: value for name, value in values.items() if name not in _CONSUMED}
     fields |= _directories(values, node_id)
     fields |= _peer(values, kafka.controllers, kafka.advertised_controller, node_id, voters)
@@ -112,6 +115,8 @@ def _directories(values: Mapping[str, Any], node_id: int) -> dict[str, Any]:
     metadata = Path(values.get("metadata_directory", node / "metadata")).absolute()
     if len(set(logs)) != len(logs):
         raise ConfigError(f"log.dirs={','.join(map(str, logs))}: names a directory twice")
+    if len(logs) > MAX_DIRECTORIES:
+        raise ConfigError(f"log.dirs names {len(logs)} directories: a node can have at most {MAX_DIRECTORIES}")
     return {"node_directory": node, "metadata_directory": metadata, "log_directories": logs or (node / "data",)}
 
 

@@ -169,6 +169,7 @@ def test_every_topic_setting_has_a_key_for_the_broker():
         ("http.listeners=https://127.0.0.1:8082", ["http.ssl.certificate is not set"]),
         ("http.ssl.certificate=/nowhere.pem", ["/nowhere.pem", "there is no such file"]),
         ("log.dirs=/a,/a", ["log.dirs", "twice"]),
+        pytest.param("log.dirs=" + ",".join(f"/{at}" for at in range(101)), ["101 directories"], id="many directories"),
         ("socket.request.max.bytes=300000000", ["must be at least socket.request.max.bytes, 300000000"]),
         ("http.body.max.bytes=300000000", ["must be at least http.body.max.bytes, 300000000"]),
         ("nonsense", ["--set nonsense", "key=value"]),
