@@ -2,9 +2,9 @@
 
 No other code of a node deletes in the store. The controller runs it after each checkpoint that it has written.
 
-The sweep decides by the image from which that checkpoint was made, and never by a later image or by a clock. Every
-later image and checkpoint names only files that this image names, or files with a higher number. So a sweep is safe
-even if it is slow, or if its controller has been replaced.
+The sweep decides by the image from which that checkpoint was made, and never by a later image or by a file's age.
+Every later image and checkpoint names only files that this image names, or files with a higher number. So a sweep is
+safe even if it is slow, or if its controller has been replaced.
 
 Invariant (R3): a file stays if one of the last two checkpoints names it, or if it may still be committed. A file that
 another quorum wrote also stays, unless a checkpoint shows that the file was dropped, because a recovered quorum does
