@@ -1,7 +1,8 @@
 """Divides a coordinator's log into *stretches*, and tells whether the schedules of a stretch have changed (pure).
 
 A schedule that is stored or changed gets the highest offset so far. So if the schedules from some offset on have the
-same number and the same sum of offsets as before, they are the same schedules, and a checkpoint need not read them.
+same number and the same sum of offsets as before, they are the same schedules, and a checkpoint need not read them
+again (D5).
 """
 
 from bisect import bisect_left
