@@ -6,8 +6,8 @@ nor all the threads that fsync (L1). Invariants (S28):
 - A log's files go oldest first, so the segments that a crash leaves have no gap. Recovery removes the rest.
 - A deletion is finished before its log is truncated, closed or set aside. Otherwise a step could remove a new file that
   has an old name, or the old records could be read again under a lower start.
-- A log is neither compacted nor shortened during its deletion. If a full disk has refused the checkpoint of the new
-  start, a crash brings the remaining segments back, and the later segments must still fit them.
+- During a log's deletion, no compaction begins and no segment is shortened. If a full disk has refused the checkpoint
+  of the new start, a crash brings the remaining segments back, and the later segments must still fit them.
 """
 
 import contextlib
