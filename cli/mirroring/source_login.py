@@ -18,7 +18,7 @@ from cli.client.client_properties import certificates_in
 from cli.client.http_client import trusting_context
 from cli.client.login import Login, ServerAccess
 from cli.terminal.failure import ExitCode, Failure, failing_with
-from kraft_log.core.access.client_properties import login_in, login_problem, read_properties, security_protocol_in
+from kraft_log.core.access.client_properties import login_in, login_problem, read_properties
 from runtime.tls.contexts import client_context
 
 _PEM: Final = b"-----BEGIN "
@@ -42,7 +42,7 @@ def read_source_login(path: Path | None) -> SourceLogin:
         return SourceLogin()
     with failing_with(ExitCode.USAGE):
         found = read_properties(path)
-        protocol = security_protocol_in(path, found) or "PLAINTEXT"
+    protocol = found.get("security.protocol", "PLAINTEXT")
     tls = _TlsSettings(path, found).context() if protocol.endswith("SSL") else None
     if not protocol.startswith("SASL"):
         return SourceLogin(tls)

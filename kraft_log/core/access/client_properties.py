@@ -1,8 +1,11 @@
 """Reads a client's settings for Java, librdkafka or kafka-python: servers, login and the authority to trust.
 
 A file that can't be used raises ValueError, with a message that reveals none of its secrets.
+
+Invariant (N2): a mistake in `security.protocol` never means plain text.
 """
 
+import difflib
 import json
 import re
 from collections.abc import Callable, Mapping
@@ -30,11 +33,9 @@ _SYNONYMS: Final = {
     "sasl.plain.password": "sasl.password",
     "ssl.cafile": "ssl.ca.location",
 }
-_NEEDED: Final = re.compile(r"\W*(bootstrap[._-]?servers?|security[._-]?protocol)\W*", re.IGNORECASE)
-"""Matches `bootstrap.servers` and `security.protocol` and their misspellings, which are flaws.
-
-If a misspelled key went unnoticed, a client would go to another cluster, or would connect without encryption.
-"""
+_SERVERS_KEY: Final = re.compile(r"\W*bootstrap[._-]?servers?\W*", re.IGNORECASE)
+"""Matches misspellings of `bootstrap.servers`. If one went unnoticed, a client would go to another cluster."""
+_AS_IN_CLIENT_CONFIG: Final = "as in kraft client-config --for java or librdkafka"
 _LISTENER_NAME: Final = re.compile(r"(?<![^,])(?!https?:)([\w-]+)://")
 
 
@@ -60,12 +61,16 @@ class ClientProperties:
     def is_encrypted(self) -> bool:
         return (self.security_protocol or "").endswith("SSL")
 
+    @property
+    def chooses_plaintext(self) -> bool:
+        return (self.security_protocol or "").endswith("PLAINTEXT")
+
 
 def read_client_properties(path: Path, on_flaw: Callable[[str], None] = refuse) -> ClientProperties:
     """Read the file. `on_flaw` is called with each mistake after which the rest can still be read."""
     found = read_properties(path, on_flaw)
     addresses = ",".join(found.get("bootstrap.servers", "").replace(",", " ").split())
-    protocol = security_protocol_in(path, found, addresses=addresses, on_flaw=on_flaw)
+    protocol = found.get("security.protocol")
     user, password = login_in(found)
     is_incomplete = user is None or password is None
     wants_login = user is not None or (protocol or "").startswith("SASL")
@@ -90,36 +95,57 @@ def read_client_properties(path: Path, on_flaw: Callable[[str], None] = refuse) 
 
 
 def read_properties(path: Path, on_flaw: Callable[[str], None] = refuse) -> dict[str, str]:
-    """Return all settings of a client's file. Where the libraries' names differ, a setting has that of librdkafka."""
-    text = read_text(path)
-    written = {key: value.strip() for key, value in _OF_LIBRDKAFKA.findall(text)}
-    for key, quoted in _OF_PYTHON.findall(text):
-        try:
-            written[key.replace("_", ".")] = json.loads(quoted)
-        except ValueError:
-            raise ValueError(f"{path}: {key}: expected one text in double quotes") from None
+    """Return all settings of a client's file. Where the libraries' names differ, a setting has that of librdkafka.
+
+    `security.protocol` is either missing or one of Kafka's four protocols, in capitals.
+    """
+    text, written, lines = read_text(path), {}, {}
+    for syntax in (_OF_LIBRDKAFKA, _OF_PYTHON):
+        for match in syntax.finditer(text):
+            key, line = match[1].replace("_", "."), text.count("\n", 0, match.start()) + 1
+            try:
+                written[key], lines[key] = json.loads(match[2]) if syntax is _OF_PYTHON else match[2].strip(), line
+            except ValueError:
+                raise ValueError(f"{path}: {match[1]}: expected one text in double quotes") from None
     for other_syntax in (_OF_LIBRDKAFKA, _OF_PYTHON, _BRACKETS):
         text = other_syntax.sub("", text)
-    written |= {one.key: one.value for one in parse_properties(text, path, on_flaw)}
+    for one in parse_properties(text, path, on_flaw):
+        written[one.key], lines[one.key] = one.value, one.line
     found = {_SYNONYMS.get(key, key): value for key, value in written.items()}
-    for key in found:
-        meant = "bootstrap.servers" if "bootstrap" in key.lower() else "security.protocol"
-        if _NEEDED.fullmatch(key) and meant not in found:
-            on_flaw(f"{path}: {key}: expected {meant}, as in kraft client-config --for java or librdkafka")
+
+    def on_flaw_at(key: str, problem: str) -> None:
+        on_flaw(f"{path}, line {lines[key]}: {key}{problem}")
+
+    if "bootstrap.servers" not in found:
+        for key in filter(_SERVERS_KEY.fullmatch, found):
+            on_flaw_at(key, f": expected bootstrap.servers, {_AS_IN_CLIENT_CONFIG}")
+    if (protocol := _choose_protocol(found, on_flaw_at)) is not None:
+        found["security.protocol"] = protocol
     return found
 
 
-def security_protocol_in(
-    path: Path, found: Mapping[str, str], *, addresses: str = "", on_flaw: Callable[[str], None] = refuse
-) -> str | None:
-    """Return `security.protocol`, or else what addresses like `SSL://host:9093` imply, or else None."""
-    if protocol := found.get("security.protocol", "").upper():
-        if protocol not in _PROTOCOLS:
-            on_flaw(f"{path}: security.protocol={protocol}: expected one of {', '.join(_PROTOCOLS)}")
-        return protocol
-    if any(name.upper().endswith("SSL") for name in _LISTENER_NAME.findall(addresses)):
-        return "SASL_SSL" if "sasl.mechanism" in found else "SSL"
-    return None
+def _choose_protocol(found: Mapping[str, str], on_flaw: Callable[[str, str], None]) -> str | None:
+    """Return the protocol that the settings name, or one with TLS if anything suggests TLS, or else None.
+
+    `on_flaw` gets the key of a mistake, and the text that follows that key in the message.
+    """
+    encrypted = "SASL_SSL" if any(key.startswith("sasl") for key in found) else "SSL"
+    if (value := found.get("security.protocol")) is not None:
+        if value.upper() in _PROTOCOLS:
+            return value.upper()
+        # A lost line break may have joined a password to the value.
+        shown = re.sub(r"(?s)[\s=:,;].*", " ...", value)
+        on_flaw("security.protocol", f"={shown}: expected one of {', '.join(_PROTOCOLS)}, with no quotes or comment")
+        return encrypted
+    misspelt = [key for key in found if difflib.get_close_matches(key.lower(), ["security.protocol"], cutoff=0.85)]
+    for key in misspelt:
+        on_flaw(key, f": expected security.protocol, {_AS_IN_CLIENT_CONFIG}")
+    suggests_tls = (
+        any("PLAINTEXT" not in found[key].upper() for key in misspelt)
+        or any(value and key.startswith(("ssl.", "ssl_")) for key, value in found.items())
+        or "SSL://" in found.get("bootstrap.servers", "").upper()
+    )
+    return encrypted if suggests_tls else None
 
 
 def login_in(found: Mapping[str, str]) -> tuple[str | None, str | None]:
