@@ -35,7 +35,8 @@ class Server(NamedTuple):
     """
     prefix: str = ""
     guesses_port: bool = False
-    """The client's `addresses.Server` explains these two fields."""
+    chooses_plaintext: bool = False
+    """The client's `addresses.Server` explains these three fields."""
 
     def __str__(self) -> str:
         return addresses.address_text(self)
@@ -58,7 +59,8 @@ def servers(invocation: Invocation) -> list[Server]:
         for server in found:
             if server.access.login is not None and server.scheme == "http" and server.host not in LOOPBACK_HOSTS:
                 secret = "password" if isinstance(server.access.login, Login) else "token"
-                invocation.notice(f"kraft: {server} gets the {secret} unencrypted; use https:// if it has it")
+                gets = "gets" if server.chooses_plaintext else "may get"
+                invocation.notice(f"kraft: {server} {gets} the {secret} unencrypted; use https:// if it has it")
         return found
     if (cluster := folder_cluster(invocation)) is not None:
         return local_servers(cluster, chosen=chosen)
@@ -143,7 +145,13 @@ def local_servers(
             login = Login(ADMIN, cluster.password_file)
         chosen = ServerAccess(login, cluster.authority_file)
     return [
-        Server(node.http_scheme, HOST, node.http_port, _trusting(chosen, node.trusted_file))
+        Server(
+            node.http_scheme,
+            HOST,
+            node.http_port,
+            _trusting(chosen, node.trusted_file),
+            chooses_plaintext=node.http_scheme == "http",
+        )
         for node in (cluster.nodes if nodes is None else nodes)
     ]
 
@@ -154,6 +162,8 @@ def with_access(found: Sequence[Server], cluster: LocalCluster | None, chosen: S
     An HTTPS listener of the local `cluster` gets the same access as from `local_servers`. Every other server gets
     `chosen`, which holds the operator's options.
     """
+    if chosen.chooses_plaintext:
+        found = [server._replace(chooses_plaintext=True) for server in found]
     if cluster is None:
         return [server._replace(access=chosen) for server in found]
     listeners = [LocalListener(one.host, one.http_port, one.kafka_port, one.trusted_file) for one in cluster.nodes]

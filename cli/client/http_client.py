@@ -252,8 +252,9 @@ class HttpClient:
         """Return the Failure for a request that got no answer, with a hint at the likely cause."""
         cause, server = silence.__cause__, self.servers[-1]
         if not silence.is_sent:
-            if isinstance(cause, ssl.SSLCertVerificationError):
-                hint = _trust_hint(cause, is_local=default_cluster_of(self.servers) is not None)
+            if silence.is_final:
+                is_local = default_cluster_of(self.servers) is not None
+                hint = _trust_hint(cause, is_local=is_local) if isinstance(cause, ssl.SSLCertVerificationError) else ""
                 return Failure(f"{error}{hint}{self._port_hint()}")
             failure = self._unreachable(str(error))
             if isinstance(silence, NotANodeError):

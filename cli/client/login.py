@@ -100,6 +100,8 @@ class ServerAccess:
     """Whether the operator said that the cluster uses TLS."""
     kafka_servers: str | None = None
     """The Kafka listeners that `--command-config` names, from which the HTTP listeners are derived."""
+    chooses_plaintext: bool = False
+    """Whether `--command-config` names a protocol without TLS."""
 
 
 OPEN = ServerAccess()
@@ -119,7 +121,9 @@ def chosen_access(invocation: Invocation) -> ServerAccess:
         file = read_client_properties(Path(invocation.command_config))
         if file.authority_problem is not None:
             raise Failure(file.authority_problem, ExitCode.USAGE)
-        access = ServerAccess(None, file.authority_file, file.authority, file.is_encrypted, file.bootstrap_servers)
+        access = ServerAccess(
+            None, file.authority_file, file.authority, file.is_encrypted, file.bootstrap_servers, file.chooses_plaintext
+        )
         if file.security_protocol in ("PLAINTEXT", "SSL"):  # Kafka's tools ignore the login of such a file too
             file = None
     with failing_with(ExitCode.USAGE):

@@ -21,6 +21,8 @@ def registry_client(url: str, access: ServerAccess, *, option: str, login_option
         parts, port = urlsplit(""), 0
     if parts.scheme not in ("http", "https") or not parts.hostname or "@" in parts.netloc:
         raise click.UsageError(f"{option} must be like https://registry:8081; a login goes into {login_option}.")
-    client = HttpClient([Server(parts.scheme, parts.hostname, port, access)])
+    client = HttpClient(
+        [Server(parts.scheme, parts.hostname, port, access, chooses_plaintext=url.lower().startswith("http://"))]
+    )
     click.get_current_context().call_on_close(client.close)
     return client, parts.path.rstrip("/")

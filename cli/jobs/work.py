@@ -18,6 +18,7 @@ from cli.jobs.function_process import Call, keep_process
 from cli.jobs.worker_sessions import WAIT_MS, access_of
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, KraftCommand, command, current, seconds
+from kraft_log.core.access.addresses import exact_address_text
 from kraft_log.core.settings import Settings
 from kraft_log.core.worker import WorkOrder
 
@@ -172,7 +173,7 @@ def work(
 def _function_environment(invocation: Invocation, settings: Settings) -> dict[bytes, bytes]:
     """Return an environment in which a `Client()` of the function finds the cluster that the options have chosen."""
     is_typed = "bootstrap_servers" in invocation.typed or invocation.data_directory is not None
-    urls = (f"{server.scheme}://{server._replace(scheme='http')}" for server in settings.servers)
+    urls = map(exact_address_text, settings.servers)
     token_file = invocation.token_file and Path(invocation.token_file).absolute()  # the function may change its folder
     chosen = {
         b"KRAFT_BOOTSTRAP_SERVER": ",".join(urls) if is_typed else None,

@@ -10,6 +10,7 @@ from cli.client.client_properties import certificates_in
 from cli.client.http_client import HttpClient, trusting_context
 from cli.client.login import Login, TokenLogin
 from kraft_log.core.access import addresses
+from kraft_log.core.access.addresses import exact_address_text, parse_server
 from kraft_log.core.blocking_runtime import BlockingRuntime
 from kraft_log.core.calls import Answer
 from kraft_log.core.runtime import Address, Attempt
@@ -40,8 +41,9 @@ def access_of(client: HttpClient, cluster_id: str | None, timeout_s: float | Non
     files = {access.authority_file for access in accesses if access.authority_file is not None}
     texts = [file.read_text("latin-1") for file in files] + [access.authority or "" for access in accesses]
     is_encrypted = any(server.scheme == "https" for server in servers)
+    given = [parse_server(exact_address_text(server)) for server in servers if server.learned_by is None]
     settings = Settings(
-        [server.url for server in servers if server.learned_by is None],
+        [*map(str, given)],
         {},  # the command has read the environment already
         finds_nodes=True,
         user=login.user if isinstance(login, Login) else None,
@@ -53,7 +55,8 @@ def access_of(client: HttpClient, cluster_id: str | None, timeout_s: float | Non
         config_file=None,
         timeout_s=timeout_s or math.inf,
     )
-    advertised = [addresses.parse_server(server.url) for server in servers if server.learned_by is not None]
+    settings.servers = given  # a text can't say that plain HTTP is only a guess, if other addresses have TLS
+    advertised = [parse_server(str(server)) for server in servers if server.learned_by is not None]
     return ClusterAccess(settings, cluster_id, client.cluster.identity, advertised)
 
 

@@ -90,7 +90,7 @@ def _advertised_servers(host: str, port: int) -> Iterator[Server]:
     except (OSError, ValueError):  # a closed port, another protocol, an API that it does not have
         return
     for text in listeners.split(","):
-        server = parse_server(text.strip())
+        server = parse_server(text.strip())._replace(chooses_plaintext=False)  # the broker wrote it, not the user
         yield server._replace(host=host) if server.host in _ANY_ADDRESS else server
 
 

@@ -41,4 +41,5 @@ def own_server(host: str, port: int) -> Server | None:
     if host not in {*LOOPBACK_HOSTS, socket.gethostname(), *advertised}:
         return None
     at = settings.http_listener
-    return Server(at.name, at.host, at.port) if port in {one.port for one in settings.listeners("listeners")} else None
+    server = Server(at.name, at.host, at.port, chooses_plaintext=at.name == "http")
+    return server if port in {one.port for one in settings.listeners("listeners")} else None

@@ -13,6 +13,7 @@ from cli.client.http_client import HttpClient
 from cli.client.login import chosen_access
 from cli.kafka_tools.bootstrap import http_servers
 from cli.terminal.invocation import Invocation
+from kraft_log.core.access.addresses import exact_address_text
 
 _COMMAND_CONFIG: Final = "kraft.command_config"
 
@@ -76,7 +77,7 @@ def bootstrap_arguments(chosen: Sequence[Server] | None) -> list[str]:
     config = command_config()
     arguments = [] if config is None else ["--command-config", config]
     if chosen is not None:
-        arguments += ["-b", ",".join(f"{server.scheme}://{_address(server)}" for server in chosen)]
+        arguments += ["-b", ",".join(map(exact_address_text, chosen))]
     return arguments
 
 
@@ -119,8 +120,3 @@ def refuse_unknown(option: str, given: dict[str, str], known: Sequence[str]) -> 
     for key in given:
         if key not in known:
             raise click.UsageError(f"{option} {key}: not known here. There are {', '.join(sorted(known))}.")
-
-
-def _address(server: Server) -> str:
-    host = f"[{server.host}]" if ":" in server.host else server.host
-    return f"{host}:{server.port}"

@@ -67,6 +67,8 @@ class ClusterCheck(Generic[S]):
         self._ports: dict[_Place, int] = {}
         """The port that has answered for each given address that had none."""
         self._on_change = on_change
+        self._working: set[tuple[str, _Place]] = set()
+        """The addresses, each with its scheme, from which a node's own response has ever come."""
         self._confirmed_s: dict[_Place, float] = {}
         """The learned addresses, each with the time at which it last answered as a node of this cluster."""
         self._next_look_s = math.inf
@@ -100,6 +102,14 @@ class ClusterCheck(Generic[S]):
     def knows(self, server: S) -> bool:
         """Whether the server was given, or was learned from the present cluster."""
         return _place(self.with_known_port(server)) in self._given or _place(server) in self._confirmed_s
+
+    def has_worked(self, server: S) -> bool:
+        """Whether a node's own response has ever come from this address."""
+        return (server.scheme, _place(server)) in self._working
+
+    def mark_working(self, server: S) -> None:
+        """Note that a node's own response has come from this address."""
+        self._working.add((server.scheme, _place(server)))
 
     async def admit(self, server: S, ask: Question[S], *, timeout_s: float, last_silence_s: float) -> None:
         """Raise NoAnswerError unless a request may be sent to this server."""

@@ -45,6 +45,11 @@ def is_from_node(error: KraftError) -> bool:
     return error.status is not None and "error_code" in error.details
 
 
+def is_own_answer(call: Call[Any], answer: Answer) -> bool:
+    """Whether the response is a node's success or error. A redirect never counts, whatever its body says."""
+    return is_success(call, answer) or (answer.status >= 400 and node_error(answer) is not None)
+
+
 def is_proxy_failure(answer: Answer) -> bool:
     """Whether a proxy reports that it has no answer from a node. The node may still have carried the request out."""
     return answer.status >= 500 and node_error(answer) is None and not_ready(answer) is None

@@ -2,20 +2,31 @@
 
 It logs each attempt at DEBUG, and each lost or regained server at INFO. Invariant: the log has no header, query or
 body, and no node's message, because these may have a secret or a record's content.
+
+Invariant (N2): unless the user has chosen plain text, a secret goes over plain HTTP only to where a node has responded.
 """
 
 from __future__ import annotations
 
 import logging
 import math
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar, cast
 
 from kraft_log._clock import monotonic
 from kraft_log.core.access.addresses import PUBLIC_PORT
 from kraft_log.core.calls import JSON
 from kraft_log.core.cluster_check import HEADER, NO_CLUSTER, UNKNOWN, is_misdirected
-from kraft_log.core.foreign_answers import is_proxy_failure, is_success, node_error, summary
-from kraft_log.core.retries import Attempts, Next, NoAnswerError, ProxyFailureError
+from kraft_log.core.foreign_answers import is_own_answer, is_proxy_failure, is_success, node_error, summary
+from kraft_log.core.retries import (
+    ABOVE_QUOTA,
+    WAIT_S_MIN,
+    Attempts,
+    Next,
+    NoAnswerError,
+    NotANodeError,
+    ProxyFailureError,
+)
 from kraft_log.core.routes import Routes
 from kraft_log.core.runtime import Address, Attempt
 from kraft_log.errors import KraftError, Refused
@@ -30,6 +41,8 @@ if TYPE_CHECKING:
 
 AVOIDED_S: Final = 30.0
 """For how long a node that has failed to answer is not asked first, even if it leads the partition."""
+LAST_ATTEMPTS_S: Final = 0.5
+"""In this last part of its timeout, a client no longer takes a 404 or an untrusted certificate for a proxy's start."""
 
 _log: Final = logging.getLogger("kraft_log")
 
@@ -80,6 +93,8 @@ class Requester(Generic[S]):
         self._silent_s: dict[tuple[str, int], float] = {}
         self._lost_s: dict[str, float] = {}
         """The servers that have not answered since they failed, each with the time of its first failure."""
+        self._unrouted_s: dict[str, float] = {}
+        """Since when each address that used to work has given only a proxy's 404 or an untrusted certificate."""
 
     async def request(
         self, call: Call[Any], options: Options, preferred: S | None = None, early: EarlyAttempt[S] | None = None
@@ -175,6 +190,8 @@ class Requester(Generic[S]):
         server, identity = preferred or self.servers[0], self.cluster.identity
         if server.guesses_port or not self.cluster.admits_at_once(server, last_silence_s=self.last_silence_s(server)):
             return None
+        if self._may_be_tls_port(server):
+            return None
         attempts = Attempts(call, options, servers_count=len(self.servers), timeout_s=self.timeout_s, now_s=monotonic())
         try:
             attempt = await self._attempt(server, call, {}, attempts, identity)
@@ -247,16 +264,65 @@ class Requester(Generic[S]):
 
     async def _send(self, attempt: Attempt) -> Answer:
         """Make one attempt and return its answer. Raises NoAnswerError, also if a proxy reports a failure (P1)."""
+        server = cast("S", attempt.server)
+        if self._may_be_tls_port(server) and _has_secret(attempt):
+            attempt = await self._check_plain_http(attempt)
         began_s = monotonic()
         try:
             answer = await self.runtime.exchange(attempt)
         except NoAnswerError as silence:
-            _log_attempt(attempt.server, attempt.call, silence, began_s)
+            _log_attempt(server, attempt.call, silence, began_s)
+            if not silence.is_final:
+                self._unrouted_s.pop(str(server), None)
+            elif self._may_be_starting(server):
+                silence.is_final, silence.reason = False, f"its certificate is not trusted: {silence.reason}"
             raise
-        _log_attempt(attempt.server, attempt.call, answer, began_s)
+        _log_attempt(server, attempt.call, answer, began_s)
+        if answer.status != HTTPStatus.NOT_FOUND or node_error(answer) is not None:
+            self._unrouted_s.pop(str(server), None)
+        elif self._may_be_starting(server):
+            raise ProxyFailureError(server, answer)
         if is_proxy_failure(answer):
-            raise ProxyFailureError(attempt.server, answer)
+            raise ProxyFailureError(server, answer)
+        if not self.cluster.has_worked(server) and is_own_answer(attempt.call, answer):
+            self.cluster.mark_working(server)
         return answer
+
+    def _may_be_starting(self, server: S) -> bool:
+        """Note a foreign 404 or an untrusted certificate, and return whether a proxy's restart may explain it.
+
+        Traefik listens before it has loaded its routes and certificates. The time is counted here and not for each
+        request, because consumers and workers spend their timeout on many short requests.
+        """
+        if not self.cluster.has_worked(server):
+            return False
+        now_s, patience_s = monotonic(), self.timeout_s - min(LAST_ATTEMPTS_S, self.timeout_s / 2)
+        return now_s < self._unrouted_s.setdefault(str(server), now_s) + patience_s
+
+    def _may_be_tls_port(self, server: S) -> bool:
+        """Whether plain HTTP is only a guess for this address, which no node's response has confirmed yet."""
+        return server.scheme == "http" and not server.chooses_plaintext and not self.cluster.has_worked(server)
+
+    async def _check_plain_http(self, attempt: Attempt) -> Attempt:
+        """Raise NoAnswerError unless a node responds to a request without secrets. Return the attempt with less time.
+
+        The TLS port of a proxy answers plain HTTP too, with an error page or a redirect.
+        """
+        server, began_s, limit_s = attempt.server, monotonic(), min(attempt.connect_s, attempt.answer_s)
+        question = Attempt(server, None, Routes().list_clusters(), {HEADER: NO_CLUSTER}, attempt.connect_s, limit_s)
+        try:
+            answer = await self._send(question)
+        except NoAnswerError as silence:
+            if silence.is_sent and not silence.has_timed_out and not isinstance(silence, ProxyFailureError):
+                silence.reason += f"; if that is an HTTPS listener, write https://{server}"
+            silence.is_sent = False  # the caller's request has not left
+            raise
+        if not is_own_answer(question.call, answer):
+            reason = f"it answered {summary(answer)}, and not as a Kraft node, so it got no password or token"
+            advice = f"write https://{server} for TLS, or http://{server} to send them unencrypted"
+            is_final = not self.has_connected and answer.status != ABOVE_QUOTA
+            raise NotANodeError(server, f"{reason}: {advice}", is_sent=False, is_final=is_final)
+        return attempt._replace(answer_s=max(WAIT_S_MIN, attempt.answer_s - (monotonic() - began_s)))
 
     async def _attempt(
         self, server: S, call: Call[Any], options: Options, attempts: Attempts, expected: str
@@ -280,6 +346,12 @@ class Requester(Generic[S]):
         tls = self._credentials.tls_context(server) if server.scheme == "https" else None
         now_s = monotonic()
         return Attempt(server, tls, call, headers, attempts.connect_s(now_s), attempts.answer_s(now_s))
+
+
+def _has_secret(attempt: Attempt) -> bool:
+    """Whether the request has a login, or sets the password of a user."""
+    sets_password = attempt.call.body is not None and "/users" in attempt.call.target
+    return sets_password or any(name.lower() == "authorization" for name in attempt.headers)
 
 
 def _log_attempt(server: Address, call: Call[Any], result: Answer | NoAnswerError | None, began_s: float) -> None:

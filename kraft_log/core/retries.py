@@ -50,13 +50,13 @@ class NoAnswerError(Exception):
         """Whether the node may have got the request. It is False if no connection was made."""
         self.is_of_tls = is_of_tls
         self.is_final = is_final
-        """Whether retrying is useless, because the node's certificate is not trusted."""
+        """Whether retrying is useless, because the certificate is not trusted or the address is wrong."""
         self.has_timed_out = False
         """Whether the request was sent, and the client has stopped waiting for its answer."""
 
 
 class ProxyFailureError(NoAnswerError):
-    """A proxy has answered with its own 5xx, which does not say whether a node has carried the request out."""
+    """A proxy has answered with its own 5xx or 404, which does not say whether a node has carried the request out."""
 
     def __init__(self, server: object, answer: Answer) -> None:
         super().__init__(server, f"a proxy answered {summary(answer)}", is_sent=True)
@@ -196,7 +196,7 @@ class Attempts:
         if self._silences[-1].is_sent and not self._is_repeatable:  # the caller must learn of the lost answer
             silence = self._silences[-1]
         tried = ", ".join(dict.fromkeys(str(failed.server) for failed in self._silences))
-        if silence.is_final:
+        if silence.is_final and not isinstance(silence, NotANodeError):
             message = f"the certificate at {tried} is not trusted: {silence.reason}"
         elif not silence.is_sent:
             message = f"can't connect to {tried} ({silence.reason})"

@@ -128,6 +128,8 @@ class Settings:
             environment = _without_settings_of(file, environment)
         asks_for_tls = bool(tls or ca_file or certificate or file.is_encrypted)
         self.servers, local = _find_servers(servers, file, environment, is_encrypted=asks_for_tls)
+        if file.chooses_plaintext:
+            self.servers = [server._replace(chooses_plaintext=True) for server in self.servers]
         if (tls or certificate) and file.user is None:  # the client's certificate may be its login
             file = replace(file, login_problem=None)
         login = None if token is not None else _find_login(user, password, file, environment, local)

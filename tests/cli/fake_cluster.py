@@ -41,8 +41,11 @@ class FakeCluster:
 
             def handle_any(self) -> None:
                 body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-                cluster.authorizations.append(self.headers.get("Authorization"))
-                found = cluster.answer(self.command, self.path, body)
+                if self.headers["Kraft-Cluster"] == "?" and "Authorization" not in self.headers:
+                    found = 421, {"error_code": 42101, "message": "another cluster"}  # a node's response to the probe
+                else:
+                    cluster.authorizations.append(self.headers.get("Authorization"))
+                    found = cluster.answer(self.command, self.path, body)
                 if found == "drop":
                     self.close_connection = True
                     return

@@ -98,7 +98,7 @@ def test_odd_characters_are_written_as_each_client_reads_them():
 @pytest.mark.parametrize("language", ["librdkafka", "python"])
 def test_an_authority_that_only_a_properties_file_has_is_not_left_out(kraft, describe, away, language):
     describe(SECURE)
-    (away / "client.properties").write_text("ssl.truststore.type=PEM\nssl.truststore.certificates=X\n")
+    (away / "client.properties").write_text("security.protocol=PLAINTEXT\nssl.truststore.certificates=X\n")
     ended = kraft("client-config", "--for", language, "--user", "alice", "--command-config", "client.properties")
     assert "ca.pem" in ended.out
     assert "The application needs ca.pem from the folder security" in ended.err

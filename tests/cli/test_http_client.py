@@ -19,7 +19,7 @@ from tests.cli.closed_port import closed_port
     [
         ("localhost", Server("http", "localhost", 8082)),
         ("10.0.0.1:80", Server("http", "10.0.0.1", 80)),
-        ("http://a:1/", Server("http", "a", 1)),
+        ("http://a:1/", Server("http", "a", 1, chooses_plaintext=True)),
         ("https://a:1", Server("https", "a", 1)),
         ("[::1]:8082", Server("http", "::1", 8082)),
         ("[::1]", Server("http", "::1", 8082)),

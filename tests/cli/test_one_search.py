@@ -53,7 +53,8 @@ def test_both_log_in_alike(kraft, cluster, write, monkeypatch, text, encoding, e
 @pytest.mark.parametrize("text", [OF_TOKENS, SASL, "=====", "security.protocol=NONE", "security_protocol=protocol"])
 def test_the_client_warns_of_a_flaw_that_the_command_refuses(kraft, cluster, write, caplog, text):
     write(text)
-    assert [cluster.address] == [*map(str, Client()._settings.servers)]
+    scheme = "https://" if text.endswith(("=NONE", "=protocol")) else ""
+    assert [scheme + cluster.address] == [*map(str, Client()._settings.servers)]
     assert caplog.messages[0].partition(";")[0] in kraft("topic", "list").err
 
 

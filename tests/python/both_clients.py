@@ -74,6 +74,7 @@ class LossyProxy:
     def __init__(self, port):
         self.losses = []
         self.requests = []
+        self.sent = bytearray()
         self._port = port
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
@@ -93,6 +94,7 @@ class LossyProxy:
         node.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with contextlib.suppress(OSError):
             while chunk := client.recv(2**16):
+                self.sent += chunk
                 if b" HTTP/1.1\r\n" in chunk:
                     self.requests.append(chunk.partition(b"\r\n")[0].decode())
                     if self.losses and self.losses[0] in self.requests[-1]:

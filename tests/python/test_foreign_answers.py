@@ -1,6 +1,7 @@
 """What a proxy answers by itself is never taken for a node's word (P1). The answers and the clock are scripted."""
 
 import inspect
+import ssl
 from types import SimpleNamespace
 
 import pytest
@@ -17,6 +18,8 @@ WRITE = Call("POST", "/", b"content", is_write=True, is_repeatable=False)
 IDEMPOTENT = WRITE._replace(is_repeatable=True)
 DONE = Answer(200, {"content-type": "application/json"}, b"{}")
 FROZEN = TimeoutError()
+UNTRUSTED = ssl.SSLCertVerificationError()
+UNTRUSTED.verify_message = "self-signed certificate"
 
 
 def page(status, body=b"<html>", **headers):
@@ -29,7 +32,7 @@ class Balancer(BlockingRuntime):
     def __init__(self):
         super().__init__()
         self.now_s, self.answers, self.limits_s = 0.0, [], []
-        settings = Client("127.0.0.1:1", user="alice", password="sesame")._settings
+        settings = Client("http://127.0.0.1:1", user="alice", password="sesame")._settings
         settings.finds_nodes = False
         self.session = Session(settings, self)
 
@@ -70,6 +73,34 @@ def test_a_proxys_failure_is_a_lost_answer(balancer, failure):
         balancer.request(IDEMPOTENT, failure, Answer(503, {}, b'{"error_code": 50003, "message": "starting"}'))
     with pytest.raises(Unavailable):
         balancer.request(READ, failure)
+
+
+@pytest.mark.parametrize("failure", [page(404), page(404, b'{"message": "no route"}'), UNTRUSTED])
+def test_a_proxy_may_restart_once_its_address_has_worked(balancer, failure):
+    with pytest.raises(Refused) as at_first:
+        balancer.request(READ, failure, DONE)
+    assert 0 == balancer.now_s
+    balancer.request(READ, DONE)
+    for call in (READ, IDEMPOTENT):
+        assert balancer.request(call, *[failure] * 200, DONE) is DONE
+    with pytest.raises(Unavailable):  # consumers and workers retry after this error
+        balancer.request(READ, failure, patient=False, timeout_s=1)
+    balancer.request(READ, DONE)
+    began_s = balancer.now_s
+    with pytest.raises(Refused) as at_last:
+        balancer.request(READ, failure)
+    assert (str(at_first.value), at_first.value.status) == (str(at_last.value), at_last.value.status)
+    assert 29 < balancer.now_s - began_s <= 30
+
+
+def test_a_write_is_in_doubt_after_a_proxys_404_and_unsent_after_an_untrusted_certificate(balancer):
+    balancer.request(READ, DONE)
+    assert balancer.request(WRITE, UNTRUSTED, DONE) is DONE
+    for call, answers in ((WRITE, [page(404), DONE]), (IDEMPOTENT, [page(404)])):
+        with pytest.raises(OutcomeUnknown, match="404"):
+            balancer.request(call, *answers)
+    with pytest.raises(Refused, match="no such topic"):
+        balancer.request(READ, Answer(404, {}, b'{"error_code": 40401, "message": "no such topic"}'), DONE)
 
 
 def test_one_address_is_asked_again_with_a_growing_limit(balancer):

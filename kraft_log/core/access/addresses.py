@@ -24,6 +24,8 @@ class Server(NamedTuple):
     """The path under which a proxy publishes the API, such as `/kafka`. It does not end with a slash."""
     guesses_port: bool = False
     """Whether the address was `https://NAME` without a port, and neither of its possible ports has answered yet."""
+    chooses_plaintext: bool = False
+    """Whether the user has written `http://` or a plaintext protocol. Otherwise `https://` may have been forgotten."""
 
     def __str__(self) -> str:
         return address_text(self)
@@ -33,6 +35,11 @@ def address_text(server: Address) -> str:
     """Return the address as a user would type it, which is without `http://`."""
     host = f"[{server.host}]" if ":" in server.host else server.host
     return f"{'https://' if server.scheme == 'https' else ''}{host}:{server.port}{server.prefix}"
+
+
+def exact_address_text(server: Address) -> str:
+    """Return the address for another client or command. It has `http://` only if the user has chosen plain text."""
+    return f"{'http://' if server.scheme == 'http' and server.chooses_plaintext else ''}{address_text(server)}"
 
 
 def parse_server(text: str, default_scheme: str = "http") -> Server:
@@ -57,4 +64,5 @@ def parse_server(text: str, default_scheme: str = "http") -> Server:
         raise ValueError(f"{text}: expected host[:port] of an HTTP listener, such as 127.0.0.1:8082")
     if not re.fullmatch(_PREFIX, slash + path):
         raise ValueError(f"{text}: expected host[:port] and then a plain path, such as https://example.com:443/kafka")
-    return Server(scheme, host, int(port), slash + path, guesses_port=lacks_port and scheme == "https")
+    guesses_port, chooses_plaintext = lacks_port and scheme == "https", text.startswith("http://")
+    return Server(scheme, host, int(port), slash + path, guesses_port, chooses_plaintext)

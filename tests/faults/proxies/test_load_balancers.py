@@ -15,6 +15,7 @@ from kraft_log import Client
 from tests.api.secure_cluster import Authority
 from tests.faults.harness import KRAFT
 from tests.faults.proxies.ledger import PATIENCE_S, Ledger
+from tests.faults.proxies.tls_port import check_forgotten_scheme
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
 from tests.ports import free_ports
 from tests.waiting import wait_until
@@ -96,6 +97,7 @@ def test_one_address_outlasts_a_node(program, form, blow):
             cluster[int(coordinator.rpartition("/")[2])].signal(blow)
             yield from range(2)
 
+        check_forgotten_scheme(url)
         assert {} == Ledger(kraft, direct, "ledger").run(waves())
         command = [KRAFT, "-b", url, "--user", "admin", "--password-file", password_file, "topic", "list"]
         trusting = os.environ | {"SSL_CERT_FILE": str(public_ca)}
