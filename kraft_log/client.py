@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+import sys
 from typing import TYPE_CHECKING, Generic, Literal, Self
 
 from kraft_log.api import Api
@@ -45,8 +46,10 @@ class Client(BaseClient):
         if (parts := self._parts_by_owner.pop(_owner(), None)) is not None:
             run(parts.close())
 
-    def __del__(self) -> None:
+    def __del__(self, _is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
         """End the idle threads and connections of a client that is dropped without `close`."""
+        if _is_finalizing():  # the modules may have been emptied, so even this function must be an argument
+            return
         for parts in getattr(self, "_parts_by_owner", {}).values():  # a constructor that has raised leaves none
             parts.session.runtime.release()
 

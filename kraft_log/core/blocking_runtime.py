@@ -12,6 +12,7 @@ import os
 import queue
 import select
 import socket
+import sys
 import threading
 import time
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -41,24 +42,49 @@ def run(work: Coroutine[Any, Any, T]) -> T:
     raise AssertionError("a coroutine of the blocking client has suspended")
 
 
+def _check_threads_run() -> None:
+    """Raise RuntimeError at the interpreter's exit, when no other thread runs and a wait for one would never end."""
+    if sys.is_finalizing():
+        raise RuntimeError("Python is exiting and runs no more threads: use the client earlier, and not in __del__")
+
+
 class _Signal:
+    """Like `threading.Event`, whose own lock stays held if a signal handler raises at the wrong moment.
+
+    Here each waiter blocks on a lock of its own, so an interrupted waiter leaves nothing that others need.
+    """
+
     def __init__(self) -> None:
-        self._event = threading.Event()
+        self._is_set = False
+        self._waiters: set[threading.Lock] = set()
 
     def set(self) -> None:
-        self._event.set()
+        self._is_set = True
+        for waiter in self._waiters.copy():
+            with contextlib.suppress(RuntimeError):  # another `set` has released it
+                waiter.release()
 
     def clear(self) -> None:
-        self._event.clear()
+        self._is_set = False
 
     def is_set(self) -> bool:
-        return self._event.is_set()
+        return self._is_set
 
     async def wait(self, timeout_s: float | None = None) -> None:
-        self._event.wait(timeout_s)
+        waiter = threading.Lock()
+        waiter.acquire()
+        try:
+            self._waiters.add(waiter)  # before the check, so that a `set` in between is not missed
+            if not self._is_set:
+                _check_threads_run()
+                waiter.acquire(timeout=-1 if timeout_s is None else max(0.0, timeout_s))
+        finally:
+            self._waiters.discard(waiter)
 
 
 class _Lock:
+    """A lock for background threads only. In the main thread, a signal handler's exception could leave it held."""
+
     def __init__(self) -> None:
         self._lock = threading.Lock()
 
@@ -213,6 +239,7 @@ class BlockingRuntime:
 
     def signal(self) -> _Signal:
         """Return a new signal, which is not set. Waiting for it blocks the thread."""
+        _check_threads_run()  # before the caller takes a lock that a stopped thread may hold
         return _Signal()
 
     def lock(self) -> _Lock:
@@ -227,8 +254,11 @@ class BlockingRuntime:
             thread = threading.Thread(target=self._serve, args=(work, self._closings_count), name="kraft", daemon=True)
             try:
                 thread.start()
-            except RuntimeError:  # the process may have no more threads
-                work.close()
+            except RuntimeError as error:
+                # `start` waits for a `threading.Event`, which may replace a signal handler's exception with this one.
+                if "unlocked lock" in str(error) and error.__context__ is not None:
+                    raise error.__context__ from None
+                work.close()  # the process may have no more threads
                 raise
         return lambda: None
 

@@ -106,6 +106,8 @@ class Lane:
         self._mutex = threading.Lock()
         self._waiting: deque[Parcel] = deque()
         self._last: Parcel | None = None
+        self._turn = 0
+        """The number of the latest sender. An interrupted `add` may have left an earlier one, which must not send."""
         self._sequencer = Sequencer(
             session, lambda spent, by_s: session.before_write(topic, identities.after(spent, by_s)), topic, partition
         )
@@ -115,19 +117,21 @@ class Lane:
         with self._mutex:
             # The sender is started first, so that nothing is queued if no thread can be started.
             if self.stalls_s == math.inf:
-                self._session.runtime.spawn(self._send_all())
+                self._turn += 1
+                self._session.runtime.spawn(self._send_all(self._turn))
                 self.stalls_s = monotonic() + STALLED_S
-            self._waiting.append(parcel)
+            # Python runs a signal handler only after a call, so these three lines take effect together.
             self._last = parcel
             self.waiting_bytes += parcel.size
+            self._waiting.append(parcel)
 
     async def wait_until_idle(self) -> None:
         """Wait until every parcel that was added so far is written or has failed."""
         if (last := self._last) is not None:
             await last.ended.wait()
 
-    async def _send_all(self) -> None:
-        while parcels := self._take():
+    async def _send_all(self, turn: int) -> None:
+        while parcels := self._take(turn):
             try:
                 if plain := [parcel for parcel in parcels if parcel.needs_schema]:
                     await self._apply_schema(plain)
@@ -144,7 +148,7 @@ class Lane:
             # many requests and syncs.
             await self._session.runtime.let_others_run()
 
-    def _take(self) -> list[Parcel]:
+    def _take(self, turn: int) -> list[Parcel]:
         """Remove and return the parcels for the next request. If there are none, mark the lane as idle."""
         parcels: list[Parcel] = []
         size, count, now_s = 0, 0, monotonic()
@@ -152,6 +156,8 @@ class Lane:
         # timeout would leave the outcome unknown for all parcels in the request.
         too_late_s = now_s + min(STALLED_S, self._session.timeout_s / 4)
         with self._mutex:
+            if turn != self._turn:
+                return []
             while self._waiting:
                 parcel = self._waiting[0]
                 if parcels and (

@@ -48,8 +48,11 @@ class _Topic:
         self.name = name
         self.look_up: Background[int] | None = None
         self.look_up_began_s = 0.0
-        self.waiters_count = 0
-        """The number of sends that are waiting for the look-up of the topic's number of partitions."""
+        self.waiters: set[object] = set()
+        """A mark for each send that is waiting for the look-up of the topic's number of partitions.
+
+        A count would stay wrong after an exception from a signal handler, and `close` would wait for ever.
+        """
         self.waiting_bytes = 0
         """The total size of the records of the sends that are waiting for that look-up."""
         self._mutex = threading.Lock()
@@ -58,10 +61,9 @@ class _Topic:
         self._identities = identities
         self._turn = int.from_bytes(os.urandom(2))  # so that short programs do not all write to partition 0
 
-    def count_waiters(self, count: int, size: int) -> None:
+    def count_bytes(self, size: int) -> None:
         with self._mutex:
-            self.waiters_count += count
-            self.waiting_bytes += size
+            self.waiting_bytes = self.waiting_bytes + size if self.waiters else 0
 
     def lane(self, partition: int) -> Lane:
         lanes = self.lanes
@@ -98,7 +100,7 @@ class Producer:
         row, partition = to_row(message, schema=schema)
         topic, size, now_s, session = self._topic(name), row.size, monotonic(), self._session
         parcel = Parcel([row], size, now_s + session.timeout_s, schema, session.runtime.signal())
-        if topic.waiters_count or (count := session.known_size(name, now_s)) is None:
+        if topic.waiters or (count := session.known_size(name, now_s)) is None:
             count, now_s = await self._size(topic, size), monotonic()
         if partition is not None:
             lane = topic.lane(partition)
@@ -174,7 +176,7 @@ class Producer:
     async def wait_until_idle(self) -> None:
         """Wait until every send that has begun has its outcome."""
         for topic in list(self._topics.values()):
-            while topic.waiters_count:
+            while topic.waiters:
                 await self._session.runtime.sleep(0.001)
             for lane in list(topic.lanes.values()):
                 await lane.wait_until_idle()
@@ -193,14 +195,16 @@ class Producer:
         lock around the look-up, each would be sent alone.
         """
         session = self._session
-        if (count := session.known_size(topic.name, monotonic())) is not None and not topic.waiters_count:
+        if (count := session.known_size(topic.name, monotonic())) is not None and not topic.waiters:
             return count
         look_up = None if topic.look_up is None or topic.look_up.ended.is_set() else topic.look_up
         is_stalled = look_up is not None and monotonic() > topic.look_up_began_s + STALLED_S
         if is_stalled and self._waiting_bytes() > WAITING_BYTES_MAX:
             raise _too_much_waits()
-        topic.count_waiters(1, records_bytes)
+        waiter = object()
         try:
+            topic.waiters.add(waiter)
+            topic.count_bytes(records_bytes)
             # A reader may have learnt the size meanwhile. This send still joins the look-up, since earlier ones wait.
             if look_up is None and count is not None:
                 await session.runtime.sleep(0)  # the earlier sends have been woken, and go first
@@ -212,7 +216,8 @@ class Producer:
         except KraftError as error:
             raise own_copy(error) from error.__cause__
         finally:
-            topic.count_waiters(-1, -records_bytes)
+            topic.waiters.discard(waiter)
+            topic.count_bytes(-records_bytes)
 
     def _add(self, lane: Lane, parcel: Parcel, now_s: float) -> None:
         """Give the parcel to the lane, or fail it at once if the lane is stalled and the client's buffer is full."""

@@ -4,10 +4,14 @@ import asyncio
 import itertools
 import subprocess
 import sys
+import threading
+from types import SimpleNamespace
 
 import pytest
 
-from kraft_log import AsyncClient, Unavailable
+from kraft_log import AsyncClient, Client, Unavailable
+from kraft_log.core.blocking_runtime import run
+from kraft_log.core.lane import Lane, Parcel
 from kraft_log.testing import async_cluster
 from tests.python.both_clients import values
 
@@ -45,6 +49,92 @@ def test_parent_and_child_both_use_a_client_after_a_fork(kraft_client, kraft_clu
     subprocess.run([sys.executable, "-c", FORKING, kraft_cluster.http_servers, topic], check=True, timeout=60)
     expected = ["before", *["child", "parent"] * 3, "async child", *["async parent"] * 2]
     assert sorted(expected) == sorted(values(kraft_client.read(topic)))
+
+
+def interrupt(action, number):
+    """Raise in `action` at the place with this number where Python may run a signal handler. False if there is none."""
+    places = itertools.count(1)
+
+    def profile(_, event, __):
+        if event in ("call", "c_return") and next(places) == number:
+            raise KeyboardInterrupt
+
+    try:
+        sys.setprofile(profile)
+        action()
+    except KeyboardInterrupt:
+        return True
+    finally:
+        sys.setprofile(None)
+    return next(places) > number
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited", "ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.parametrize("is_first", [False, pytest.param(True, marks=[pytest.mark.long, pytest.mark.ci])])
+def test_the_client_works_after_a_signal_handler_has_raised_anywhere_in_a_send(
+    kraft_client, kraft_cluster, topic, is_first
+):
+    kraft, offsets = Client(kraft_cluster.http_servers), []
+
+    def go_on():
+        offset = kraft.send(topic, "next", partition=0).offset
+        kraft.close()
+        if not is_first:
+            kraft.send(topic, "warm", partition=0)
+        offsets.append(offset)
+
+    for number in itertools.count():
+        if number and not interrupt(lambda number=number: kraft.send(topic, number, partition=0), number):
+            break
+        (thread := threading.Thread(target=go_on, daemon=True)).start()
+        thread.join(30)
+        assert number + 1 == len(offsets), "the next send or `close` hangs"
+    kraft.close()
+    stored = {record.offset: record.text for record in kraft_client.read(topic)}
+    assert ["next"] * number == [stored[offset] for offset in offsets]
+    numbers = [int(text) for text in stored.values() if text.isdecimal()]
+    assert (sorted(set(numbers)), True) == (numbers, number > 20)
+
+
+def test_a_sender_that_an_interrupted_send_has_left_sends_nothing():
+    senders = []
+
+    def spawn(work):
+        senders.append(work)
+        if len(senders) == 1:
+            raise KeyboardInterrupt
+
+    lane = Lane(SimpleNamespace(runtime=SimpleNamespace(spawn=spawn), timeout_s=1), None, "t", 0)
+    parcel = Parcel([], 1, 0, needs_schema=False, ended=threading.Event())
+    with pytest.raises(KeyboardInterrupt):
+        lane.add(parcel)
+    lane.add(parcel)
+    for sender, has_taken in zip(senders, (False, True), strict=True):
+        run(sender)
+        assert has_taken == parcel.ended.is_set()
+
+
+AT_EXIT = """
+import contextlib, sys
+from kraft_log import Client
+class Farewell:
+    def __init__(self):
+        self.kraft, self.topic, self.out, self.contextlib = Client(sys.argv[1]), sys.argv[2], sys.stdout, contextlib
+        self.kraft.send(self.topic, "hello")
+    def __del__(self):
+        try:
+            self.kraft.send(self.topic, "goodbye")
+        except RuntimeError as error:
+            self.out.write(str(error))
+        self.contextlib.suppress = None  # uWSGI empties this module before it drops the client
+farewell = Farewell()
+"""
+
+
+def test_a_send_at_exit_raises_and_the_client_ends_in_silence(kraft_cluster, topic):
+    command = [sys.executable, "-c", AT_EXIT, kraft_cluster.http_servers, topic]
+    ended = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
+    assert ("Python is exiting", "") == (ended.stdout[:17], ended.stderr)
 
 
 async def test_sends_keep_their_order_and_a_cancelled_one_is_written_once_or_never(kraft_cluster, topic):
