@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from logstore.files.disk import Disk
     from logstore.flusher import Job
     from logstore.partition_log import PartitionLog
-    from logstore.producers.producer_state import ProducerState
-    from logstore.storage import Storage
+    from logstore.producers.producer_state import ProducerSnapshot
+    from logstore.storage import Bytes, Storage
 
 FILES = (RECOVERY_POINT_FILE, LOG_START_FILE, HIGH_WATERMARK_FILE, CLEANER_FILE)
 """The checkpoint files, in the order in which they are written.
@@ -60,7 +60,7 @@ class _Checkpoint:
         self.keys = frozenset(keys)
         self.files: dict[str, bytes] = {}
         self.epoch_logs: list[PartitionLog] = []
-        self.snapshots: dict[str, ProducerState] = {}
+        self.snapshots: dict[str, ProducerSnapshot] = {}
         self.producer_logs: list[PartitionLog] = []
         self.compacted_logs: list[tuple[PartitionLog, RecoveryPoint]] = []
         self.job: Job | None = None
@@ -68,14 +68,14 @@ class _Checkpoint:
 
     def write(self) -> None:
         try:
-            for path, state in self.snapshots.items():
-                self._replace(path, state.render())
+            for path, snapshot in self.snapshots.items():
+                self._replace(path, snapshot.render())
             for path, data in self.files.items():
                 self._replace(path, data)
         except OSError as error:
             self.error = error
 
-    def _replace(self, path: str, data: bytes) -> None:
+    def _replace(self, path: str, data: Bytes) -> None:
         try:
             replace_file(self.storage, path, data)
         except FileNotFoundError:

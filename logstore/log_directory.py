@@ -44,7 +44,7 @@ from logstore.log.recovery import Recovery
 from logstore.log.retention import expire_segments, prepare_expiry
 from logstore.log_config import LogConfig
 from logstore.partition_log import PartitionLog
-from logstore.producer_expiry import EXPIRATION_MS, ProducerExpiry
+from logstore.producer_expiry import ProducerExpiry
 from logstore.producers.log_producers import SNAPSHOT_BATCHES_AT_CLOSE
 from logstore.redo_keeper import RedoKeeper, RedoSettings
 from logstore.segments.segments import Segments
@@ -71,7 +71,6 @@ class LogDirectory:
         coordinator_topics: Collection[str] = (),
         open_files_max: int = 512,
         checkpoint_bytes: int = CHECKPOINT_BYTES,
-        producer_id_expiration_ms: int = EXPIRATION_MS,
         redo: RedoSettings | None = None,
         run_removal: Callable[[Callable[[], None]], None] = lambda removal: removal(),
     ) -> None:
@@ -115,7 +114,7 @@ class LogDirectory:
             on_failure=flusher.fail,
         )
         self._checkpoints = CheckpointWriter(self._disk, self.logs, submit=flusher.submit, post=flusher.post)
-        self.producer_expiry = ProducerExpiry(self._disk, self.logs, expiration_ms=producer_id_expiration_ms)
+        self.producer_expiry = ProducerExpiry(self._disk, self.logs)
         self.redo = RedoKeeper(self._disk, flusher, redo)
         self._probe = SyncProbe(self._disk, self.defaults)
         flusher.on_job_ended = self._checkpoint_if_due

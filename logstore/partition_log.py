@@ -41,7 +41,13 @@ class PartitionLog(LogState):
     # ---- appending
 
     def append(
-        self, buffer: bytearray | memoryview, batches: list[RecordBatch], *, leader_epoch: int, now_ms: int
+        self,
+        buffer: bytearray | memoryview,
+        batches: list[RecordBatch],
+        *,
+        leader_epoch: int,
+        now_ms: int,
+        admits_any_producer: bool = False,
     ) -> AppendResult:
         """Append batches as the leader: stamp their offsets and the leader epoch into `buffer`, and write it.
 
@@ -49,8 +55,9 @@ class PartitionLog(LogState):
         sent before are not written again (see `duplicate_of`). With the default flush settings, `durable_end_offset`
         moves after the sync that this call requests. With relaxed settings it moves before the call returns.
 
-        A RefusedError means that nothing was written: FENCED_LEADER_EPOCH, KAFKA_STORAGE_ERROR, or an error of
-        `duplicate_of`. An OSError means that the directory is offline, and the bytes may or may not be written.
+        A RefusedError means that nothing was written: FENCED_LEADER_EPOCH, KAFKA_STORAGE_ERROR, an error of
+        `duplicate_of`, or NOT_ENOUGH_REPLICAS if there is no memory for a new producer, unless `admits_any_producer`.
+        An OSError means that the directory is offline, and the bytes may or may not be written.
         """
         size_bytes = len(buffer)
         epochs = self._leader_epochs or self.leader_epochs
@@ -62,6 +69,8 @@ class PartitionLog(LogState):
             duplicate = self._find_duplicate(batches)
             if duplicate is not None:
                 return duplicate
+            if not admits_any_producer:
+                self.producers.admit(batches)
         # Duplicates are answered before this check, because a full disk must not refuse a batch that is in the log.
         self.admit_append(size_bytes, now_ms)
         append_time_ms = now_ms if self.config.message_timestamp_type is TimestampType.LOG_APPEND_TIME else NO_TIMESTAMP
@@ -156,13 +165,15 @@ class PartitionLog(LogState):
         now_ms: int,
         leader_high_watermark: int = 0,
         leader_epoch: int = 0,
+        is_in_sync: bool = False,
     ) -> AppendResult | None:
         """Append batches as a follower, with the leader's offsets and epochs. Return None if there is no whole batch.
 
         Every CRC is checked, and the buffer is written without a copy in memory. Raise CORRUPT_MESSAGE, with nothing
         written, if a batch is broken, has an older epoch than the log (S4), or does not continue the log. A hole from
         compaction is allowed. The leader may have compacted the batches on account of any record below its high
-        watermark, so a follower must pass that and the leader's epoch (S25).
+        watermark, so a follower must pass that and the leader's epoch (S25). Only a follower that `is_in_sync`
+        knows that the batches' producers have written just now (S13).
         """
         self.check_writable()
         start_offset = start_of_whole_batch(self, buffer)
@@ -191,7 +202,10 @@ class PartitionLog(LogState):
         for epoch, epoch_start_offset in checked.epoch_starts:
             self.leader_epochs.assign(epoch, epoch_start_offset)
         if is_idempotent:
-            self.producers.learn(self.segments, checked.batches, checked.placed, self.high_watermark)
+            # A follower that gets committed batches has left the in-sync replicas. A mirror's batches may be old.
+            is_current = is_in_sync and checked.placed[0].base_offset >= leader_high_watermark
+            is_young = is_current and not self.config.mirror_source
+            self.producers.learn(self.segments, checked.batches, checked.placed, self.high_watermark, is_young=is_young)
         return AppendResult(checked.placed[0].base_offset, checked.next_offset - 1, checked.size_bytes, NO_TIMESTAMP)
 
     def write(self, buffer: bytearray | memoryview, placed: list[PlacedBatch], next_offset: int) -> None:

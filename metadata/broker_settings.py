@@ -13,7 +13,12 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from metadata import topic_configs
-from metadata.image import FIRST_METADATA_VERSION, OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
+from metadata.image import (
+    FIRST_METADATA_VERSION,
+    LONGEVITY_METADATA_VERSION,
+    OPERATIONS_METADATA_VERSION,
+    SAFEGUARDS_METADATA_VERSION,
+)
 from metadata.integers import MAX_INT32, MAX_INT64
 from metadata.topic_configs import TOPIC_CONFIGS, ConfigType, TopicConfig
 from wire.errors import ErrorCode, RefusedError
@@ -142,6 +147,10 @@ _ALL: Final = (
     _limit("producer.id.expiration.ms", 86_400_000, (1000, MAX_INT32),
            "A partition forgets an idempotent producer that has not written for this long. Only the time while the "
            "node runs counts."),
+    replace(_limit("log.dir.producer.memory.bytes", 128 << 20, (1024, MAX_INT64),
+                   "Memory for the idempotent producers of each log directory. Above it, producers that have not "
+                   "written for ten minutes are forgotten. If the others take twice as much, new producers must wait."),
+            metadata_version=LONGEVITY_METADATA_VERSION),
     _of_keeping(WANTED_VOTERS, ConfigType.STRING, "",
                 "How many voters the cluster maintains by itself: 1, 3 or 5. With 0, the voters change only on "
                 "request.",

@@ -21,6 +21,7 @@ from broker.clock_check import NOTHING_IS_OLD_MS
 from broker.configuration.node_config import NodeConfig
 from broker.disks.disk_space import DiskSpace, reported_path
 from broker.disks.kernel_syncs import KernelSyncs
+from broker.disks.producer_notices import producer_notices
 from broker.disks.proofs import Proofs
 from broker.disks.removals import Removals
 from broker.disks.set_aside_counts import SetAsideCounts
@@ -73,6 +74,9 @@ class DirectoryState(NamedTuple):
     is_slow: bool = False
     redo_used_bytes: int = 0
     redo_capacity_bytes: int = 0
+    producer_bytes: int = 0
+    forgotten_producer_idle_ms: int | None = None
+    """See `ProducerExpiry.early_eviction_ms`."""
 
 
 class OwnerLoop:
@@ -163,6 +167,7 @@ class LogDirectories:
         self._opened: list[LogDirectory] = []
         self._sync_queues: list[KernelSyncs] = []
         self._directories = [self._directory(str(path)) for path in config.log_directories]
+        self.on_config_change(config)
         self.space = DiskSpace(
             config.node_id, self._opened, machine=machine, run_retention=self._expire_in_steps, deletion_ms=deletion_ms
         )
@@ -191,7 +196,6 @@ class LogDirectories:
             defaults=self.defaults,
             reserved_bytes=self._config.log_dir_reserved_bytes,
             coordinator_topics=INTERNAL_TOPICS,
-            producer_id_expiration_ms=self._config.producer_id_expiration_ms,
             open_files_max=max(1, self._config.log_max_open_files // len(self._config.log_directories)),
             redo=RedoSettings(self._config.log_redo_bytes, lambda: self._machine.new_id().bytes, self._kernel_queue()),
             run_removal=Removals().run,
@@ -218,7 +222,9 @@ class LogDirectories:
         """Apply the settings that can change while the node runs."""
         self._yields_if_slow = config.slow_disk_handover_enable
         for directory in self._directories:
-            directory.producer_expiry.expiration_ms = config.producer_id_expiration_ms
+            directory.producer_expiry.configure(
+                expiration_ms=config.producer_id_expiration_ms, budget_bytes=config.log_dir_producer_memory_bytes
+            )
 
     # ---- start and stop
 
@@ -309,6 +315,10 @@ class LogDirectories:
             for directory in self._directories:
                 self._time_syncs(directory, now_ms)
                 directory.tick(int(now_ms))
+            for directory in self._directories:
+                while directory.producer_expiry.has_work:
+                    await asyncio.sleep(0)
+                    directory.producer_expiry.step()
             self.space.check()
             self._unplaced.finish()
             if now_ms >= self._measure_at_ms:
@@ -542,9 +552,18 @@ class LogDirectories:
                 total_bytes, usable_bytes = directory.storage.total_bytes(path), directory.free_bytes
         logs = tuple(directory.logs.values())
         set_aside_bytes = sum(one.size_bytes for one in self.set_aside if one.path == f"{path}/{SET_ASIDE}")
-        is_slow = self._sync_times[directory].is_slow
+        is_slow, producers = self._sync_times[directory].is_slow, directory.producer_expiry
         return DirectoryState(
-            path, directory.is_offline, total_bytes, usable_bytes, logs, set_aside_bytes, is_slow, *directory.redo.usage
+            path,
+            directory.is_offline,
+            total_bytes,
+            usable_bytes,
+            logs,
+            set_aside_bytes,
+            is_slow,
+            *directory.redo.usage,
+            producers.size_bytes,
+            producers.early_eviction_ms,
         )
 
     def fullest_percent(self) -> int:
@@ -564,6 +583,9 @@ class LogDirectories:
             *(Finding(Condition.DISK_OFFLINE, _offline_reason(directory)) for directory in offline),
             *(Finding(Condition.LOG_DAMAGED, self._damage_reason(log)) for log in damaged),
         ]
+
+    def notices(self) -> Iterable[Finding]:
+        return producer_notices(self._config.node_id, self._opened)
 
     def _damage_reason(self, log: PartitionLog) -> str:
         if log.is_only_unreadable:

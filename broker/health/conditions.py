@@ -111,6 +111,11 @@ class Condition(Enum):
         "operate/disk-failures.md#a-disk-error-eio-a-failed-sync",
     )
     LOG_DAMAGED = ("critical", "A partition's files are damaged.", "operate/disk-failures.md#damage-on-disk")
+    PRODUCERS_FORGOTTEN = (
+        "notice",
+        "Idempotent producers were forgotten early, so a late retry may be written twice.",
+        "reference/durability.md#how-long-producers-are-remembered",
+    )
     RECORDS_LOST = ("notice", "Acknowledged records may be lost.", "operate/monitoring.md#the-notice-of-lost-records")
     RECORDS_SET_ASIDE = ("notice", "A node has set records aside.", "operate/set-aside-records.md")
 

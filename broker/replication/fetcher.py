@@ -116,6 +116,7 @@ class FollowedPartition:
     replica: Replica
     core: PartitionFollower
     is_throttled: bool
+    is_in_sync: bool = False
     takes_records: bool = True
     """False if the partition's disk was full at the last fetch. The next request then asks for 0 bytes (S19)."""
     asked: FetchPosition | None = field(default=None, repr=False)
@@ -408,6 +409,7 @@ class LeaderFetcher:
             now_ms=self._settings.clock.wall_ms(),
             leader_high_watermark=core.leader_high_watermark,
             leader_epoch=core.leader_epoch,
+            is_in_sync=followed.is_in_sync,
         )
         self._round_size.on_records(records)
         if followed.is_throttled:

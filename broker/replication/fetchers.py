@@ -32,20 +32,20 @@ class Fetchers:
     def follow(self, replica: Replica, state: Partition, leader: Broker) -> None:
         """Copy this partition from `leader`, in the leader epoch of `state`."""
         # The throttle applies only to a replica that a reassignment adds, and only until that replica is in sync.
-        is_throttled = (
-            self._settings.broker_id in state.adding_replicas and self._settings.broker_id not in state.in_sync_replicas
-        )
+        is_in_sync = self._settings.broker_id in state.in_sync_replicas
+        is_throttled = self._settings.broker_id in state.adding_replicas and not is_in_sync
         known = self._followed.get(replica.key)
         if known is not None and known.replica is replica:
             core = known.core
             if (core.leader_epoch, core.leader_id) == (state.leader_epoch, leader.broker_id):
+                known.is_in_sync = is_in_sync
                 if known.is_throttled != is_throttled:
                     known.is_throttled = is_throttled
                     self._fetchers[core.leader_id].fetch_soon(known.key)
                 return
         self.unfollow(replica.key)
         core = PartitionFollower(leader_id=leader.broker_id, leader_epoch=state.leader_epoch)
-        followed = self._followed[replica.key] = FollowedPartition(replica, core, is_throttled)
+        followed = self._followed[replica.key] = FollowedPartition(replica, core, is_throttled, is_in_sync)
         self._fetcher(leader).follow(followed)
 
     def unfollow(self, key: tuple[UUID, int]) -> None:

@@ -85,18 +85,25 @@ class Replica(ReplicaRole):
         expected_offset: int | None = None,
         checked: CheckedBatches | None = None,
         in_transaction: bool = False,
+        admits_any_producer: bool = False,
     ) -> AppendResult:
         """Append whole record batches. With `acks=-1`, return only when they are committed.
 
         `in_transaction` says that the caller has verified the transaction. Without it, transactional batches are
-        refused. `checked` is the result of `check_append`, if the caller already has it.
+        refused. `checked` is the result of `check_append`, if the caller already has it. `admits_any_producer` exempts
+        the cluster's own producers from the limit of producer memory.
 
         Raise RefusedError if nothing was written. Raise OutcomeUnknownError if the disk failed, or if the batches were
         written with `acks=-1` but not committed in time.
         """
         try:
             appended = self.append_now(
-                buffer, acks=acks, expected_offset=expected_offset, checked=checked, in_transaction=in_transaction
+                buffer,
+                acks=acks,
+                expected_offset=expected_offset,
+                checked=checked,
+                in_transaction=in_transaction,
+                admits_any_producer=admits_any_producer,
             )
         except RefusedError as refused:
             if not rests_on_log_end(refused):
@@ -119,6 +126,7 @@ class Replica(ReplicaRole):
         expected_offset: int | None = None,
         checked: CheckedBatches | None = None,
         in_transaction: bool = False,
+        admits_any_producer: bool = False,
     ) -> AppendResult:
         """Append as `append` does, but without waiting for the commit.
 
@@ -150,7 +158,13 @@ class Replica(ReplicaRole):
             # A retry of a batch that is already in the log gets its first offsets, even if it has a fault by now.
             if fault is not None and not log.duplicate_of(batches):
                 raise fault
-            appended = log.append(buffer, batches, leader_epoch=leader.leader_epoch, now_ms=now_ms)
+            appended = log.append(
+                buffer,
+                batches,
+                leader_epoch=leader.leader_epoch,
+                now_ms=now_ms,
+                admits_any_producer=admits_any_producer,
+            )
         except RefusedError as refused:
             if refused.code in (ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NOT_ENOUGH_REPLICAS):  # producers retry these
                 self._note_refused(buffer, refused)

@@ -96,7 +96,9 @@ class Target:
             return list(checked.fault.records)
         if checked.fault is not None:
             raise checked.fault
-        appended = await replica.append(call.batch, acks=ACKS_ALL, timeout_ms=int(ANSWER_S * 1000), checked=checked)
+        appended = await replica.append(
+            call.batch, acks=ACKS_ALL, timeout_ms=int(ANSWER_S * 1000), checked=checked, admits_any_producer=True
+        )
         if appended.is_duplicate:
             reason = f"a client of {replica.name} has used the producer id of the schedules"
             raise RefusedError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, reason)

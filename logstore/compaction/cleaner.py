@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from logstore.compaction.cleaning import CleaningPlan, SegmentFile
 from logstore.log.aborts import find_aborts
@@ -22,6 +22,7 @@ from logstore.log.compaction_state import Basis
 from logstore.log.damage import add_gaps, mark_damaged
 from logstore.log.record_age import newest_record_ms
 from logstore.log_config import FOREVER_MS
+from logstore.producers.producer_state import NO_PRODUCERS
 from logstore.segments.segment import LOG_SUFFIX, Segment
 from logstore.segments.segment_swap import CLEANED_SUFFIX, stem, swap_path, take_place
 from logstore.segments.segments import discard_segments
@@ -32,8 +33,6 @@ if TYPE_CHECKING:
     from logstore.compaction.cleaning import Cleaning, DamagedSegmentError
     from logstore.partition_log import PartitionLog
     from logstore.segments.aborted_transactions import Abort
-
-NO_BATCHES: Final[frozenset[int]] = frozenset()
 
 
 class CleanableLog(NamedTuple):
@@ -165,7 +164,7 @@ def plan_cleaning(found: CleanableLog, now_ms: int, *, drops_tombstones: bool) -
         config=log.config,
         now_ms=now_ms,
         drops_tombstones=drops_tombstones,
-        producer_batch_ends=_producer_batch_ends(log),
+        producers=NO_PRODUCERS if log.producers.is_unused else log.producers.state(log.segments).snapshot(),
         aborts=_aborts(log, segments, is_partial=is_partial),
         markers_end_offset=log.high_watermark if log.producers.has_transactions and not is_partial else 0,
         reserved_bytes=log.disk.reserve_for(log.topic_name),
@@ -183,14 +182,6 @@ def _aborts(log: PartitionLog, segments: tuple[Segment, ...], *, is_partial: boo
         for abort in find_aborts(log, segment.base_offset, segment.next_offset)
         if abort.marker_offset < segment.next_offset
     )
-
-
-def _producer_batch_ends(log: PartitionLog) -> frozenset[int]:
-    if log.producers.is_unused:
-        return NO_BATCHES
-    entries = log.producers.state(log.segments).entries.values()
-    markers = frozenset(entry.coordinated.marker_offset for entry in entries)
-    return markers.union(batch.last_offset for entry in entries for batch in entry.batches)
 
 
 def is_current(log: PartitionLog, plan: CleaningPlan) -> bool:

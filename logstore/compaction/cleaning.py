@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator
 
     from logstore.log_config import LogConfig
+    from logstore.producers.producer_state import ProducerSnapshot
     from logstore.segments.aborted_transactions import Abort
     from logstore.segments.segment import Segment
     from logstore.storage import Bytes, Storage
@@ -135,8 +136,8 @@ class CleaningPlan(NamedTuple):
     config: LogConfig
     now_ms: int
     drops_tombstones: bool
-    producer_batch_ends: frozenset[int]
-    """The last offsets of the batches and markers that must stay, because the producer state is rebuilt from them."""
+    producers: ProducerSnapshot
+    """The producer state. Its batches and markers must stay, because the state is rebuilt from them."""
     aborts: tuple[Abort, ...]
     """The aborted transactions that overlap the segments. All other transactions in the segments are committed.
 
@@ -425,7 +426,7 @@ class Cleaning:
         return batch.source if horizon_ms is None else filtered_batch(batch, data, spans, horizon_ms=horizon_ms)
 
     def _must_stay(self, batch: RecordBatch) -> bool:
-        return batch.last_offset in self.plan.producer_batch_ends or batch.next_offset == self.plan.end_offset
+        return self.plan.producers.needs(batch) or batch.next_offset == self.plan.end_offset
 
     def _filtered_data(self, batch: RecordBatch) -> Bytes | None:
         if batch.base_offset >= self.end_offset:

@@ -125,6 +125,8 @@ class Disk:
         self.admitted_bytes = 0
         self.uptime_ms = 0
         """A monotonic clock that begins at 0 with each start. `ProducerExpiry.tick` advances it about once a second."""
+        self.producer_bytes_left = 0
+        """The memory that young producers may still take. `ProducerExpiry` sets it, and appends lower it (S13)."""
         self.checkpoint = checkpoint
         self.finish_checkpoint = finish_checkpoint
         self._submit = submit

@@ -19,12 +19,15 @@ from typing import TYPE_CHECKING, Final
 from logstore.files.disk import read_refusal
 from logstore.producers.producer_snapshots import load_snapshot, remove_snapshots_beyond, snapshot_path
 from logstore.producers.producer_state import ANYTHING_FORGOTTEN, NOTHING_FORGOTTEN, ProducerState
+from logstore.producers.producer_table import YOUNG_MAX
 from logstore.producers.replay import Replay, note_batch
+from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from logstore.files.disk import Disk
+    from logstore.producers.producer_state import ProducerSnapshot
     from logstore.producers.transactions import Transactions
     from logstore.segments.aborted_transactions import Abort
     from logstore.segments.segment import PlacedBatch, Segment
@@ -39,12 +42,14 @@ SNAPSHOT_BATCHES_AT_CLOSE: Final = 100
 Reading fewer headers at the next start is cheaper than the two syncs of a snapshot file, which add up over thousands of
 logs.
 """
+SNAPSHOT_ENTRIES_PER_BATCH: Final = 32
+"""A large state waits for one new batch for so many of its entries, so that few batches never cost a whole snapshot."""
 SNAPSHOTS_KEPT: Final = 2
 """How many of the newest snapshots up to the synced end are kept, besides the snapshots at segment starts.
 
 Snapshots beyond the synced end do not count, because a power cut may take their batches and so make them useless.
 """
-NOTHING: Final[Mapping[int, ProducerState]] = MappingProxyType({})
+NOTHING: Final[Mapping[int, ProducerSnapshot]] = MappingProxyType({})
 """An empty mapping of snapshots, which the many logs that have no snapshot to write share in order to save memory."""
 
 
@@ -87,6 +92,11 @@ class LogProducers:
     def __len__(self) -> int:
         """The number of producers in memory."""
         return len(self._state.entries) if self._state is not None else 0
+
+    @property
+    def state_in_memory(self) -> ProducerState | None:
+        """The producer state, or None if it is not loaded."""
+        return self._state
 
     @property
     def is_unused(self) -> bool:
@@ -137,7 +147,7 @@ class LogProducers:
             found = load_snapshot(self._disk.storage, self._folder, offset, now_ms=self._disk.uptime_ms)
             if found is not None:
                 if offset < min(known_from, end_offset):
-                    found.forgotten_up_to = ANYTHING_FORGOTTEN  # the batches between were deleted
+                    found.accept_unknown_producers()  # the batches between were deleted
                 state, known_from = found, offset
                 break
         replay = Replay(state, known_from, segments, now_ms=self._disk.uptime_ms)
@@ -157,11 +167,46 @@ class LogProducers:
 
     # ---- appending
 
+    def admit(self, batches: Sequence[RecordBatch]) -> None:
+        """Raise NOT_ENOUGH_REPLICAS if a batch has a new producer, and only forgetting a young one would make space.
+
+        The state must be loaded. The code is the one that every client simply retries. The batches of group
+        coordinators, which have no sequence, are never refused.
+        """
+        assert self._state is not None
+        entries = self._state.entries
+        is_log_full = entries.young_count >= YOUNG_MAX
+        if self._disk.producer_bytes_left > 0 and not is_log_full:
+            return
+        if not any(
+            one.producer_id >= 0 and one.base_sequence >= 0 and one.producer_id not in entries for one in batches
+        ):
+            return
+        if is_log_full:
+            limit, advice = f"reached the limit of {YOUNG_MAX} for one partition", "add partitions"
+        else:
+            limit, advice = f"filled the memory of {self._disk.path}", "raise log.dir.producer.memory.bytes"
+        raise RefusedError(
+            ErrorCode.NOT_ENOUGH_REPLICAS,
+            f"the idempotent producers of the last ten minutes have {limit}, so a new producer must wait: nothing was "
+            f"written; retry later, reuse producers instead of creating new ones, or {advice}",
+        )
+
     def learn(
-        self, segments: Segments, batches: Sequence[RecordBatch], placed: Sequence[PlacedBatch], high_watermark: int
+        self,
+        segments: Segments,
+        batches: Sequence[RecordBatch],
+        placed: Sequence[PlacedBatch],
+        high_watermark: int,
+        *,
+        is_young: bool = True,
     ) -> None:
-        """Update the state with batches that were just appended. Batches without a producer id are skipped."""
+        """Update the state with batches that were just appended. Batches without a producer id are skipped.
+
+        `is_young` is False for copies of batches that were written at an unknown time.
+        """
         state = self._state or self.state(segments)
+        now_ms, young_bytes = self._disk.uptime_ms, state.entries.young_bytes
         if not self.end_offset and segments[0].base_offset:
             # This is the first producer of a log whose first segments are deleted. Without a snapshot, a restart would
             # have to assume that those segments had producers, and would accept any sequence from unknown producers.
@@ -169,13 +214,16 @@ class LogProducers:
         for batch, place in zip(batches, placed, strict=True):
             base_offset, last_offset, timestamp_ms = place.base_offset, place.last_offset, place.max_timestamp_ms
             if batch.producer_id >= 0:
-                abort = note_batch(state, batch, base_offset, last_offset, timestamp_ms, now_ms=self._disk.uptime_ms)
+                abort = note_batch(
+                    state, batch, base_offset, last_offset, timestamp_ms, now_ms=now_ms, is_young=is_young
+                )
                 if abort is not None:
                     self._index(segments[-1], abort)
                 # In a log with transactions, the offsets since the previous batch with a producer id count too. Every
                 # start loads the state of such a log, and has to read the headers of those offsets as well.
                 self._unsaved_batches += 1 + (base_offset - self.end_offset if state.transactions is not None else 0)
                 self.end_offset = last_offset + 1
+        self._disk.producer_bytes_left -= state.entries.young_bytes - young_bytes
         if state.transactions is not None:
             self.has_transactions = True
             state.transactions.settle(high_watermark)
@@ -186,15 +234,6 @@ class LogProducers:
             # This is the log's first abort, so the index lacks no entry although it was never loaded.
             active.aborts.complete()
         active.aborts.add(abort)
-
-    def expire(self, before_ms: int) -> None:
-        """Forget the producers whose last append was before `before_ms`, which is a time of `Disk.uptime_ms`."""
-        if self._state is not None:
-            self._state.expire(before_ms)
-
-    def forget_oldest(self, count: int) -> None:
-        if self._state is not None:
-            self._state.forget_oldest(count)
 
     # ---- recovery
 
@@ -281,7 +320,7 @@ class LogProducers:
         self._state = state
         self._known_from = self.end_offset = offset
         self.has_transactions = state.transactions is not None
-        self.add_snapshot(offset, state.copy())
+        self.add_snapshot(offset, state)
 
     # ---- snapshots
 
@@ -290,7 +329,7 @@ class LogProducers:
 
         Raises KAFKA_STORAGE_ERROR if the disk cannot read the state.
         """
-        self._due = {**self._due, offset: self.state(segments).copy()}
+        self._due = {**self._due, offset: self.state(segments).snapshot()}
 
     def keep_snapshot(self, segments: Segments, base_offset: int) -> None:
         """Make sure that a snapshot covers the segments below `base_offset`, which are about to be deleted.
@@ -309,7 +348,7 @@ class LogProducers:
                 raise read_refusal(self._folder, error) from error
             if state.transactions is not None:
                 state.transactions.settle(base_offset)
-            self._due = {**self._due, base_offset: state}
+            self.add_snapshot(base_offset, state)
 
     def replay_in_steps(self, segments: Segments, offset: int) -> Iterator[ProducerState]:
         """Rebuild the producer state as it was at `offset`, in steps between which the caller can do other work.
@@ -336,14 +375,16 @@ class LogProducers:
 
     def add_snapshot(self, offset: int, state: ProducerState) -> None:
         """Have the next checkpoint write `state` as a snapshot. It must cover exactly the batches below `offset`."""
-        self._due = {**self._due, offset: state}
+        self._due = {**self._due, offset: state.snapshot()}
 
     def take_snapshot_if_new(self, segments: Segments, offset: int, *, batches_min: int = SNAPSHOT_BATCHES) -> None:
         """Take a snapshot at the log's end `offset`, if at least `batches_min` batches came since the last snapshot."""
-        if self._unsaved_batches >= batches_min and self._state is not None:
+        if self._unsaved_batches < batches_min or self._state is None:
+            return
+        if self._unsaved_batches * SNAPSHOT_ENTRIES_PER_BATCH >= len(self._state.entries):
             self.take_snapshot(segments, offset)
 
-    def begin_save(self) -> dict[str, ProducerState]:
+    def begin_save(self) -> dict[str, ProducerSnapshot]:
         """Hand the snapshots that are due to a checkpoint, and return them by the paths of their files.
 
         The checkpoint must then call `end_save` or `cancel_save`.

@@ -5,8 +5,8 @@ The module uses no files and no clocks. It upholds S13: a (producer id, epoch, s
 in the log, so their states agree below the same offset.
 
 An unknown producer must begin with sequence 0, unless this log may have forgotten it. A log forgets a producer when the
-producer expires, when there are too many producers, or when its records were deleted before this replica was made. Then
-any sequence is accepted, as in Kafka since KIP-360.
+producer expires, when memory is short (`producer_table.py`), or when its records were deleted before this replica was
+made. Then any sequence is accepted, as in Kafka since KIP-360.
 
 Kafka accepts any sequence from every unknown producer. Here that would let the log refuse the first of two batches in
 flight and write the second. The first batch would then be refused for ever, or librdkafka would take it for written
@@ -31,33 +31,42 @@ have no sequences either.
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from crc32c import crc32c
 
+from logstore.producers.producer_entry import (
+    BATCHES_REMEMBERED,
+    NO_WRITES,
+    UNKNOWN_RUN,
+    UNPLACED,
+    CoordinatorWrites,
+    ProducedBatch,
+    ProducerEntry,
+    append_entries,
+    last_offset_of,
+    pack_after_batch,
+    pack_after_writes,
+    split_entries,
+)
+from logstore.producers.producer_table import NEVER, ProducerTable
 from logstore.producers.transactions import Transactions
 from wire.errors import ErrorCode, RefusedError
-from wire.markers import NO_COORDINATOR_EPOCH
-from wire.record_batch import SEQUENCE_MAX
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Sequence
 
     from logstore.segments.aborted_transactions import Abort
     from wire.markers import Marker
     from wire.record_batch import RecordBatch
 
-BATCHES_REMEMBERED: Final = 5
-"""How many of a producer's last batches are remembered.
+REFUSED_MAX: Final = 10_000
+"""The most producers of which one log remembers a refused batch."""
+SORTED_BY_ID_MAX: Final = 20_000
+"""Snapshots up to this size are sorted when they are loaded.
 
-This is the most requests that an idempotent client may have in flight (max.in.flight.requests.per.connection).
+Releases up to 0.5.0 wrote about 10,000 producers at most, in the order of their ids instead of their last offsets.
 """
-PRODUCERS_MAX: Final = 10_000
-"""The most producers that one log remembers, in about 12 MB. Those that have been idle longest are forgotten first."""
-RUN_MAX: Final = SEQUENCE_MAX // 2
-UNKNOWN_RUN: Final = -1
-UNPLACED: Final = -1
 NOTHING_FORGOTTEN: Final = -1
 ANYTHING_FORGOTTEN: Final = 2**63 - 1
 
@@ -69,9 +78,6 @@ TRANSACTIONS_VERSION: Final = 1002
 Only logs with transactions use it, so that a release without transactions can read the snapshots of all other logs.
 """
 _SNAPSHOT_HEAD: Final = struct.Struct(">hIqI")  # version crc forgotten_up_to producers
-_PRODUCER: Final = struct.Struct(">qhiB")  # producer_id epoch run batches
-_BATCH: Final = struct.Struct(">iiqqq")
-_COORDINATOR_WRITES: Final = struct.Struct(">iqqq")
 _CRC_END: Final = 6
 
 
@@ -79,80 +85,29 @@ class SnapshotError(ValueError):
     """The bytes are not an intact snapshot of a producer state."""
 
 
-@dataclass(slots=True)
-class ProducedBatch:
-    """A batch of an idempotent producer in the log; `timestamp_ms` is its greatest timestamp."""
+class ProducerSnapshot(NamedTuple):
+    """A producer state at one offset. It never changes, so any thread may use it."""
 
-    base_sequence: int
-    last_sequence: int
-    base_offset: int
-    last_offset: int
-    timestamp_ms: int
+    packed: dict[int, bytes]
+    forgotten_up_to: int
+    transactions: bytes | None
 
-    def encode(self) -> bytes:
-        sequences = self.base_sequence, self.last_sequence
-        return _BATCH.pack(*sequences, self.base_offset, self.last_offset, self.timestamp_ms)
+    def needs(self, batch: RecordBatch) -> bool:
+        """Return whether `batch` is one of its producer's remembered batches, or that producer's last marker."""
+        packed = self.packed.get(batch.producer_id)
+        return packed is not None and ProducerEntry(packed).names_offset(batch.last_offset)
 
-
-class CoordinatorWrites(NamedTuple):
-    """The last writes that coordinators made in a producer's name: markers, and a group's offsets in a transaction.
-
-    `coordinator_epoch` and `marker_offset` belong to the last marker. `last_offset` and `timestamp_ms` belong to the
-    last write of either kind.
-    """
-
-    coordinator_epoch: int
-    marker_offset: int
-    last_offset: int
-    timestamp_ms: int
+    def render(self) -> bytearray:
+        """Return the content of a snapshot file, with the producers in the order of their last offsets."""
+        version = SNAPSHOT_VERSION if self.transactions is None else TRANSACTIONS_VERSION
+        data = bytearray(_SNAPSHOT_HEAD.pack(version, 0, self.forgotten_up_to, len(self.packed)))
+        append_entries(data, iter(self.packed.values()), has_writes=self.transactions is not None)
+        data.extend(self.transactions or b"")
+        struct.pack_into(">I", data, 2, crc32c(memoryview(data)[_CRC_END:]))
+        return data
 
 
-NO_WRITES: Final = CoordinatorWrites(NO_COORDINATOR_EPOCH, UNPLACED, UNPLACED, -1)
-
-
-@dataclass(slots=True)
-class ProducerEntry:
-    """What the log remembers of one producer: its newest epoch, and its last batches in that epoch, oldest first.
-
-    `batches` is empty if only coordinators have written in that epoch. `last_append_ms` is the time of the last append,
-    by the monotonic clock.
-
-    `run` is the number of consecutive sequences, ending with the newest, that are known to be in the log. It is at most
-    half of all sequences, because sequences wrap around. UNKNOWN_RUN means that the log may have forgotten batches of
-    this epoch, so that any sequence may come next.
-    """
-
-    epoch: int
-    batches: tuple[ProducedBatch, ...]
-    run: int
-    last_append_ms: int
-    coordinated: CoordinatorWrites = NO_WRITES
-
-    @property
-    def last_timestamp_ms(self) -> int:
-        if self.batches and self.batches[-1].last_offset > self.coordinated.last_offset:
-            return self.batches[-1].timestamp_ms
-        return self.coordinated.timestamp_ms
-
-    @property
-    def next_sequence(self) -> int:
-        return (self.batches[-1].last_sequence + 1) & SEQUENCE_MAX if self.batches else 0
-
-    def duplicate_of(self, batch: RecordBatch) -> ProducedBatch | None:
-        """Return the remembered batch that has the same first and last sequence as `batch`, or None."""
-        sequences = batch.base_sequence, batch.last_sequence
-        return next((known for known in self.batches if (known.base_sequence, known.last_sequence) == sequences), None)
-
-    def has_written(self, batch: RecordBatch) -> bool:
-        """Return whether `batch` was certainly written, but before the batches that are still remembered.
-
-        That is so if all its sequences are within `run`, and older than those of the remembered batches.
-        """
-        # Sequences wrap around, so they are compared by their distance back from the next sequence.
-        first_back = (self.next_sequence - batch.base_sequence) & SEQUENCE_MAX
-        last_back = (self.next_sequence - batch.last_sequence) & SEQUENCE_MAX
-        remembered = (self.next_sequence - self.batches[0].base_sequence) & SEQUENCE_MAX
-        return remembered < last_back <= first_back <= self.run
+NO_PRODUCERS: Final = ProducerSnapshot({}, NOTHING_FORGOTTEN, None)
 
 
 class RefusedBatch(NamedTuple):
@@ -169,18 +124,10 @@ class RefusedBatch(NamedTuple):
 class ProducerState:
     """The producers that one log remembers."""
 
-    __slots__ = ("_refused", "entries", "forgotten_up_to", "transactions")
+    __slots__ = ("_refused", "entries", "transactions")
 
-    def __init__(
-        self, entries: dict[int, ProducerEntry] | None = None, *, forgotten_up_to: int = NOTHING_FORGOTTEN
-    ) -> None:
-        """Begin with these producers, by producer id.
-
-        `forgotten_up_to` is the greatest producer id that this log may have forgotten. An unknown producer with an id
-        up to that value may continue with any sequence.
-        """
-        self.entries = entries if entries is not None else {}
-        self.forgotten_up_to = forgotten_up_to
+    def __init__(self, *, forgotten_up_to: int = NOTHING_FORGOTTEN) -> None:
+        self.entries = ProducerTable({}, forgotten_up_to=forgotten_up_to)
         self.transactions: Transactions | None = None
         """The log's transactions, or None until the log has a transactional batch."""
         self._refused: dict[int, RefusedBatch] = {}
@@ -189,11 +136,14 @@ class ProducerState:
         An entry is removed as soon as the log has a new batch of that producer.
         """
 
-    def copy(self) -> ProducerState:
-        """Return an independent copy of the state. The copy shares the entries, which are never changed."""
-        other = ProducerState(dict(self.entries), forgotten_up_to=self.forgotten_up_to)
-        other.transactions = None if self.transactions is None else self.transactions.copy()
-        return other
+    @property
+    def forgotten_up_to(self) -> int:
+        """The greatest producer id that the log may have forgotten. Unknown producers up to it may use any sequence."""
+        return self.entries.forgotten_up_to
+
+    def snapshot(self) -> ProducerSnapshot:
+        transactions = None if self.transactions is None else self.transactions.render()
+        return ProducerSnapshot(self.entries.packed.copy(), self.forgotten_up_to, transactions)
 
     def is_in_transaction(self, producer_id: int) -> bool:
         return self.transactions is not None and producer_id in self.transactions.open
@@ -208,7 +158,7 @@ class ProducerState:
     def lacks_batches_of(self, producer_id: int, epoch: int) -> bool:
         """Return whether the log knows no batch of the producer, or only markers of its present epoch."""
         known = self.entries.get(producer_id)
-        return known is None or (known.epoch == epoch and not known.batches)
+        return known is None or (known.epoch == epoch and not known.batch_count)
 
     # ---- before an append
 
@@ -281,7 +231,7 @@ class ProducerState:
         return batch.producer_epoch == known.epoch and batch.base_sequence <= known.base_sequence
 
     def _remember_refused(self, batch: RecordBatch, *, is_invited: bool) -> None:
-        if batch.producer_id not in self._refused and len(self._refused) >= PRODUCERS_MAX:
+        if batch.producer_id not in self._refused and len(self._refused) >= REFUSED_MAX:
             del self._refused[next(iter(self._refused))]
         self._refused[batch.producer_id] = RefusedBatch(
             batch.producer_epoch, batch.base_sequence, BATCHES_REMEMBERED - 1, is_invited
@@ -364,7 +314,8 @@ class ProducerState:
             if duplicate is not None:
                 duplicates.append(duplicate)
             elif batch.producer_id >= 0:
-                ahead[batch.producer_id] = entry_after(known, batch.producer_epoch, _unplaced(batch), last_append_ms=0)
+                packed = pack_after_batch(batch.producer_id, known, batch.producer_epoch, _unplaced(batch))
+                ahead[batch.producer_id] = ProducerEntry(packed)
         if not duplicates:
             return None
         if len(duplicates) < len(batches) or not _are_adjacent(duplicates):
@@ -390,11 +341,11 @@ class ProducerState:
             self._check_overtakes_none(batch)
         if batch.base_sequence == known.next_sequence or batch.base_sequence < 0 or known.run == UNKNOWN_RUN:
             return None
-        if not known.batches and self._is_invited(batch):
+        if not known.batch_count and self._is_invited(batch):
             return None
         duplicate = known.duplicate_of(batch)
         if duplicate is None:
-            if known.batches and known.has_written(batch):
+            if known.batch_count and known.has_written(batch):
                 raise RefusedError(
                     ErrorCode.DUPLICATE_SEQUENCE_NUMBER,
                     f"{_producer_name(batch)} was written before the last {BATCHES_REMEMBERED} batches of its producer:"
@@ -418,99 +369,69 @@ class ProducerState:
             return base_sequence == known.next_sequence
         return base_sequence == 0 and (known is None or epoch > known.epoch)
 
-    def learn(self, producer_id: int, epoch: int, batch: ProducedBatch, *, now_ms: int) -> None:
-        """Remember a batch that is in the log as its producer's newest batch, even if `check` would refuse it."""
-        known = self.entries.get(producer_id)
-        if known is None:
-            self._make_space()
+    def learn(self, producer_id: int, epoch: int, batch: ProducedBatch, *, now_ms: int, is_young: bool = False) -> None:
+        """Remember a batch that is in the log as its producer's newest batch, even if `check` would refuse it.
+
+        `is_young` says that the producer has sent the batch just now. Otherwise the age of the batch is unknown.
+        """
         if self._refused:
             self._refused.pop(producer_id, None)
-        self.entries[producer_id] = entry_after(known, epoch, batch, last_append_ms=now_ms)
+        packed = pack_after_batch(producer_id, self.entries.get(producer_id), epoch, batch)
+        self.entries.put(producer_id, packed, now_ms, is_young=is_young)
 
-    def learn_transactional(self, producer_id: int, epoch: int, batch: ProducedBatch, *, now_ms: int) -> None:
+    def learn_transactional(
+        self, producer_id: int, epoch: int, batch: ProducedBatch, *, now_ms: int, is_young: bool = False
+    ) -> None:
         """Remember a transactional batch of a producer or group coordinator, and open its transaction if needed."""
         if batch.base_sequence >= 0:
-            self.learn(producer_id, epoch, batch, now_ms=now_ms)
+            self.learn(producer_id, epoch, batch, now_ms=now_ms, is_young=is_young)
         else:
             last = self.coordinator_writes(producer_id)
             writes = last._replace(last_offset=batch.last_offset, timestamp_ms=batch.timestamp_ms)
-            self._learn_coordinated(producer_id, epoch, writes, now_ms)
+            self._learn_coordinated(producer_id, epoch, writes, now_ms, is_young=is_young)
         self._used_transactions().begin(producer_id, batch.base_offset, now_ms=now_ms)
 
-    def learn_marker(self, marker: Marker, *, offset: int, timestamp_ms: int, now_ms: int) -> Abort | None:
+    def learn_marker(
+        self, marker: Marker, *, offset: int, timestamp_ms: int, now_ms: int, is_young: bool = False
+    ) -> Abort | None:
         """Remember a marker, and end its producer's transaction. Return the `Abort` if a transaction was aborted."""
         writes = CoordinatorWrites(marker.coordinator_epoch, offset, offset, timestamp_ms)
-        self._learn_coordinated(marker.producer_id, marker.producer_epoch, writes, now_ms)
+        self._learn_coordinated(marker.producer_id, marker.producer_epoch, writes, now_ms, is_young=is_young)
         return self._used_transactions().end(marker.producer_id, offset, commits=marker.commits)
 
     def coordinator_writes(self, producer_id: int) -> CoordinatorWrites:
         known = self.entries.get(producer_id)
         return NO_WRITES if known is None else known.coordinated
 
-    def _learn_coordinated(self, producer_id: int, epoch: int, writes: CoordinatorWrites, now_ms: int) -> None:
-        known = self.entries.get(producer_id)
-        if known is None:
-            entry = ProducerEntry(epoch, (), 0 if producer_id > self.forgotten_up_to else UNKNOWN_RUN, now_ms, writes)
-            self._make_space()
-        elif known.epoch == epoch:
-            entry = ProducerEntry(epoch, known.batches, known.run, now_ms, writes)
-        else:
-            entry = ProducerEntry(epoch, (), 0, now_ms, writes)
-        self.entries[producer_id] = entry
+    def _learn_coordinated(
+        self, producer_id: int, epoch: int, writes: CoordinatorWrites, now_ms: int, *, is_young: bool
+    ) -> None:
+        known, may_be_forgotten = self.entries.get(producer_id), producer_id <= self.entries.forgotten_up_to
+        packed = pack_after_writes(producer_id, known, epoch, writes, may_be_forgotten=may_be_forgotten)
+        self.entries.put(producer_id, packed, now_ms, is_young=is_young)
 
     def _used_transactions(self) -> Transactions:
-        if self.transactions is None:
-            self.transactions = Transactions()
-        return self.transactions
+        return self.transactions or self._set_transactions(Transactions())
+
+    def _set_transactions(self, transactions: Transactions) -> Transactions:
+        self.transactions, self.entries.in_transaction = transactions, transactions.open
+        return transactions
 
     # ---- forgetting
 
-    def _make_space(self) -> None:
-        open_count = 0 if self.transactions is None else len(self.transactions.open)
-        if len(self.entries) - open_count >= PRODUCERS_MAX:
-            self.forget_oldest(PRODUCERS_MAX // 10)
-
-    def _forgettable(self) -> list[int]:
-        return [producer_id for producer_id in self.entries if not self.is_in_transaction(producer_id)]
-
-    def expire(self, before_ms: int) -> int:
-        """Forget producers whose last append was before `before_ms`; returns their number."""
-        return self._forget([key for key in self._forgettable() if self.entries[key].last_append_ms < before_ms])
+    def expire(self, before_ms: int, count_max: int = NEVER) -> int:
+        """Forget up to `count_max` producers whose last append was before `before_ms`, and return their number."""
+        return self.entries.expire(before_ms, count_max)
 
     def accept_unknown_producers(self) -> None:
-        """Accept any sequence from unknown producers (KIP-360), because compaction may have removed their batches."""
-        self.forgotten_up_to = ANYTHING_FORGOTTEN
-
-    def forget_oldest(self, count: int) -> int:
-        """Forget the `count` producers with the oldest last append."""
-        return self._forget(sorted(self._forgettable(), key=lambda key: self.entries[key].last_append_ms)[:count])
-
-    def _forget(self, producer_ids: Iterable[int]) -> int:
-        count = 0
-        for producer_id in producer_ids:
-            del self.entries[producer_id]
-            self.forgotten_up_to = max(self.forgotten_up_to, producer_id)
-            count += 1
-        return count
+        """Accept any sequence from unknown producers (KIP-360), because their batches may have been removed."""
+        self.entries.forgotten_up_to = ANYTHING_FORGOTTEN
 
     # ---- snapshots
 
     def render(self) -> bytes:
         """Return the content of a snapshot file. Equal states give equal bytes."""
-        parts = [b""]
-        for producer_id, entry in sorted(self.entries.items()):
-            parts.append(_PRODUCER.pack(producer_id, entry.epoch, entry.run, len(entry.batches)))
-            parts += [batch.encode() for batch in entry.batches]
-            if self.transactions is not None:
-                parts.append(_COORDINATOR_WRITES.pack(*entry.coordinated))
-        version = SNAPSHOT_VERSION
-        if self.transactions is not None:
-            version = TRANSACTIONS_VERSION
-            parts.append(self.transactions.render())
-        parts[0] = _SNAPSHOT_HEAD.pack(version, 0, self.forgotten_up_to, len(self.entries))
-        data = bytearray(b"".join(parts))
-        struct.pack_into(">I", data, 2, crc32c(memoryview(data)[_CRC_END:]))
-        return bytes(data)
+        return bytes(self.snapshot().render())
 
     @classmethod
     def parse(cls, data: bytes, *, now_ms: int) -> ProducerState:
@@ -520,39 +441,21 @@ class ProducerState:
         version, crc, forgotten_up_to, count = _SNAPSHOT_HEAD.unpack_from(data)
         if version not in (SNAPSHOT_VERSION, TRANSACTIONS_VERSION) or crc != crc32c(memoryview(data)[_CRC_END:]):
             raise SnapshotError(f"version {version}, or the CRC does not match the bytes")
-        state = cls(forgotten_up_to=forgotten_up_to)
-        at = _SNAPSHOT_HEAD.size
+        has_transactions = version == TRANSACTIONS_VERSION
         try:
-            for _ in range(count):
-                producer_id, epoch, run, batches = _PRODUCER.unpack_from(data, at)
-                at += _PRODUCER.size
-                known = tuple(ProducedBatch(*_BATCH.unpack_from(data, at + i * _BATCH.size)) for i in range(batches))
-                at += batches * _BATCH.size
-                writes = NO_WRITES
-                if version == TRANSACTIONS_VERSION:
-                    writes = CoordinatorWrites(*_COORDINATOR_WRITES.unpack_from(data, at))
-                    at += _COORDINATOR_WRITES.size
-                state.entries[producer_id] = ProducerEntry(epoch, known, run, now_ms, writes)
-            if version == TRANSACTIONS_VERSION:
-                state.transactions = Transactions.parse(data[at:], now_ms=now_ms)
-                return state
+            packed, end = split_entries(data, _SNAPSHOT_HEAD.size, count, has_writes=has_transactions)
+            transactions = Transactions.parse(data[end:], now_ms=now_ms) if has_transactions else None
         except struct.error as error:
             raise SnapshotError(str(error)) from None
-        if at != len(data) or not all(entry.batches for entry in state.entries.values()):
+        if transactions is None and end != len(data):
             raise SnapshotError("the counts do not fit the bytes")
+        if count <= SORTED_BY_ID_MAX:
+            packed = dict(sorted(packed.items(), key=lambda item: last_offset_of(item[1])))
+        state = cls()
+        state.entries = ProducerTable(packed, forgotten_up_to=forgotten_up_to, now_ms=now_ms)
+        if transactions is not None:
+            state._set_transactions(transactions)
         return state
-
-
-def entry_after(known: ProducerEntry | None, epoch: int, batch: ProducedBatch, *, last_append_ms: int) -> ProducerEntry:
-    """Return a producer's entry after `batch` was appended. `known` is the entry before, or None for a new producer."""
-    run = ((batch.last_sequence - batch.base_sequence) & SEQUENCE_MAX) + 1
-    if known is None or known.epoch != epoch or not known.batches:
-        return ProducerEntry(epoch, (batch,), run, last_append_ms, NO_WRITES if known is None else known.coordinated)
-    if batch.base_sequence == known.next_sequence:
-        run = min(known.run + run, RUN_MAX)
-    return ProducerEntry(
-        epoch, (*known.batches[1 - BATCHES_REMEMBERED :], batch), run, last_append_ms, known.coordinated
-    )
 
 
 def _check_epoch(batch: RecordBatch, known: ProducerEntry) -> None:

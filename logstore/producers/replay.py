@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from logstore.producers.producer_state import UNPLACED, ProducedBatch
+from logstore.producers.producer_entry import UNPLACED, ProducedBatch
+from logstore.producers.producer_table import PRODUCERS_MAX
 from logstore.segments.batch_walk import BrokenBatchError
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import read_marker
@@ -46,10 +47,12 @@ def note_batch(
     timestamp_ms: int,
     *,
     now_ms: int,
+    is_young: bool = False,
 ) -> Abort | None:
     """Update `state` with a batch that has a producer id. Return the `Abort` if the batch aborts a transaction.
 
-    For a marker, `batch` must be the whole RecordBatch. For other batches the header is enough.
+    For a marker, `batch` must be the whole RecordBatch. For other batches the header is enough. `is_young` says
+    that the batch was written just now.
     """
     attributes = batch.attributes
     if attributes & CONTROL_BIT:
@@ -57,13 +60,15 @@ def note_batch(
         marker = read_marker(batch)
         if marker is None:
             return None
-        return state.learn_marker(marker, offset=base_offset, timestamp_ms=timestamp_ms, now_ms=now_ms)
+        return state.learn_marker(
+            marker, offset=base_offset, timestamp_ms=timestamp_ms, now_ms=now_ms, is_young=is_young
+        )
     last_sequence = (batch.base_sequence + last_offset - base_offset) & SEQUENCE_MAX
     produced = ProducedBatch(batch.base_sequence, last_sequence, base_offset, last_offset, timestamp_ms)
     if attributes & TRANSACTIONAL_BIT:
-        state.learn_transactional(batch.producer_id, batch.producer_epoch, produced, now_ms=now_ms)
+        state.learn_transactional(batch.producer_id, batch.producer_epoch, produced, now_ms=now_ms, is_young=is_young)
     else:
-        state.learn(batch.producer_id, batch.producer_epoch, produced, now_ms=now_ms)
+        state.learn(batch.producer_id, batch.producer_epoch, produced, now_ms=now_ms, is_young=is_young)
     return None
 
 
@@ -106,6 +111,8 @@ class Replay:
                 if head.producer_id in before:
                     _intact_batch(*before[head.producer_id])
             if head.producer_id >= 0:
+                if len(before) >= PRODUCERS_MAX:
+                    before.clear()  # a whole log may have millions of producers
                 before[head.producer_id] = segment, head
                 self._keep(
                     note_batch(

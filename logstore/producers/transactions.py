@@ -43,13 +43,6 @@ class Transactions:
         transaction already holds the last stable offset back.
         """
 
-    def copy(self) -> Transactions:
-        other = Transactions()
-        other.open, other._unstable = dict(self.open), self._unstable.copy()
-        other.first_abort_offset, other.last_abort_offset = self.first_abort_offset, self.last_abort_offset
-        other._first_open_offset = self._first_open_offset
-        return other
-
     def begin(self, producer_id: int, offset: int, *, now_ms: int) -> None:
         """Open a transaction at `offset`, unless the producer has an open transaction already."""
         if not self.open:

@@ -4,14 +4,8 @@ from random import Random
 
 import pytest
 
-from logstore.producers.producer_state import (
-    ANYTHING_FORGOTTEN,
-    BATCHES_REMEMBERED,
-    PRODUCERS_MAX,
-    ProducedBatch,
-    ProducerState,
-    SnapshotError,
-)
+from logstore.producers.producer_entry import BATCHES_REMEMBERED, ProducedBatch
+from logstore.producers.producer_state import ANYTHING_FORGOTTEN, ProducerState, SnapshotError
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import SEQUENCE_MAX, RecordBatch, build_batch
 
@@ -157,22 +151,10 @@ def test_several_batches_are_appended_all_or_none():
         [a_batch(4, 2), RecordBatch(build_batch([(None, b"plain", (), 1)]), 0)],
         [a_batch(0, epoch=1), a_batch(6)],
     ):
-        before = leader.end, dict(leader.state.entries)
+        before = leader.end, leader.state.render()
         assert leader.send(*batches) in {"OUT_OF_ORDER_SEQUENCE_NUMBER", "INVALID_PRODUCER_EPOCH"}
-        assert before == (leader.end, leader.state.entries)
+        assert before == (leader.end, leader.state.render())
     assert (6, 9) == leader.send(a_batch(6), a_batch(0, producer_id=8), a_batch(7), a_batch(1, producer_id=8))
-
-
-def test_too_many_producers_replace_the_ones_with_the_oldest_appends():
-    state = ProducerState()
-    for producer_id in range(PRODUCERS_MAX):
-        state.learn(producer_id, 0, ProducedBatch(0, 0, producer_id, producer_id, 0), now_ms=producer_id)
-    state.learn(0, 0, ProducedBatch(1, 1, PRODUCERS_MAX, PRODUCERS_MAX, 0), now_ms=PRODUCERS_MAX)
-    state.learn(PRODUCERS_MAX, 0, ProducedBatch(0, 0, 1, 1, 0), now_ms=PRODUCERS_MAX)
-    assert len(state.entries) <= PRODUCERS_MAX
-    assert {0, PRODUCERS_MAX} <= state.entries.keys()
-    assert 1 not in state.entries
-    assert PRODUCERS_MAX // 10 == state.forgotten_up_to
 
 
 def a_state(seed: int) -> ProducerState:
@@ -187,7 +169,7 @@ def a_state(seed: int) -> ProducerState:
 def test_a_snapshot_restores_the_same_state(seed):
     state = a_state(seed)
     found = ProducerState.parse(state.render(), now_ms=0)
-    assert (state.entries, state.forgotten_up_to) == (found.entries, found.forgotten_up_to)
+    assert (state.entries.packed, state.forgotten_up_to) == (found.entries.packed, found.forgotten_up_to)
     assert state.render() == found.render()
 
 
@@ -204,9 +186,9 @@ def test_no_damaged_byte_of_a_snapshot_goes_unnoticed():
         ProducerState.parse(data + b"\0", now_ms=0)
 
 
-def test_a_copy_stays_as_it_was():
+def test_a_snapshot_stays_as_it_was():
     state = a_state(2)
-    before = state.copy()
+    before = state.snapshot()
     rendered = state.render()
     state.learn(1, 9, ProducedBatch(0, 0, 900, 900, 0), now_ms=0)
     assert rendered == before.render() != state.render()

@@ -11,36 +11,14 @@ from msgspec.structs import astuple
 from logstore.log_config import LogConfig, TimestampType
 from logstore.producers.log_producers import SNAPSHOT_BATCHES, SNAPSHOT_BATCHES_AT_CLOSE
 from logstore.storage import PosixStorage
+from tests.logstore.idempotent_writes import DAY_MS, code_of, idempotent, send, snapshots
 from tests.logstore.owner import TOPIC_ID, Owner, append, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch, check_batches, stamp
 
-DAY_MS = 86_400_000
-
-
-def idempotent(sequence: int, count: int = 1, *, producer_id: int = 7, epoch: int = 0) -> bytearray:
-    records = [(None, b"%d" % (sequence + index), (), 1000 + sequence + index) for index in range(count)]
-    return build_batch(records, producer_id=producer_id, producer_epoch=epoch, base_sequence=sequence)
-
-
 ONE_BATCH = len(idempotent(0))
 CONFIG = LogConfig(segment_bytes=4 * ONE_BATCH, index_interval_bytes=100)
-
-
-def send(log, *buffers: bytearray, leader_epoch: int = 1, now_ms: int = 0):
-    buffer = bytearray().join(buffers)
-    return log.append(buffer, check_batches(buffer, max_batch_bytes=1 << 20), leader_epoch=leader_epoch, now_ms=now_ms)
-
-
-def code_of(log, *buffers: bytearray) -> ErrorCode:
-    with pytest.raises(RefusedError) as refusal:
-        send(log, *buffers)
-    return refusal.value.code
-
-
-def snapshots(storage) -> list[int]:
-    return [int(path[-29:-9]) for path in storage.paths(".snapshot")]
 
 
 def checkpointed(count: int):
@@ -237,7 +215,7 @@ def test_a_follower_that_takes_over_knows_every_retry(log):
     while follower.log_end_offset < log.log_end_offset:
         got = log.read(follower.log_end_offset, max_bytes=3 * ONE_BATCH, upper_offset=log.log_end_offset)
         follower.append_replicated(got.data, now_ms=0)
-    assert log.producers.state(log.segments).entries == follower.producers.state(follower.segments).entries
+    assert log.known_producers().entries.packed == follower.known_producers().entries.packed
     assert [(sequence, True) for sequence in range(3, 8)] == [
         (found.base_offset, found.is_duplicate)
         for found in (send(follower, idempotent(sequence), leader_epoch=2) for sequence in range(3, 8))
@@ -455,21 +433,6 @@ def test_no_jump_of_the_wall_clock_forgets_a_producer(wall_ms, storage):
     assert send(log, idempotent(0), now_ms=wall_ms).is_duplicate
     _, log = reopened(storage, LogConfig())
     assert send(log, idempotent(0), now_ms=wall_ms).is_duplicate
-
-
-def test_a_directory_remembers_only_so_many_producers(storage):
-    owner = Owner(storage).open()
-    owner.directory.producer_expiry._producers_max = 50
-    logs = [owner.log(partition) for partition in range(3)]
-    for producer_id in range(40):
-        owner.directory.tick(producer_id)
-        for log in logs[: 1 + (producer_id < 10)]:
-            send(log, idempotent(0, producer_id=producer_id))
-    for producer_id in range(40, 80):
-        send(logs[0], idempotent(0, producer_id=producer_id))
-    owner.directory.tick(100)
-    assert sum(len(log.producers) for log in logs) <= 50
-    assert set(range(45, 80)) <= set(logs[0].producers.state(logs[0].segments).entries), "the newest stay"
 
 
 # ---- those who never asked for it

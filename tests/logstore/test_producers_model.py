@@ -15,7 +15,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_stat
 
 from logstore.log_config import LogConfig
 from logstore.producers import log_producers
-from logstore.producers.producer_state import BATCHES_REMEMBERED, ProducedBatch
+from logstore.producers.producer_entry import BATCHES_REMEMBERED, ProducedBatch
 from tests.logstore.owner import TOPIC_ID, Owner, read_all
 from tests.logstore.redo.rings import give_rings
 from tests.logstore.simulated_storage import SimulatedStorage
@@ -46,11 +46,12 @@ def send(log, *buffers: bytearray, leader_epoch: int = 1):
     return log.append(buffer, check_batches(buffer, max_batch_bytes=1 << 20), leader_epoch=leader_epoch, now_ms=0)
 
 
+def entries_of(state):
+    return [(producer_id, state.entries[producer_id]) for producer_id in state.entries]
+
+
 def known(log):
-    return {
-        producer_id: (entry.epoch, entry.batches)
-        for producer_id, entry in log.producers.state(log.segments).entries.items()
-    }
+    return {producer_id: (entry.epoch, entry.batches) for producer_id, entry in entries_of(log.known_producers())}
 
 
 class ProducersAgainstModel(RuleBasedStateMachine):
@@ -260,8 +261,8 @@ class ProducersAgainstModel(RuleBasedStateMachine):
         assert read_all(self.log) == read_all(follower)
         assert known(self.log) == known(follower)
         state, other = self.log.producers.state(self.log.segments), follower.producers.state(follower.segments)
-        assert {key: entry.run for key, entry in state.entries.items()} == {
-            key: entry.run for key, entry in other.entries.items()
+        assert {key: entry.run for key, entry in entries_of(state)} == {
+            key: entry.run for key, entry in entries_of(other)
         }
 
 

@@ -11,7 +11,7 @@ from logstore.compaction.cleaner import find_cleanable
 from logstore.inspection import verify_directory
 from logstore.log_answers import OpenTransaction
 from logstore.log_config import LogConfig
-from logstore.producers import producer_state
+from logstore.producers import producer_table
 from logstore.producers.producer_state import ProducerState
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, clean, commit, read_batches, read_keyed
 from tests.logstore.damaged_logs import cut_file, flip
@@ -127,12 +127,12 @@ def test_a_late_copy_of_a_marker_does_not_end_the_next_transaction():
 
 
 def test_an_open_transaction_outlives_the_limits_of_age_and_number(monkeypatch):
-    monkeypatch.setattr(producer_state, "PRODUCERS_MAX", 10)
+    monkeypatch.setattr(producer_table, "PRODUCERS_MAX", 10)
     partition = Partition()
     send(partition.log, 1, b"a", sequence=0)
     for producer_id in range(2, 40):
         end(partition.log, producer_id, commits=True)
-    assert 11 == len(partition.log.producers)
+    assert 11 == len(partition.restart().known_producers().entries)
     partition.owner.directory.tick(0)
     partition.owner.directory.tick(10**9)
     assert 1 == len(partition.log.producers)
@@ -321,7 +321,7 @@ def test_a_marker_outlives_its_data_by_the_retention_of_deletions():
     clean(log, now_ms=100)
     assert [1, 5] == partition.markers(), "one has data, the other is the producer's last"
     assert not find_cleanable(log, 10**6, drops_tombstones=True).is_due
-    log.producers.expire(1)
+    log.known_producers().expire(1)
     clean(log, now_ms=100)
     assert [1] == partition.markers()
 
@@ -333,7 +333,7 @@ def test_an_old_snapshot_does_not_reopen_a_transaction_whose_marker_was_removed(
     partition.roll()
     end(partition.log, 1, commits=False)
     partition.roll()
-    partition.log.producers.expire(1)
+    partition.log.known_producers().expire(1)
     for _ in range(2):
         clean(partition.log)
     assert [] == partition.markers()

@@ -15,7 +15,7 @@ from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaning import TransactionData, TransactionWalk
 from logstore.inspection import verify_directory
 from logstore.log import aborts
-from logstore.producers.producer_state import ProducerState
+from logstore.producers.producer_table import ProducerTable
 from logstore.producers.transactions import Transactions
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, as_map, begin
 from tests.logstore.damaged_logs import cut_file, flip
@@ -193,8 +193,7 @@ class LogAgainstList:
     def forget_producers(self):
         """Not with compaction, where a restart finds older sequences of a forgotten producer, but not its last."""
         if not self.config.compacts:
-            self.log.producers.expire(1)
-            self.log.producers.forget_oldest(2)
+            self.log.known_producers().expire(1)
 
     def restart(self):
         self.random.choice([self.owner.close, self.storage.kill, lambda: self.storage.crash(self.random)])()
@@ -287,7 +286,7 @@ MUTANTS = {
     "cleaner goes to the high watermark": (cleaner, "_cleanable_end_offset", lambda log: log.high_watermark),
     "cleaner ignores aborts": (TransactionWalk, "abort_of", lambda *_: None),
     "marker goes before its data": (TransactionWalk, "on_marker", lambda *_: TransactionData.ABSENT),
-    "open transaction's producer forgotten": (ProducerState, "_forgettable", lambda state: list(state.entries)),
+    "open transaction's producer forgotten": (ProducerTable, "_oldest", lambda _, queue, *__: list(queue)),
     "lost index counts as empty": (aborts, "_replay", lambda *_: ([], 0)),
 }
 

@@ -31,7 +31,7 @@ def test_each_written_constructor_takes_and_stores_what_the_generated_one_does()
                 scope["__init__"](made, **values)
                 assert values == dataclasses.asdict(made)
                 names.add(name)
-    assert {"Fetched", "FetchAnswer", "FetchPosition", "FollowerFetch", "ProducerEntry", "ReadRequest"} <= names
+    assert {"Fetched", "FetchAnswer", "FetchPosition", "FollowerFetch", "ProducedBatch", "ReadRequest"} <= names
 
 
 @pytest.mark.parametrize(

@@ -42,6 +42,13 @@ async def test_a_ticket_allows_one_append_and_none_after_its_revocation(site):
     assert 1 == site.replica().high_watermark
 
 
+async def test_a_leader_without_memory_for_new_producers_still_takes_due_records(site):
+    site.replica().log.disk.producer_bytes_left = 0
+    leader = Leader(site)
+    await leader.append(await leader.issue())
+    assert 1 == site.replica().high_watermark
+
+
 async def test_a_log_that_has_forgotten_the_producer_is_searched_in_steps(site, monkeypatch):
     monkeypatch.setattr(target, "SEARCH_BYTES", 1)
     monkeypatch.setattr(target, "SEARCH_READS_MAX", 3)
@@ -49,7 +56,7 @@ async def test_a_log_that_has_forgotten_the_producer_is_searched_in_steps(site, 
     ticket = await leader.issue()
     await site.fill(4)
     await leader.append(ticket)
-    site.replica().log.known_producers().forget_oldest(9)
+    site.replica().log.known_producers().expire(2**62)
     assert TicketUse(is_written=False, search_offset=3) == await leader.revoke(ticket)
     assert TicketUse(is_written=True) == await leader.revoke(ticket, 3)
 

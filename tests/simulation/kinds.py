@@ -9,6 +9,7 @@ from tests.simulation.course import Course, ReplicationCourse
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.everything.course import EverythingCourse
 from tests.simulation.everything.faults import MachineFaults
+from tests.simulation.few_producers import FewProducersCourse
 from tests.simulation.flapping_links import FlappingLinks
 from tests.simulation.groups.course import GroupCourse, GroupNemesis
 from tests.simulation.late_joins import LateJoinCourse
@@ -34,6 +35,7 @@ REPLICATION: Final = "replication"
 CLOCKS: Final = "clocks"
 SLOW_DISKS: Final = "slow-disks"
 LATE_JOINS: Final = "late-joins"
+FEW_PRODUCERS: Final = "few-producers"
 OUTAGES: Final = "outages"
 FLAPPING: Final = "flapping"
 TRANSACTIONS: Final = "transactions"
@@ -63,6 +65,7 @@ KINDS: Final = {
     CLOCKS: Kind(ClockCourse, OnlyClocks),
     SLOW_DISKS: Kind(SlowDiskCourse, Nemesis),
     LATE_JOINS: Kind(LateJoinCourse, Nemesis),
+    FEW_PRODUCERS: Kind(FewProducersCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
     OUTAGES: Kind(OutageCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
     FLAPPING: Kind(ReplicationCourse, FlappingLinks),
     TRANSACTIONS: Kind(MixedFaultsCourse, TransactionNemesis, ((3, 3), (3, 3), (4, 3))),

@@ -33,13 +33,23 @@ from logstore.log.recovery import Recovery
 from logstore.partition_log import PartitionLog
 from logstore.producers.log_producers import LogProducers
 from logstore.producers.producer_state import ProducerState
+from logstore.producers.producer_table import NEVER, ProducerTable
 from logstore.storage import Bytes, Storage, parent_directory, write_fully
 from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.deciding.fitness import Handicap
 from metadata.directory_proofs import Verdict, judge
 from metadata.image import Image, Partition, Topic
 from tests.broker.replication import model_mutants
-from tests.simulation.kinds import CLOCKS, FLAPPING, LATE_JOINS, OPERATOR, OUTAGES, REPLICATION, SLOW_DISKS
+from tests.simulation.kinds import (
+    CLOCKS,
+    FEW_PRODUCERS,
+    FLAPPING,
+    LATE_JOINS,
+    OPERATOR,
+    OUTAGES,
+    REPLICATION,
+    SLOW_DISKS,
+)
 from tests.simulation.machine import Clock
 from tests.simulation.mutant import Mutant, Mutants
 from tests.simulation.watch import TOPIC
@@ -319,6 +329,13 @@ def a_restart_forgets_producers() -> Iterator[None]:
         producers._state = ProducerState()
 
     with patch.object(LogProducers, "begin_scan", begin):
+        yield
+
+
+@mutant("a recent producer is forgotten when memory is short", "S13", kind=FEW_PRODUCERS)
+def recent_producers_forgotten() -> Iterator[None]:
+    age = ProducerTable.age
+    with patch.object(ProducerTable, "age", lambda table, _, count_max: age(table, NEVER, count_max)):
         yield
 
 

@@ -23,6 +23,7 @@ from tests.simulation.kinds import (
     BACKUPS,
     CLOCKS,
     EVERYTHING,
+    FEW_PRODUCERS,
     FLAPPING,
     GROUPS,
     LATE_JOINS,
@@ -86,7 +87,7 @@ FOUND_IN_SECONDS = (
     "commits_stay_beyond_a_cut", "the_store_is_compared_by_epochs", "older_metadata_forgets_the_store",
     "a_cut_off_leader_keeps_its_readers",
     "a_second_quorum_serves_on", "the_session_is_a_lease", "lies_are_forgotten", "no_broker_epoch_check_at_a_join",
-    "compacted_logs_survive_a_cut", "crashed_logs_are_not_compared",
+    "compacted_logs_survive_a_cut", "crashed_logs_are_not_compared", "recent_producers_forgotten",
 )  # fmt: skip
 FIRST_SEEDS = {
     "revocations_forgotten_after_failover": 88,
@@ -190,6 +191,14 @@ def test_slow_disks_are_left_out_and_lose_nothing_when_other_faults_come(seed: i
 @pytest.mark.parametrize("seed", range(4))
 def test_s9_a_request_for_a_follower_s_former_process_does_not_put_it_in_sync(seed: int) -> None:
     assert checked(seed, LATE_JOINS).faults["late join"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(8))
+def test_s13_nodes_with_memory_for_few_producers_write_no_retry_twice(seed: int) -> None:
+    outcomes = checked(seed, FEW_PRODUCERS).outcomes
+    assert outcomes["new producer refused"]
+    assert outcomes["nodes that forgot producers"]
 
 
 @pytest.mark.long

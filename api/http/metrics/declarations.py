@@ -371,6 +371,21 @@ BY_SUBJECT: Final = {
             ["path"],
             page="docs/operate/set-aside-records.md",
         ),
+        Metric(
+            "kraft_log_directory_producer_bytes",
+            Kind.GAUGE,
+            "Memory of the idempotent producers, whose budget is `log.dir.producer.memory.bytes`.",
+            ["path"],
+            page="docs/reference/durability.md#how-long-producers-are-remembered",
+        ),
+        Metric(
+            "kraft_log_directory_forgotten_producer_age_seconds",
+            Kind.GAUGE,
+            "How long the producers that were last forgotten for lack of memory had been idle. Absent while none is "
+            "forgotten early.",
+            ["path"],
+            page="docs/reference/durability.md#how-long-producers-are-remembered",
+        ),
         Metric("kraft_log_sync_seconds", Kind.HISTOGRAM, "How long syncs and writes of the redo log took."),
         Metric(
             "kraft_redo_log_size_bytes",

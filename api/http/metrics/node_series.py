@@ -63,6 +63,8 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
         Family("kraft_redo_log_used_bytes"),
         Family("kraft_redo_log_size_bytes"),
     )
+    producer_bytes = Family("kraft_log_directory_producer_bytes")
+    forgotten_age = Family("kraft_log_directory_forgotten_producer_age_seconds")
     unmet = Family("kraft_setting_not_enforced")
     for key in sorted({text.split()[0].partition("=")[0] for text in node.config.unmet_prohibitions}):
         unmet.add(1, labels_of(setting=key))
@@ -75,6 +77,9 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
             slow.add(int(directory.is_slow), labels)
             redo_used.add(directory.redo_used_bytes, labels)
             redo_size.add(directory.redo_capacity_bytes, labels)
+            producer_bytes.add(directory.producer_bytes, labels)
+            if directory.forgotten_producer_idle_ms is not None:
+                forgotten_age.add(directory.forgotten_producer_idle_ms / 1000, labels)
     return [
         free,
         total,
@@ -82,6 +87,8 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
         slow,
         redo_used,
         redo_size,
+        producer_bytes,
+        forgotten_age,
         Family("kraft_log_sync_seconds").add_histogram(node.counts.log_syncs),
         Family("kraft_event_loop_delay_seconds").add_histogram(loop_delay.delays),
         Family("kraft_kafka_held_bytes").add(node.counts.request_bytes()),

@@ -19,9 +19,11 @@ from wire.messages.describe_producers import (
     DescribeProducersTopicResult,
 )
 from wire.messages.headers import RequestHeader
-from wire.record_batch import NO_SEQUENCE
+from wire.record_batch import NO_SEQUENCE, SEQUENCE_MAX
 
 NO_TRANSACTION: Final = -1
+LISTED_MAX: Final = 10_000
+"""How many of a partition's newest producers are listed, besides those with an open transaction."""
 
 
 def handle(
@@ -50,15 +52,16 @@ def _partition(node: Node, name: str, partition: int) -> DescribeProducersPartit
         first_offsets = {one.producer_id: one.first_offset for one in replica.log.open_transactions()}
     except RefusedError as refused:
         return DescribeProducersPartitionResult(partition, code_by_name(refused.code), refused.message)
+    entries = {one: state.entries[one] for one in sorted({*first_offsets, *state.entries.newest_ids(LISTED_MAX)})}
     producers = [
         ActiveProducer(
             producer_id,
             entry.epoch,
-            entry.batches[-1].last_sequence if entry.batches else NO_SEQUENCE,
+            (entry.next_sequence - 1) & SEQUENCE_MAX if entry.batch_count else NO_SEQUENCE,
             entry.last_timestamp_ms,
             entry.coordinated.coordinator_epoch,
             first_offsets.get(producer_id, NO_TRANSACTION),
         )
-        for producer_id, entry in state.entries.items()
+        for producer_id, entry in entries.items()
     ]
     return DescribeProducersPartitionResult(partition, active_producers=producers)

@@ -51,7 +51,8 @@ from logstore.log_answers import (
     TimestampOffset,
 )
 from logstore.log_config import LogConfig
-from logstore.producers.producer_state import ProducedBatch, ProducerState
+from logstore.producers.producer_entry import ProducedBatch
+from logstore.producers.producer_state import ProducerState
 from metadata.access.access_state import AccessControl
 from metadata.access.scram import credentials_of
 from metadata.applying.apply import apply

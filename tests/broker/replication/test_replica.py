@@ -237,7 +237,7 @@ async def test_s1_no_batch_overtakes_a_refused_one_of_a_producer_that_the_log_ma
     with pytest.raises(RefusedError, match="base_sequence 7 was refused before it"):
         append(8)
     assert [0, 1] == [append(7), append(8)]
-    log.known_producers().forget_oldest(1)
+    log.known_producers().expire(2**62)
     assert 2 == append(9)
 
 

@@ -288,7 +288,7 @@ async def test_a_producer_that_was_forgotten_between_its_transactions_goes_on_wi
             await writer.add()
             assert ErrorCode.NONE is await produce(client, writer.request(b"a", sequence), 10)
             await writer.end(commits=True, raises_epoch=False)
-            assert 1 == writer.replica().log.known_producers().forget_oldest(1)
+            assert 1 == writer.replica().log.known_producers().expire(2**62)
 
 
 async def test_an_offset_is_refused_if_its_topic_is_deleted_during_the_verification(writer, monkeypatch):

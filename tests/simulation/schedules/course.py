@@ -91,7 +91,7 @@ class ScheduleNemesis(Nemesis):
             for node_id, process in sorted(self.cluster.processes.items()):
                 for replica in () if process.node is None else process.node.replicas():
                     if replica.topic == LATER:
-                        self.cluster.act_as(node_id, lambda log=replica.log: log.known_producers().forget_oldest(99))
+                        self.cluster.act_as(node_id, lambda log=replica.log: log.known_producers().expire(2**62))
             self._later(0.02, forget)
 
         forget()

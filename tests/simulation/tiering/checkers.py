@@ -215,7 +215,7 @@ class StoreCheckers:
     def check_new_replica(self, log: PartitionLog) -> None:
         """Call it in the log's process."""
         self.new_replicas += 1
-        unknown = self._leaders_producers(log) - log.known_producers().entries.keys()
+        unknown = self._leaders_producers(log) - log.known_producers().entries.packed.keys()
         self._require("S13", not unknown, f"{log} begins without the producers {sorted(unknown)}")
 
     def _leaders_producers(self, log: PartitionLog) -> set[int]:
@@ -225,7 +225,8 @@ class StoreCheckers:
             if replica.key == log.key and replica.is_leader and (state := replica.log.producers._state) is not None:
                 return {
                     producer_id
-                    for producer_id, entry in state.entries.items()
-                    if entry.batches and deleted_to <= entry.batches[-1].last_offset < log.log_start_offset
+                    for producer_id in state.entries
+                    if (batches := state.entries[producer_id].batches)
+                    and deleted_to <= batches[-1].last_offset < log.log_start_offset
                 }
         return set()

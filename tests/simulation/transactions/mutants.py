@@ -142,11 +142,11 @@ def verification_without_a_guard() -> Iterator[None]:
 def open_producer_forgotten() -> Iterator[None]:
     expire = ProducerState.expire
 
-    def expire_all(state: ProducerState, before_ms: int) -> int:
-        for producer_id, entry in state.entries.items():
-            if state.transactions and state.is_in_transaction(producer_id) and entry.last_append_ms < before_ms:
-                state.transactions.forget(producer_id)
-        return expire(state, before_ms)
+    def expire_all(state: ProducerState, before_ms: int, count_max: int) -> int:
+        if (transactions := state.transactions) is not None:
+            for producer_id in [key for key, start in transactions.open.items() if start.time_ms < before_ms]:
+                transactions.forget(producer_id)
+        return expire(state, before_ms, count_max)
 
     with patch.object(ProducerState, "expire", expire_all):
         yield
