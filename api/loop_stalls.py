@@ -11,7 +11,6 @@ import asyncio
 import signal
 import threading
 from collections import Counter
-from pathlib import PurePath
 from time import monotonic, thread_time
 from types import FrameType
 from typing import Final, NamedTuple
@@ -102,7 +101,7 @@ def _place_of(frame: FrameType | None) -> _Place:
         if (code := frame.f_code) is _RUN_CALLBACK:
             return _Place(_name_of(frame.f_locals.get("self")), tuple(stack))
         if len(stack) < FRAMES_MAX:
-            stack.append(f"{'/'.join(PurePath(code.co_filename).parts[-3:])}:{frame.f_lineno} {code.co_qualname}")
+            stack.append(f"{frame.f_globals.get('__name__')}:{frame.f_lineno} {code.co_qualname}")
         frame = frame.f_back
     return _Place(None, tuple(stack[:1]))
 
