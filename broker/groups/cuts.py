@@ -11,7 +11,7 @@ later cut, so that it moves only once.
 """
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -68,6 +68,11 @@ class Cuts:
                 if cut_epoch > leader_epoch:
                     return Cut(topic.topic_id, partition.partition, cut_epoch)
         return None
+
+    def has_any(self, partitions: Iterable[TopicPartition]) -> bool:
+        """Whether a log in any topic of these partitions was cut. That is rare, and cheaper to ask than `outdating`."""
+        topics = map(self._image().topic, {one.topic for one in partitions})
+        return any(topic is not None and topic.cut_epochs for topic in topics)
 
     def outdating(self, partition: TopicPartition, committed: CommittedOffset | None) -> Cut | None:
         """Return the cut that makes this commit outdated, if there is one."""

@@ -158,7 +158,7 @@ class OffsetStore:
         """Return an error code for each partition of the commit, and the valid offsets as they must be stored."""
         limit, image = self._settings.offset_metadata_bytes_max, self._image()
         codes = dict.fromkeys(commit.offsets, ErrorCode.NONE)
-        accepted, stamps = {}, dict[str, Stamp]()
+        accepted, stamps, has_cuts = {}, dict[str, Stamp](), self.cuts.has_any(commit.offsets)
         for partition, offset in commit.offsets.items():
             if len(offset.metadata.encode()) > limit:
                 codes[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
@@ -169,7 +169,9 @@ class OffsetStore:
                 new = ready.stored
             else:
                 new = stamped(offset, stamp, now.wall_ms)
-            accepted[partition] = self.cuts.dated(group.group_id, partition, new, group.offsets.get(partition), now)
+            if has_cuts:
+                new = self.cuts.dated(group.group_id, partition, new, group.offsets.get(partition), now)
+            accepted[partition] = new
         return codes, accepted
 
     def _answer_once(self, call: Call[ChangeResult], codes: Codes) -> Callable[[ErrorCode], None]:
@@ -293,6 +295,8 @@ class OffsetStore:
         """
         offsets, changing = self.committed(group_id), self.changing_partitions(group_id)
         stable = {partition: offsets.get(partition) for partition in partitions if partition not in changing}
+        if not self.cuts.has_any(stable):
+            return stable
         return {partition: at for partition, at in stable.items() if self.cuts.outdating(partition, at) is None}
 
     # ---- cuts of logs (G4)
