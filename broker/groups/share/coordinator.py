@@ -12,6 +12,7 @@ even if the group is deleted and created again.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from itertools import groupby
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 from uuid import UUID
 
@@ -330,23 +331,28 @@ class ShareCoordinator:
         group is in use. A partition is planned again if its state has changed since `plan_reset`.
         """
         self.check_unused(group_id, now)
-        image = self.context.image()
-        if not all(image.partition(*partition) for partition in states):
+        # The work is done by topic, because hashing a topic's id for each partition would take most of the time.
+        image, by_topic = self.context.image(), dict[UUID, dict[int, PlannedReset]]()
+        for topic_id, run in groupby(states.items(), key=lambda entry: entry[0].topic_id):
+            by_topic.setdefault(topic_id, {}).update((partition.partition, plan) for partition, plan in run)
+        if not all(image.partition(key, end(plans)) for key, plans in by_topic.items() for end in (min, max)):
             raise RefusedError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "a topic has been deleted meanwhile")
         group = self._find_or_add(group_id, now)
         if group.presets is None and presets is not None:
             group.set_presets(presets)
-        by_topic: dict[UUID, dict[int, EncodedState]] = {}
-        for partition, (wanted, old, new) in states.items():
-            is_current = group.state_of(partition) is old and new.state.topic_name
-            made = new if is_current else self.plan_reset(group_id, partition, wanted, position).new
-            by_topic.setdefault(partition.topic_id, {})[partition.partition] = made
-        for topic_id, given in by_topic.items():
-            known = sorted(given.keys() & group.states.get(topic_id, {}).keys())
-            # A partition that is new to the group is written only once, with its final state.
-            group.add_topic(image.topics[topic_id], given)
-            for index in known:
-                group.put_state(SharedPartition(topic_id, index), *given[index])
+        for topic_id, plans in by_topic.items():
+            present, given = group.states.get(topic_id, {}), dict[int, EncodedState]()
+            for index, (wanted, old, new) in plans.items():
+                if present.get(index) is old and new.state.topic_name:
+                    given[index] = new
+                else:
+                    given[index] = self.plan_reset(group_id, SharedPartition(topic_id, index), wanted, position).new
+            if present or len(given) < len(image.topics[topic_id].partitions):
+                known = {index: new for index, new in given.items() if index in present}
+                # A partition that is new to the group is written only once, with its final state.
+                group.add_topic(image.topics[topic_id], given)
+                given = known
+            group.put_states(topic_id, given)
 
     def delete_topics(self, group_id: str, topic_ids: Iterable[UUID], now: Now) -> None:
         """Delete the group's states in these topics. Raises RefusedError if the group is unknown or in use."""

@@ -369,6 +369,26 @@ class ShareGroup(Group):
             written += self._update_tombstones(partition)
         self._write_state(partition, state, NO_CHAIN, written)
 
+    def put_states(self, topic_id: UUID, given: Mapping[int, EncodedState]) -> None:
+        """Do what `put_state` does for each of these partitions, but faster for thousands of them."""
+        with_updates = {index for key, index in self._chains if key == topic_id and index in given}
+        for index in sorted(with_updates):
+            self.put_state(SharedPartition(topic_id, index), *given[index])
+        # The last partition goes first, as in `add_topic`.
+        if not (others := sorted(given.keys() - with_updates, reverse=True)):
+            return
+        former = self.states.get(topic_id, {})
+
+        def put(states: dict[int, ShareState]) -> None:
+            self.states[topic_id] = states
+            if not states:
+                del self.states[topic_id]
+            self._started.pop(topic_id, None)
+            self._planned_image = None
+
+        put(former | {index: given[index].state for index in others})
+        self._journal.write([given[index].record for index in others], lambda _: put(former))
+
     def change_state(self, partition: SharedPartition, change: ShareState, *, may_snapshot: bool) -> ShareState | None:
         """Apply a change to a partition's state, and store it as an update, or as a snapshot if one is due and allowed.
 

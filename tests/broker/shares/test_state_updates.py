@@ -16,7 +16,15 @@ from broker.groups.kinds import read_kind_record
 from broker.groups.share import coordinator as coordinator_module
 from broker.groups.share.coordinator import ShareCoordinator
 from broker.groups.share.group import ShareGroup
-from broker.groups.share.state import HttpUse, SavedShare, SharedPartition, ShareState, StoredRange, Verdict
+from broker.groups.share.state import (
+    NOT_STARTED,
+    HttpUse,
+    SavedShare,
+    SharedPartition,
+    ShareState,
+    StoredRange,
+    Verdict,
+)
 from broker.groups.share.updates import size_bytes
 from broker.shares import letter_book
 from broker.shares.letter_book import LetterBook
@@ -28,6 +36,8 @@ TOPIC_ID = UUID(int=1)
 PARTITION = SharedPartition(TOPIC_ID, 0)
 NOW = Now(0, 0)
 SNAPSHOT, UPDATE = 1000, 1002
+WIDTH = 4
+"""The number of partitions of the topic that is reset."""
 
 
 class Coordinator:
@@ -338,3 +348,34 @@ def test_snapshots_that_are_due_together_are_spread_over_several_writes(monkeypa
         coordinator.append()
     kinds = [version_of(key) for key, value in coordinator.log[2:] if value is not None]
     assert [SNAPSHOT, UPDATE, UPDATE, SNAPSHOT] == kinds
+
+
+def starts_of(coordinator):
+    return {partition.partition: state.next_offset for partition, state in coordinator.group.partitions()}
+
+
+@pytest.mark.parametrize("known_count", [0, 2, WIDTH])
+@pytest.mark.parametrize("indexes", [[1, 3], range(WIDTH)])
+def test_a_reset_is_undone_if_the_log_refuses_it_and_else_loads_whole(known_count, indexes):
+    coordinator = Coordinator([])
+    group, image = coordinator.group, coordinator.image
+    image.topics[TOPIC_ID] = SimpleNamespace(topic_id=TOPIC_ID, name="jobs", partitions=[None] * WIDTH)
+    image.partition = lambda _topic_id, index: index < WIDTH
+    for index in range(known_count):
+        group.put_state(SharedPartition(TOPIC_ID, index), ShareState("jobs", next_offset=5))
+    if known_count:
+        group.change_state(SharedPartition(TOPIC_ID, 1), ShareState(sequence=1, next_offset=6), may_snapshot=False)
+    coordinator.append()
+    before = starts_of(coordinator)
+
+    def reset(*, is_refused):
+        partitions = [SharedPartition(TOPIC_ID, index) for index in indexes]
+        plans = {one: coordinator.core.plan_reset("g", one, ShareState(next_offset=9), 100) for one in partitions}
+        coordinator.core.reset("g", plans, None, 100, NOW)
+        coordinator.append(is_refused=is_refused)
+
+    reset(is_refused=True)
+    assert before == starts_of(coordinator)
+    reset(is_refused=False)
+    expected = dict.fromkeys(range(WIDTH), 0 if known_count else NOT_STARTED) | before | dict.fromkeys(indexes, 9)
+    assert expected == starts_of(coordinator) == starts_of(Coordinator(coordinator.log))
