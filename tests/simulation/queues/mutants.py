@@ -11,7 +11,7 @@ from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import RecordState, Verdict
 from broker.shares import queue
 from broker.shares.job_log import JobLog
-from broker.shares.partition import SharePartition
+from broker.shares.partition import Form, SharePartition
 from broker.shares.state_writer import StateWriter
 from tests.simulation.kinds import QUEUES
 from tests.simulation.mutant import Mutants
@@ -23,12 +23,13 @@ mutant = MUTANTS.add
 
 @contextlib.contextmanager
 def _storing(change: Any) -> Iterator[None]:
-    """Store the ranges that `change` makes of the true ones."""
+    """Store the ranges that `change` makes of the true ones. A count of 0 removes a range."""
     stored = SharePartition.stored
 
     def wrongly(core: SharePartition, *args: Any, **kwargs: Any) -> Any:
         state = stored(core, *args, **kwargs)
-        return structs.replace(state, ranges=change(state.ranges))
+        is_change = kwargs.get("form") is Form.CHANGE
+        return structs.replace(state, ranges=[one for one in change(state.ranges) if one.count or is_change])
 
     with patch.object(SharePartition, "stored", wrongly):
         yield
@@ -60,7 +61,10 @@ def failed_copies_count() -> Iterator[None]:
 
 @mutant("a new leader takes the records that were given out for finished", "Q2", kind=QUEUES)
 def locked_jobs_lost_after_failover() -> Iterator[None]:
-    with _storing(lambda ranges: [one for one in ranges if one.state != RecordState.AVAILABLE]):
+    def removed_if_available(one: Any) -> Any:
+        return structs.replace(one, count=0) if one.state == RecordState.AVAILABLE else one
+
+    with _storing(lambda ranges: list(map(removed_if_available, ranges))):
         yield
 
 
