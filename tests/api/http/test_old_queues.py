@@ -7,6 +7,7 @@ from collections import Counter
 import pytest
 
 from api.http.metrics import share_series
+from api.http.reads.group_records import decode_group_record
 from broker import steps
 from broker.groups import coordinator as records_loader
 from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
@@ -18,6 +19,7 @@ from broker.shares.context import ShareContext
 from cli.copying.state_restore import _queue_restores
 from tests.api.http.queues import HttpQueue
 from tests.api.http.real_groups import group_cluster
+from wire.record_batch import iterate_batches
 
 HOUR_MS = 3_600_000
 
@@ -174,3 +176,14 @@ async def test_the_metrics_count_the_queues_that_they_leave_out(api, monkeypatch
     lines = (await api("GET", "/metrics")).body.decode().splitlines()
     assert 1 == sum(line.startswith("kraft_share_group_lag{") for line in lines)
     assert "kraft_share_group_topics_omitted 2" in lines
+
+
+async def test_an_operator_can_read_the_updates_in_the_offsets_topic(api):
+    queue = await HttpQueue(api).create()
+    for count in 40, 2:
+        await fail_every_other_job(queue, count)
+    replica = node_of(queue).groups.shard(queue.name).replica
+    last = (await replica.fetch(replica.high_watermark - 1, max_bytes=1)).slice.data
+    record = decode_group_record(next(iterate_batches(last)).records()[-1])
+    assert "ShareStateUpdate" == json.loads(record.key)["type"]
+    assert 42 == json.loads(record.value)["change"]["next_offset"]
