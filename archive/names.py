@@ -8,6 +8,7 @@ another attempt. Ids are in hexadecimal, because some file systems ignore case.
 import re
 from collections.abc import Callable
 from enum import StrEnum
+from functools import lru_cache
 from typing import Annotated, Final, NamedTuple
 from uuid import UUID
 
@@ -70,4 +71,10 @@ def parse_key(key: str) -> PartitionKey | None:
     if found is None:
         return None
     topic_id, partition, name, number, writer_id, kind = found.groups()
-    return PartitionKey(UUID(topic_id), int(partition), name, int(number), UUID(writer_id), FileKind(kind))
+    return PartitionKey(_id_of(topic_id), int(partition), name, int(number), _id_of(writer_id), FileKind(kind))
+
+
+@lru_cache(maxsize=64)
+def _id_of(text: str) -> UUID:
+    """Parse an id. The many keys of a partition then share one object, which saves time and memory."""
+    return UUID(text)

@@ -76,7 +76,10 @@ class Store(Protocol):
         ...
 
     async def folders(self, prefix: str) -> Sequence[str]:
-        """Return the names of the folders directly beneath `prefix`, which ends with a slash. No file is listed."""
+        """Return the names of the folders directly beneath `prefix`, which ends with a slash. No file is listed.
+
+        Some servers also name a folder whose last file was deleted.
+        """
         ...
 
     async def sizes(self, prefix: str) -> dict[str, int]:

@@ -23,6 +23,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import nullcontext, suppress
+from itertools import chain
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -188,8 +189,8 @@ class Sweep:
         lists_all = lists_all or sum(map(self._requests_to_list, keys)) <= SMALL_STORE_REQUESTS
 
         def turn_s(key: Key) -> float:
-            listing = self._listings.get(key, Listing(0))
-            is_left_over = not self._is_stored(key[0]) and not listing.foreign_count
+            listing = self._listings.get(key, Listing(files_count=1))
+            is_left_over = not self._is_stored(key[0]) and listing.files_count > listing.foreign_count
             return -1.0 if is_left_over or listing.lacks_files else listing.next_s
 
         now_s = self._context.now_s
@@ -246,14 +247,17 @@ class Sweep:
             # Any object here may be one that the lost manifest or page names, so all stay (R3).
             self._is_complete = False
             return Listing(len(names), lacks_files=True)
-        unnamed, own_id = await _parsed(partition, names - named), self._image.quorum_id
+        unnamed_names = await keep(lambda name: name not in named, names)
+        unnamed, own_id = await _parsed(partition, unnamed_names), self._image.quorum_id
         # A file with a higher number than the committed manifest may belong to an upload that is still under way.
         garbage = await keep(lambda one: one.writer_id == own_id and (is_gone or one.number <= number), unnamed)
         foreign = await keep(lambda one: one.writer_id != own_id, unnamed)
         dropped = await self._dropped(partition, foreign, kept, retired) if foreign else []
         await self._delete(partition, [*garbage, *dropped])
-        names.difference_update(one.name for one in (*garbage, *dropped))
-        lacks_files = not named <= names
+        lacks_files = len(names) - len(unnamed_names) < len(named)
+        for some in runs(chain(garbage, dropped), DELETED_AT_ONCE):
+            names.difference_update(one.name for one in some)
+            await Pace().pause_if_due()
         return Listing(
             len(names),
             fingerprint=None if lacks_files else hash((state, frozenset(names))),

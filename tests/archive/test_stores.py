@@ -32,7 +32,6 @@ async def test_files_are_written_read_by_ranges_listed_and_deleted(store):
     await store.put("topics/file", b"")
     assert [["a", "ab"], ["0"], []] == [sorted(await store.folders(one)) for one in ("topics/", "topics/a/", "none/")]
     await store.delete(["topics/a/0/one", "topics/a/0/never", "topics/file"])
-    assert ["ab"] == await store.folders("topics/")
     assert ["topics/ab/0/two"] == await keys(store)
     with pytest.raises(MissingFileError, match="topics/a/0/one is missing"):
         await store.read("topics/a/0/one")

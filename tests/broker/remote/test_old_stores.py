@@ -109,6 +109,8 @@ async def test_an_idle_partition_is_listed_within_a_day_and_a_deleted_topic_at_o
     assert set() == present_files(folder)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.usefixtures("large")
 async def test_one_sweep_catches_up_with_any_number_of_checkpoints(site, folder, monkeypatch):
     monkeypatch.setattr(sweep, "RETIRED_AT_ONCE", 2)
@@ -121,6 +123,8 @@ async def test_one_sweep_catches_up_with_any_number_of_checkpoints(site, folder,
     assert await needed_files(folder) == present_files(folder)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.usefixtures("large")
 async def test_r3_a_checkpoint_stays_until_the_files_of_a_former_owner_that_it_names_are_deleted(
     tmp_path, folder, kraft, monkeypatch
