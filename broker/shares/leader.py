@@ -242,7 +242,7 @@ class ShareLeader:
             except RefusedError as refused:
                 queues[partition] = refused
         await _wait_until_open([queue for queue in queues.values() if isinstance(queue, Queue)])
-        ended: list[list[tuple[int, int]]] = []
+        ended: list[list[tuple[int, int]] | None] = []
         sequences, pace = dict[Queue, int](), Pace()
         for partition, lock_id, verdict, first, end in call.settlements:
             if pace.is_due:
@@ -258,13 +258,14 @@ class ShareLeader:
                 # whether this leader is fenced.
                 sequences[queue] = queue.changed()
             else:
-                ended.append([])
+                # The queue may have closed in a pause, after it has taken the earlier settlements of this call (Q1).
+                ended.append(None)
         if sequences:
             await next(iter(sequences)).writer.wait_until_saved()
         failures = []
         for index, (one, spans) in enumerate(zip(call.settlements, ended, strict=True)):
             queue = queues[one.partition]
-            if isinstance(queue, Queue) and queue in sequences and queue.is_saved(sequences[queue]):
+            if spans is not None and isinstance(queue, Queue) and queue.is_saved(sequences[queue]):
                 failures += [Unsettled(index, *span, ErrorCode.INVALID_RECORD_STATE, LOCK_ENDED) for span in spans]
             else:
                 error = queue.unavailable_error() if isinstance(queue, Queue) else queue

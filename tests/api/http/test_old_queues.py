@@ -136,6 +136,24 @@ async def test_large_states_are_written_and_loaded_in_turns_of_their_own(api, ca
     assert len(decoded) >= 4
 
 
+async def test_q1_no_accept_is_confirmed_that_came_after_its_queue_was_closed(api, monkeypatch):
+    queue = await HttpQueue(api).create(*["job"] * 9)
+    jobs = (await queue.acquire(9, timeout=20_000))[::2]
+    changed = queue_module.Queue.changed
+
+    def close_in_the_next_pause(opened):
+        monkeypatch.setattr(queue_module.Queue, "changed", changed)
+        asyncio.get_running_loop().call_soon(opened.close_as_follower)
+        return changed(opened)
+
+    monkeypatch.setattr(steps, "STEP_S", 0)
+    monkeypatch.setattr(queue_module.Queue, "changed", close_in_the_next_pause)
+    codes = await queue.acknowledge("accept", jobs)
+    accepted = {job["offset"] for job, code in zip(jobs, codes, strict=True) if code == 200}
+    assert 0 in accepted
+    assert set(range(9)) - accepted == {job["offset"] for job in await queue.acquire(9, timeout=20_000)}
+
+
 async def rejected_jobs(api, count):
     queue = await HttpQueue(api).create(*["job"] * count)
     await queue.acknowledge("reject", await queue.acquire(count, timeout=20_000))
