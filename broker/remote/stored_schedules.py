@@ -9,7 +9,6 @@ read, whatever follows the last stretch is read afterwards too.
 
 from collections import Counter
 from collections.abc import Iterable
-from contextlib import suppress
 from typing import Final
 from uuid import UUID
 
@@ -25,9 +24,10 @@ from archive.schedule_files import (
     schedule_files_of,
     schedule_sections,
 )
-from archive.schedule_pages import encode_export
+from archive.schedule_pages import decode_export, encode_export
 from archive.schedules import ScheduleExport, SchedulePage
-from archive.store import Store
+from archive.store import Store, StoreError
+from broker.event_log import logger
 from broker.remote.context import RemoteContext
 from broker.steps import gather, runs
 from metadata.image import LONGEVITY_METADATA_VERSION
@@ -79,12 +79,24 @@ class ScheduleCopy:
         return schedule_sections([], files)
 
     async def _earlier_files(self) -> dict[str, ScheduleFile]:
-        """Return the previous checkpoint's files that the store still has whole, by their versions."""
-        with suppress(*LOST_FILE):
+        """Return the previous checkpoint's files that the store still has whole, by their versions.
+
+        Each checkpoint also reads one of them in turn. Otherwise all later checkpoints could share a damaged file.
+        """
+        try:
             files = schedule_files_of(await read_checkpoint(self._store, self._previous_number))
-            sizes = await self._store.sizes(SCHEDULES_PREFIX) if files else {}
-            return {file.version: file for file in files if sizes.get(file.key) == file.size_bytes}
-        return {}
+        except LOST_FILE:
+            return {}
+        if not files:
+            return {}
+        sizes = await self._store.sizes(SCHEDULES_PREFIX)
+        key = sorted(file.key for file in files)[self._previous_number % len(files)]
+        try:
+            decode_export(await self._store.read(key), place=f"{key} in {self._store.url}")
+        except StoreError as error:
+            logger().warning("file of schedules not reused", reason=str(error))
+            sizes.pop(key, None)
+        return {file.version: file for file in files if sizes.get(file.key) == file.size_bytes}
 
     async def _read(self, shard: int, offset: int, end_offset: int | None) -> list[SchedulePage]:
         """Return the pending schedules between these offsets of a coordinator's log."""

@@ -107,6 +107,17 @@ async def test_a_lost_file_of_schedules_is_named_and_written_again(stored, folde
     assert 120 == len(await SchedulingSite(target.cluster).pending())
 
 
+async def test_a_file_of_schedules_that_has_rotted_is_not_shared_for_ever(stored, folder, monkeypatch):
+    monkeypatch.setattr(stretches, "STRETCH_SCHEDULES_MAX", 1_000)
+    await stored.checkpoint()
+    paths = list((folder / "schedules").iterdir())
+    for path in paths:
+        path.write_bytes(path.read_bytes()[:-1] + bytes([path.read_bytes()[-1] ^ 1]))
+    for _ in range(3 * len(paths)):  # a replaced file changes the turns of the others
+        await stored.checkpoint()
+    assert 120 == len(await values_in(folder))
+
+
 async def test_schedules_move_into_files_only_with_metadata_version_8(stored, folder, monkeypatch):
     with monkeypatch.context() as earlier:
         earlier.setattr(stored_schedules, "LONGEVITY_METADATA_VERSION", LATEST_METADATA_VERSION + 1)
