@@ -61,7 +61,7 @@ if TYPE_CHECKING:
     from wire.record_batch import RecordBatch
 
 REFUSED_MAX: Final = 10_000
-"""The most producers of which one log remembers a refused batch."""
+"""The most producers of which one log remembers a refused batch. The earliest refusal is forgotten first."""
 SORTED_BY_ID_MAX: Final = 20_000
 """Snapshots up to this size are sorted when they are loaded.
 
@@ -231,7 +231,9 @@ class ProducerState:
         return batch.producer_epoch == known.epoch and batch.base_sequence <= known.base_sequence
 
     def _remember_refused(self, batch: RecordBatch, *, is_invited: bool) -> None:
-        if batch.producer_id not in self._refused and len(self._refused) >= REFUSED_MAX:
+        # A repeated refusal goes to the end, because the batches behind it are about to arrive again (S1).
+        self._refused.pop(batch.producer_id, None)
+        if len(self._refused) >= REFUSED_MAX:
             del self._refused[next(iter(self._refused))]
         self._refused[batch.producer_id] = RefusedBatch(
             batch.producer_epoch, batch.base_sequence, BATCHES_REMEMBERED - 1, is_invited

@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from logstore.producers import producer_state
 from logstore.producers.producer_entry import BATCHES_REMEMBERED, ProducedBatch
 from logstore.producers.producer_state import ANYTHING_FORGOTTEN, ProducerState, SnapshotError
 from wire.errors import ErrorCode, RefusedError
@@ -94,6 +95,15 @@ def test_the_second_of_two_batches_cannot_overtake_a_first_that_was_refused():
     assert "OUT_OF_ORDER_SEQUENCE_NUMBER" == leader.send(a_batch(1))
     assert (0, 0) == leader.send(a_batch(0))
     assert (1, 1) == leader.send(a_batch(1))
+
+
+def test_s1_a_batch_that_is_refused_again_is_not_forgotten_among_many_refusals(monkeypatch):
+    monkeypatch.setattr(producer_state, "REFUSED_MAX", 3)
+    leader = Leader(ProducerState(forgotten_up_to=ANYTHING_FORGOTTEN))
+    for producer_id in (7, 8, 9, 7, 10):
+        leader.state.note_refused(a_batch(0, producer_id=producer_id))
+    assert "NOT_ENOUGH_REPLICAS" == leader.send(a_batch(1, producer_id=7))
+    assert (0, 0) == leader.send(a_batch(0, producer_id=7))
 
 
 def test_a_forgotten_producer_goes_on_where_it_was():
