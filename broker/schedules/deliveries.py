@@ -9,8 +9,8 @@ to each partition in four steps:
 4. The coordinator commits the end of the intent, together with each schedule's end or next time.
 
 A successor that finds an intent begins with the revocation. A replaced coordinator can't commit an intent, so it sends
-nothing that its successor does not know of. A schedule whose record was not written
-waits at an obstacle (`timetable.py`).
+nothing that its successor does not know of. A schedule whose record was not written waits at an obstacle
+(`timetable.py`).
 """
 
 import asyncio
@@ -193,7 +193,7 @@ class Deliveries:
         for partition, some in by_partition.items():
             if (topic_id, partition) in self._busy:
                 stall = self._core.timetable(topic_id).stalls.get(partition)
-                self._postpone(topic_id, some, stall or f"writes to {topic.name}-{partition} are slow")
+                await self._postpone(topic_id, some, stall or f"writes to {topic.name}-{partition} are slow")
             else:
                 self._busy.add((topic_id, partition))
                 left.difference_update(due.digest for due in some)
@@ -225,17 +225,18 @@ class Deliveries:
         free = (one for one in partitions if (topic.topic_id, one) not in self._busy and image.leader_of(topic, one))
         return next(free, first % count)
 
-    def _postpone(self, topic_id: UUID, some: Iterable[_Due], reason: str) -> None:
-        """Postpone schedules whose partition takes no writes.
+    async def _postpone(self, topic_id: UUID, some: Iterable[_Due], reason: str) -> None:
+        """Postpone held schedules whose partition takes no writes.
 
         Those that may go to any partition get their own obstacle, because they need not wait for this partition.
         """
-        topic = self._node.image.topics.get(topic_id)
+        topic, pace = self._node.image.topics.get(topic_id), Pace()
         has_others = topic is not None and len(topic.partitions) > 1
         for due in some:
             may_move = has_others and due.schedule.key is None and due.schedule.partition is None
             own_reason = f"{reason} (another partition is tried next)" if may_move else reason
             self._postpone_one(topic_id, due.digest, own_reason, Cause.OUTAGE)
+            await pace.pause_if_due()
 
     def _postpone_one(self, topic_id: UUID, digest: bytes, reason: str, cause: Cause) -> None:
         present = present_at(self._node)
@@ -260,7 +261,7 @@ class Deliveries:
             intent = Intent(topic_id, partition, ticket, [(due.digest, due.when) for due in some])
             await self._shard.write([LogRecord(intent_key(intent), encode_value(now_ms, intent))])
         except _FAILURES as error:
-            self._postpone(topic_id, some, error.message)
+            await self._postpone(topic_id, some, error.message)
         else:
             await self._append(intent, some, now_ms)
         self._end(topic_id, partition, [due.digest for due in some])
@@ -281,12 +282,14 @@ class Deliveries:
             failure = None if await self._was_written(intent) else unknown.message
         await self._settle(intent, [] if invalid or failure is not None else some)
         if failure is not None:
-            self._postpone(topic_id, some, failure)
+            await self._postpone(topic_id, some, failure)
         # The valid records of a refused batch stay due, so the next round writes them without the invalid ones.
+        pace = Pace()
         for index, message in invalid:
             # The rest of such a message may quote the record, which not every reader of the reason may see.
             reason = message.partition(": ")[0]
             self._postpone_one(topic_id, some[index].digest, reason, Cause.RECORD)
+            await pace.pause_if_due()
 
     async def _resume(self, intent: Intent) -> None:
         """Finish a delivery that an earlier coordinator has begun."""

@@ -5,6 +5,7 @@ import datetime as dt
 
 import pytest
 
+from broker import steps
 from broker.schedules import changes, core, deliveries, host, timetable
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
@@ -13,6 +14,7 @@ from tests.api.http.logins import basic
 from tests.api.kafka.rights import CLOSED, allow, set_acls
 from tests.schedules.sites import HOUR_S, eventually, scheduling_site, text
 from tests.waiting import until
+from wire.errors import ErrorCode, RefusedError
 from wire.partitioner import partition_for_key
 
 
@@ -191,6 +193,31 @@ async def test_refused_records_do_not_wait_for_a_retry_when_their_topic_changes(
     await eventually(lambda: _all_have_obstacles(site))
     await site.configure(**remedy)
     assert 60 == len(await site.delivered())
+
+
+@pytest.mark.parametrize("is_outage", [False, True])
+async def test_the_records_of_a_refused_batch_are_postponed_in_steps(site, monkeypatch, is_outage):
+    entries = [{"value": text("x"), "delay_s": HOUR_S}] * 120
+    await site.http("POST", "/topics/t/schedules:batch", json={"entries": entries})
+    await site.configure(cleanup_policy="compact")
+    postpone, in_this_turn, counts = timetable.Timetable.postpone, [], []
+
+    def count(*arguments):
+        asyncio.get_running_loop().call_soon(in_this_turn.clear)
+        in_this_turn.append(postpone(*arguments))
+        counts.append(len(in_this_turn))
+
+    async def refuse(*_):
+        raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "no leader")
+
+    if is_outage:
+        monkeypatch.setattr(deliveries.Deliveries, "_ask_leader", refuse)
+    monkeypatch.setattr(timetable.Timetable, "postpone", count)
+    monkeypatch.setattr(steps, "STEP_S", 0)
+    site.move_time(HOUR_S + 1)
+    await eventually(lambda: _all_have_obstacles(site))
+    assert len(counts) >= 120
+    assert max(counts) <= len(site.cores())
 
 
 async def _all_have_obstacles(site):
