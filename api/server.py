@@ -287,7 +287,7 @@ class _Process:
 
     def _new_kafka_listeners(self) -> list[KafkaListener]:
         config = self._config
-        apis = SERVED if self._parent is None else self._parent.failing.served(SERVED)
+        apis = SERVED if self._parent is None else self._parent.failing.served()
         return [
             KafkaListener(
                 self._served.kafka,

@@ -42,8 +42,8 @@ def named_imports() -> Iterator[NamedImport]:
     yield from commands_of(root)
     for location in shims.SHIMS.values():
         yield NamedImport(shims.__name__, location.replace(":", "."), "click.Command")
-    for path in registry.HANDLER_PATHS:
-        yield NamedImport(registry.__name__, f"api.kafka.{path}", "Handler")
+    for path in registry.HANDLERS.values():
+        yield NamedImport(registry.__name__, f"api.kafka.{path}", "ServedApi")
 
 
 def write_copy(folder: Path) -> None:

@@ -9,7 +9,7 @@ def test_commands_subcommands_tools_and_handlers_become_imports_with_a_type(tmp_
         ("cli/main.py", "click.Command", "cli.up", "up"),
         ("cli/group.py", "click.Command", "cli.jobs.retry", "retry"),
         ("cli/kafka_tools/shims.py", "click.Command", "cli.kafka_tools.topics", "kafka_topics"),
-        ("api/kafka/registry.py", "Handler", "api.kafka.groups.heartbeat", "handle"),
+        ("api/kafka/registry.py", "ServedApi", "api.kafka.groups.heartbeat", "handle"),
     ):
         assert (
             f"-> {annotation}:\n    from {module} import {name}\n    return {name}\n" in (tmp_path / file).read_text()

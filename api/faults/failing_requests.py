@@ -7,7 +7,7 @@ fail.
 
 import os
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple
 
 from aiohttp import web
@@ -19,7 +19,7 @@ from api.http.routing.route import route_of
 from api.kafka.context import Caller
 from api.kafka.order.served_api import Answer, Handler, ServedApi
 from api.kafka.records import produce
-from api.kafka.registry import NEEDS
+from api.kafka.registry import HANDLERS, ServedApis, load_api
 from api.kafka.rights.guard import refusal
 from api.kafka.rights.needs import LongCheck, Remainder
 from api.kafka.rights.rights import Rights
@@ -27,7 +27,7 @@ from broker.now_or_later import then
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.access.client_quotas import QuotaKey
 from wire.errors import ErrorCode, RefusedError
-from wire.messages import API, ApiKey
+from wire.messages import ApiKey
 from wire.messages.fetch import FetchRequest, FetchResponse
 from wire.messages.headers import RequestHeader
 from wire.schema import NO_UUID
@@ -64,9 +64,14 @@ class FailingRequests:
         fault = Fault(RefusedError(code, f"{code.name}: a test asked for this error"), pipe)
         self._faults.setdefault(key, deque()).append(fault)
 
-    def served(self, apis: Mapping[int, ServedApi]) -> Mapping[int, ServedApi]:
+    def served(self) -> ServedApis:
         """Return the Kafka APIs with their handlers wrapped, so that a request fails while its API has a fault."""
-        return {key: api._replace(handle=self._failing(ApiKey(key), api.handle)) for key, api in apis.items()}
+
+        def load(key: ApiKey) -> ServedApi:
+            served = load_api(key)
+            return served._replace(handle=self._failing(key, served.handle))
+
+        return ServedApis(HANDLERS, load)
 
     def middleware(self) -> Callable[..., Awaitable[web.StreamResponse]]:
         """Return the aiohttp middleware that applies produce and fetch faults to clients' HTTP requests."""
@@ -166,20 +171,20 @@ def _refused(key: ApiKey, handle: Handler, asked: tuple[Caller, RequestHeader, A
     if key is ApiKey.PRODUCE:
         return produce.refuse(caller, header, request, error)
     if key in ERROR_OF_WHOLE:
-        return refusal(API[key].response, error)
+        return refusal(key, error)
     try:
-        verdict = NEEDS[key](_NoRights(caller, error), header.api_version, request)
+        verdict = load_api(key).needs(_NoRights(caller, error), header.api_version, request)
     except RefusedError as refused:
-        return refusal(API[key].response, refused)
+        return refusal(key, refused)
     if isinstance(verdict, Remainder):
         return then(handle(caller, header, verdict.request), verdict.complete)
-    return refusal(API[key].response, error) if verdict is None or isinstance(verdict, LongCheck) else verdict
+    return refusal(key, error) if verdict is None or isinstance(verdict, LongCheck) else verdict
 
 
 def _api_key(name: str) -> ApiKey:
-    found = {_plain(key.name): key for key in NEEDS}
+    found = {_plain(key.name): key for key in HANDLERS}
     if (key := found.get(_plain(name))) is None:
-        raise ValueError(f"no API is called {name!r}; there are {', '.join(key.name.lower() for key in NEEDS)}")
+        raise ValueError(f"no API is called {name!r}; there are {', '.join(key.name.lower() for key in HANDLERS)}")
     return key
 
 

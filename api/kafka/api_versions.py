@@ -12,6 +12,8 @@ import re
 from typing import Final, Protocol
 
 from api.kafka.context import ListenerContext
+from api.kafka.declaration import kafka_api
+from api.kafka.rights.needs import nothing
 from metadata.image import (
     FIRST_METADATA_VERSION,
     LATEST_METADATA_VERSION,
@@ -62,7 +64,8 @@ class Client(Protocol):
     def listener(self) -> ListenerContext: ...
 
 
-def handle(caller: Client, header: RequestHeader, request: ApiVersionsRequest) -> ApiVersionsResponse:
+def list_versions(caller: Client, header: RequestHeader, request: ApiVersionsRequest) -> ApiVersionsResponse:
+    """Return the response to ApiVersions. A connection whose client has not logged in yet calls this directly."""
     who = (request.client_software_name, request.client_software_version)
     if header.api_version >= WHO_SINCE and not all(_SOFTWARE.fullmatch(word) for word in who):
         return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
@@ -84,6 +87,9 @@ def handle(caller: Client, header: RequestHeader, request: ApiVersionsRequest) -
         finalized_features_epoch=image.applied_index,
         finalized_features=[FinalizedFeatureKey(name, level, level) for name, level in levels.items() if level],
     )
+
+
+handle: Final = kafka_api(needs=nothing)(list_versions)
 
 
 def answer_unsupported_version(caller: Client) -> ApiVersionsResponse:

@@ -17,7 +17,7 @@ Invariants:
 import asyncio
 import ssl
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -29,13 +29,20 @@ from api.kafka.flow.outgoing import OutgoingAnswers
 from api.kafka.flow.pending_answer import PendingAnswer
 from api.kafka.flow.record_checks import RecordChecks
 from api.kafka.flow.throttle import Throttle
-from api.kafka.list_rules import ONE_AT_A_TIME
 from api.kafka.lists.long_messages import encode_long_answer, is_long_answer
 from api.kafka.login.login import Login
 from api.kafka.order.request_order import RequestOrder
 from api.kafka.records.produce import NoAnswerError
 from api.kafka.records.repeated_produce import NotRepeated, PendingProduce, RepeatedProduces
-from api.kafka.registry import SERVED, SERVED_TO_FOLLOWERS, SERVED_TO_LOG_IN, SERVED_WITHOUT_LOGIN
+from api.kafka.registry import (
+    HANDLERS,
+    SERVED,
+    SERVED_TO_FOLLOWERS,
+    SERVED_TO_LOG_IN,
+    SERVED_WITHOUT_LOGIN,
+    ServedApis,
+    load_api,
+)
 from broker.access.identity import ANONYMOUS, UNPROVEN_FOLLOWER, Identity
 from broker.access.quota_usage import quota_client
 from broker.calls.messages import CALLS_MECHANISM, RECORDS_MECHANISM
@@ -55,7 +62,7 @@ from wire.connection import (
     RequestHeader,
     ServerConnection,
 )
-from wire.messages import ApiKey
+from wire.messages import API, ApiKey
 from wire.messages.sasl_authenticate import SaslAuthenticateResponse
 from wire.messages.sasl_handshake import SaslHandshakeResponse
 from wire.schema import Buffer, Message
@@ -66,7 +73,7 @@ if TYPE_CHECKING:
 
     AnyAnswer = Answer | bytes | PendingProduce
 
-PRODUCE: Final = SERVED[ApiKey.PRODUCE]
+PRODUCE: Final = load_api(ApiKey.PRODUCE)
 NAMING_LEADERS: Final = frozenset({ApiKey.METADATA.value, ApiKey.FIND_COORDINATOR.value})
 """The APIs that name leaders and coordinators. Such a request is handled only when no earlier answer is pending.
 
@@ -90,7 +97,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         on_open: Callable[["KafkaConnection"], None],
         on_lost: Callable[["KafkaConnection"], None],
         buffers: ReceiveBuffers,
-        apis: "Mapping[int, ServedApi]" = SERVED,
+        apis: ServedApis = SERVED,
     ) -> None:
         """`buffers` are the receive buffers that all connections of the listener share.
 
@@ -301,24 +308,24 @@ class KafkaConnection(asyncio.BufferedProtocol):
         Return False if no request was handled. The caller then handles the next request alone.
         """
         frames = self._unhandled
-        if len(frames) < 2 or self._served.get(ApiKey.PRODUCE) is not PRODUCE or self.throttle.usage.is_active:
+        if len(frames) < 2 or self._served[ApiKey.PRODUCE] is not PRODUCE or self.throttle.usage.is_active:
             return False
         began_s, count_max = perf_counter(), self._settings.pipelined_requests_max - len(self._pending)
         answers = self._repeated.handle_series(PRODUCE, frames, began_s, count_max=count_max)
         for answer in answers:
-            self._add_answer(frames.popleft().header, answer, began_s, out)
+            self._add_answer(PRODUCE, frames.popleft().header, answer, began_s, out)
         return bool(answers)
 
     def _handle(self, frame: RequestFrame, out: list[Buffer]) -> int:
         """Handle one request, and return the number of bytes that its answer has added to `out`."""
         header, began_s = frame.header, perf_counter()
-        served = self._served.get(header.api_key)
+        served = self._served[header.api_key]
         if served is None:
             if self._login.node_login_due_s is not None:
                 raise DecodeError(self._login.refusal)
-            reason = "needs another login" if header.api_key in SERVED else "is not served"
+            reason = "needs another login" if header.api_key in HANDLERS else "is not served"
             raise DecodeError(f"{frame.api.name} {reason}")
-        if header.api_version in served.versions:
+        if header.api_version in API[header.api_key].versions:
             answer = self._answer(served, frame, began_s)
             if frame.size_bytes > SMALL_REQUEST_BYTES:
                 self._keep(frame)
@@ -326,9 +333,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
             answer = api_versions.answer_unsupported_version(self)
         else:
             raise DecodeError(f"version {header.api_version} of API {header.api_key} is not served")
-        return self._add_answer(header, answer, began_s, out)
+        return self._add_answer(served, header, answer, began_s, out)
 
-    def _add_answer(self, header: RequestHeader, answer: "AnyAnswer", began_s: float, out: list[Buffer]) -> int:
+    def _add_answer(
+        self, served: "ServedApi", header: RequestHeader, answer: "AnyAnswer", began_s: float, out: list[Buffer]
+    ) -> int:
         """Add the answer to `out` and return its size in bytes, if the answer can be sent now.
 
         If the answer is not ready, or an earlier answer is still pending, queue the answer and return 0.
@@ -344,7 +353,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._pending.append(answer)
             self._count_full_window()
         elif isinstance(answer, asyncio.Future):
-            if header.api_key in ONE_AT_A_TIME or self._order.is_held:
+            if served.one_at_a_time or self._order.is_held:
                 self._waiting_apis.add(header.api_key)
             self._pending.append(PendingAnswer(header, answer, began_s))
             answer.add_done_callback(self._on_answer)

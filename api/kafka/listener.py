@@ -7,14 +7,12 @@ The port is opened when the node starts, so that a port which is already in use 
 import asyncio
 import contextlib
 import ssl
-from collections.abc import Mapping
 from typing import Final
 
 from api.kafka.connection import KafkaConnection
 from api.kafka.context import KafkaContext, ListenerContext
 from api.kafka.login.login_connection import LoginConnection
-from api.kafka.order.served_api import ServedApi
-from api.kafka.registry import SERVED, VERSIONS
+from api.kafka.registry import SERVED, VERSIONS, ServedApis
 from broker.access.listener_security import OPEN, ListenerSecurity
 from broker.configuration.config_values import Listener
 from runtime.background.timer import Timer
@@ -36,7 +34,7 @@ class KafkaListener:
         is_replication: bool,
         tls: ssl.SSLContext | None = None,
         security: ListenerSecurity = OPEN,
-        apis: Mapping[int, ServedApi] = SERVED,
+        apis: ServedApis = SERVED,
     ) -> None:
         self.listener_context = ListenerContext(
             context, address.name, is_replication=is_replication, served=VERSIONS, security=security

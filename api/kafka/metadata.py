@@ -22,16 +22,21 @@ from typing import Any, Final
 from msgspec import structs
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.flow.mutation_quota import MutationQuota
 from api.kafka.leaders import after_failover, reachable_leader
 from api.kafka.lists.in_parts import InParts
 from api.kafka.lists.list_rule import Answer, Handler
+from api.kafka.order.request_scope import topics_by_name_or_id
+from api.kafka.rights.needs import Remainder, divide
 from api.kafka.rights.operations import ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS
+from api.kafka.rights.rights import Rights
 from broker.access.audit import REQUESTER
 from broker.errors import OutcomeUnknownError
 from broker.node import Node
 from broker.now_or_later import NowOrLater
-from broker.steps import Pace, begin, gather
+from broker.steps import Pace, begin, collect, gather
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Endpoint, Image, Partition, Topic
 from metadata.requests import CreateTopicRequest
 from metadata.topic_names import INTERNAL_TOPICS, check_name, is_internal
@@ -55,17 +60,28 @@ CREATING_S: Final = 1.0
 Failures = Mapping[str, ErrorCode]
 
 
-def handle(caller: Caller, header: RequestHeader, request: MetadataRequest) -> NowOrLater[MetadataResponse]:
-    context = caller.listener.context
-    if context.settings.creates_topics and request.allow_auto_topic_creation and request.topics:
-        missing = {
-            topic.name: None
-            for topic in request.topics
-            if topic.name and topic.topic_id == NO_UUID and topic.name not in context.node.image.topic_ids
-        }
-        if missing:
-            return asyncio.ensure_future(_create_missing(caller, header, request, list(missing)))
-    return after_failover(context.node, lambda: begin(_answer(caller, header.api_version, request, {})))
+def _needs(rights: Rights, version: int, request: MetadataRequest) -> Remainder:
+    """Require DESCRIBE on each topic, and CREATE if a missing topic would be created.
+
+    A response about all topics leaves out the topics that the client may not describe. If such a topic is requested by
+    its id, the refusal does not reveal its name.
+    """
+    if request.topics is None or (version == 0 and not request.topics):
+        allowed, refusals = [MetadataRequestTopic(name=name) for name in rights.described_topics()], []
+    else:
+        allowed, refused = divide(request.topics, lambda topic: _refusal(rights, version, request, topic))
+        refusals = [_without_description(version, *one) for one in refused]
+
+    async def complete(answer: MetadataResponse) -> MetadataResponse:
+        topics = answer.topics if allowed else []  # in version 0, the handler takes an empty list for all topics
+        if request.include_topic_authorized_operations:
+            topics = await collect(_with_operations(rights, topic) for topic in topics)
+        operations = answer.cluster_authorized_operations
+        if request.include_cluster_authorized_operations:
+            operations = rights.cluster_operations()
+        return structs.replace(answer, topics=[*topics, *refusals], cluster_authorized_operations=operations)
+
+    return Remainder(structs.replace(request, topics=allowed), complete)
 
 
 class CreatingAtFirst(InParts):
@@ -90,6 +106,20 @@ class CreatingAtFirst(InParts):
             return handle(caller, header, part)
 
         return await super().answer(handle_part, caller, header, request)
+
+
+@kafka_api(needs=_needs, reads=topics_by_name_or_id, lists=CreatingAtFirst(), one_at_a_time=True)
+def handle(caller: Caller, header: RequestHeader, request: MetadataRequest) -> NowOrLater[MetadataResponse]:
+    context = caller.listener.context
+    if context.settings.creates_topics and request.allow_auto_topic_creation and request.topics:
+        missing = {
+            topic.name: None
+            for topic in request.topics
+            if topic.name and topic.topic_id == NO_UUID and topic.name not in context.node.image.topic_ids
+        }
+        if missing:
+            return asyncio.ensure_future(_create_missing(caller, header, request, list(missing)))
+    return after_failover(context.node, lambda: begin(_answer(caller, header.api_version, request, {})))
 
 
 async def _create_missing(
@@ -228,3 +258,32 @@ class _TopicDescriptions:
             list(state.in_sync_replicas),
             [broker_id for broker_id in state.replicas if broker_id not in reachable],
         )
+
+
+def _is_by_id(version: int, topic: MetadataRequestTopic) -> bool:
+    return version >= IDS_SINCE and topic.topic_id != NO_UUID
+
+
+def _refusal(
+    rights: Rights, version: int, request: MetadataRequest, topic: MetadataRequestTopic
+) -> RefusedError | None:
+    if _is_by_id(version, topic):
+        return rights.topic_refusal(Operation.DESCRIBE, None, topic.topic_id)
+    name = topic.name or ""
+    refused = rights.refusal(Operation.DESCRIBE, ResourceType.TOPIC, name)
+    may_create = rights.caller.listener.context.settings.creates_topics and request.allow_auto_topic_creation
+    if refused is None and may_create and name not in rights.image.topic_ids:
+        return rights.creation_refusal(name)
+    return refused
+
+
+def _without_description(version: int, topic: MetadataRequestTopic, refused: RefusedError) -> MetadataResponseTopic:
+    if _is_by_id(version, topic):
+        return MetadataResponseTopic(refused.code, None, topic.topic_id)
+    return MetadataResponseTopic(refused.code, topic.name or "")
+
+
+def _with_operations(rights: Rights, topic: MetadataResponseTopic) -> MetadataResponseTopic:
+    if not topic.name:
+        return topic
+    return structs.replace(topic, topic_authorized_operations=rights.operations(ResourceType.TOPIC, topic.name))

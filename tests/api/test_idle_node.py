@@ -12,8 +12,6 @@ from unittest.mock import Mock
 from api.http.openapi.document import make_document
 from api.http.routes import STAGES
 from api.http.routing.dispatch import Dispatcher
-from api.kafka import registry
-from api.kafka.rights.guard import import_handler
 from broker.schemas.answers import ANSWERS
 from broker.schemas.calls import COORDINATOR_CALLS
 from broker.schemas.coordinator import METHODS
@@ -50,7 +48,7 @@ UNUSED = (
     *("cramjam", "cryptography.x509", "jwt", "obstore", "re2", "avro", "fastavro", "google.*"),
     *("api.http.atomic.atomic_*", "api.http.consumers.consumer_*"),
     *("api.http.route_tables.records", "api.http.streams.stream", "api.http.openapi.*", "api.http.console.*"),
-    *("api.http.shares.*", "api.http.copying.*", "api.kafka.groups.*", "api.kafka.shares.*", "api.kafka.admin.*.*"),
+    *("api.http.shares.*", "api.http.copying.*", "api.kafka.groups.*", "api.kafka.shares.*", "api.kafka.admin.*"),
     *("broker.groups.coordinator", "broker.groups.*.group", "broker.groups.consumer.*", "broker.groups.assigning.*"),
     *("broker.schemas.coordinator", "broker.schemas.shard", "schemas.formats.*"),
     *("broker.shares.leader", "broker.shares.coordinator_driver", "broker.shares.queue"),
@@ -83,11 +81,6 @@ def test_a_backup_does_not_import_the_code_of_logs():
     code = "import sys, cli.copying.partition_backup, cli.copying.partition_routes; print(*sys.modules)"
     printed = subprocess.check_output([sys.executable, "-c", code], cwd=PROJECT, text=True, timeout=60)
     assert "logstore.partition_log" not in printed.split()
-
-
-def test_each_handler_that_is_imported_late_exists():
-    assert registry.HANDLER_PATHS
-    assert all(callable(import_handler(path)) for path in registry.HANDLER_PATHS)
 
 
 def test_the_registry_serves_each_call_that_its_coordinator_answers():

@@ -2,8 +2,8 @@
 
 from api.http.protocol import list_limits
 from api.http.routes import routes
-from api.kafka.list_rules import LIST_RULES
-from api.kafka.registry import VERSIONS
+from api.kafka.lists.list_rule import NO_LISTS
+from api.kafka.registry import VERSIONS, load_api
 from scripts.bench.bounds.http_cases import http_cases, lists_of
 from scripts.bench.bounds.kafka_cases import build, kafka_cases, list_paths
 from wire.codec import encode
@@ -50,6 +50,7 @@ SHORT_ANSWERS = """
 """
 """Lists of brokers, replicas, settings or samples."""
 APIS_WITH_LISTS_ONLY_IN_ANSWERS = {"ApiVersions", "SaslHandshake", "DescribeCluster", "DescribeAcls"}
+LIST_RULES = {key: rule for key in VERSIONS if (rule := load_api(key).lists) is not NO_LISTS}
 
 
 def has_list(message, versions):
@@ -58,7 +59,7 @@ def has_list(message, versions):
 
 def test_each_api_whose_request_has_a_list_has_a_rule():
     taking = {key for key, versions in VERSIONS.items() if has_list(API[key].request, versions)}
-    assert taking == set(LIST_RULES), "give the API a rule in api/kafka/list_rules.py"
+    assert taking == set(LIST_RULES), "give the API a rule with `lists=` at its handler"
 
 
 def test_the_lists_that_a_rule_names_exist():
@@ -77,7 +78,7 @@ def test_the_lists_that_a_rule_names_exist():
 def test_each_api_that_only_gives_a_list_is_known():
     giving = {API[key].name for key, versions in VERSIONS.items() if has_list(API[key].response, versions)}
     assert giving - {API[key].name for key in LIST_RULES} == APIS_WITH_LISTS_ONLY_IN_ANSWERS, (
-        "if its answer grows with the cluster, build it with broker/steps.py and add it to ONE_AT_A_TIME"
+        "if its answer grows with the cluster, build it with broker/steps.py and declare `one_at_a_time`"
     )
 
 

@@ -10,6 +10,11 @@ from collections.abc import Iterator, Sequence
 from api.kafka.admin.admin_calls import AdminCall
 from api.kafka.admin.partition_outcomes import Name, Outcomes, outcomes_of
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import named_topics
+from api.kafka.rights.needs import for_cluster
+from metadata.access.acls import Operation
 from metadata.requests import PartitionReassignment, ReassignPartitionsRequest
 from wire.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -20,6 +25,7 @@ from wire.messages.alter_partition_reassignments import (
 from wire.messages.headers import RequestHeader
 
 
+@kafka_api(needs=for_cluster(Operation.ALTER), changes=named_topics, lists=AtMost(CHANGES_MAX, "topics.partitions"))
 def handle(
     caller: Caller, _: RequestHeader, request: AlterPartitionReassignmentsRequest
 ) -> asyncio.Future[AlterPartitionReassignmentsResponse]:

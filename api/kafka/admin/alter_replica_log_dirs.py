@@ -8,8 +8,13 @@ from collections.abc import Mapping
 from uuid import UUID
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import all_topics
+from api.kafka.rights.needs import for_cluster
 from broker.disks.log_directories import DirectoryState
-from wire.errors import ErrorCode
+from metadata.access.acls import Operation
+from wire.errors import ErrorCode, RefusedError
 from wire.messages.alter_replica_log_dirs import (
     AlterReplicaLogDirPartitionResult,
     AlterReplicaLogDirsRequest,
@@ -22,6 +27,22 @@ Homes = Mapping[tuple[UUID, int], DirectoryState]
 """The log directory that holds each of this broker's replicas, by topic id and partition."""
 
 
+def _refuse_all(request: AlterReplicaLogDirsRequest, refused: RefusedError) -> AlterReplicaLogDirsResponse:
+    results = [
+        AlterReplicaLogDirTopicResult(
+            topic.name, [AlterReplicaLogDirPartitionResult(index, refused.code) for index in topic.partitions]
+        )
+        for directory in request.dirs
+        for topic in directory.topics
+    ]
+    return AlterReplicaLogDirsResponse(results=results)
+
+
+@kafka_api(
+    needs=for_cluster(Operation.ALTER, _refuse_all),
+    reads=all_topics,
+    lists=AtMost(CHANGES_MAX, "dirs.topics.partitions"),
+)
 def handle(caller: Caller, _: RequestHeader, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse:
     states = caller.listener.context.node.directory_states()
     homes = {log.key: state for state in states for log in state.logs}

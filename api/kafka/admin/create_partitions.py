@@ -8,7 +8,12 @@ from typing import Final
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, duplicates
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.flow.mutation_quota import MutationQuota
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import named_topics
+from api.kafka.rights.needs import for_topics
+from metadata.access.acls import Operation
 from metadata.requests import CreatePartitionsRequest as PartitionsRequest
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.create_partitions import (
@@ -22,6 +27,15 @@ from wire.messages.headers import RequestHeader
 QUOTA_SINCE: Final = 3
 
 
+def _not_extended(topic: CreatePartitionsTopic, refused: RefusedError) -> CreatePartitionsTopicResult:
+    return CreatePartitionsTopicResult(topic.name, refused.code, refused.message)
+
+
+@kafka_api(
+    needs=for_topics(Operation.ALTER, _not_extended, answers="results"),
+    changes=named_topics,
+    lists=AtMost(CHANGES_MAX, "topics"),
+)
 def handle(
     caller: Caller, header: RequestHeader, request: CreatePartitionsRequest
 ) -> asyncio.Future[CreatePartitionsResponse]:

@@ -8,11 +8,20 @@ configs (KIP-525). Version 6 adds THROTTLING_QUOTA_EXCEEDED (KIP-599), and versi
 import asyncio
 from typing import Final
 
+from msgspec import structs
+
 from api.kafka.admin.admin_calls import AdminCall, Failure, duplicates
 from api.kafka.admin.configs.config_answers import source_number
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.flow.mutation_quota import MutationQuota
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import named_topics
+from api.kafka.rights.needs import Remainder, divide
+from api.kafka.rights.rights import Rights
 from broker.controller.partition_admin import ordered_assignments
+from broker.steps import collect
+from metadata.access.acls import Operation, ResourceType
 from metadata.answers import TopicCreated
 from metadata.broker_settings import dynamic_topic_defaults
 from metadata.requests import ConfigChange, CreateTopicRequest
@@ -34,6 +43,22 @@ PARTITIONS_MAX: Final = 10_000
 """The most partitions that one request may create, as in Kafka. This many fit into the client's timeout."""
 
 
+def _needs(rights: Rights, _: int, request: CreateTopicsRequest) -> Remainder:
+    """Require CREATE for each topic. The answer shows a topic's settings only if the client has DESCRIBE_CONFIGS."""
+    allowed, refused = divide(request.topics, lambda topic: rights.creation_refusal(topic.name))
+    refusals = [
+        CreatableTopicResult(topic.name, error_code=error.code, error_message=error.message) for topic, error in refused
+    ]
+
+    async def complete(answer: CreateTopicsResponse) -> CreateTopicsResponse:
+        return structs.replace(
+            answer, topics=[*await collect(_with_configs(rights, one) for one in answer.topics), *refusals]
+        )
+
+    return Remainder(structs.replace(request, topics=allowed), complete)
+
+
+@kafka_api(needs=_needs, changes=named_topics, lists=AtMost(CHANGES_MAX, "topics"))
 def handle(caller: Caller, header: RequestHeader, request: CreateTopicsRequest) -> asyncio.Future[CreateTopicsResponse]:
     quota = MutationQuota(caller.throttle, caller.identity, header, refuses_since=QUOTA_SINCE)
     return asyncio.ensure_future(_create_all(caller, request, quota))
@@ -120,3 +145,10 @@ def _result(call: AdminCall, topic_request: CreateTopicRequest, answer: TopicCre
             for entry in entries
         ],
     )
+
+
+def _with_configs(rights: Rights, topic: CreatableTopicResult) -> CreatableTopicResult:
+    if topic.error_code or rights.may_see(Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, topic.name):
+        return topic
+    code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    return structs.replace(topic, topic_config_error_code=code, num_partitions=-1, replication_factor=-1, configs=[])

@@ -10,13 +10,19 @@ from typing import Final, NamedTuple
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, duplicates, topic_by_name
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.leaders import code_by_name, led_replica
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import listed_partitions
+from api.kafka.rights.needs import for_topics
 from broker.record_deletion import delete_records
+from metadata.access.acls import Operation
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.delete_records import (
     DeleteRecordsPartitionResult,
     DeleteRecordsRequest,
     DeleteRecordsResponse,
+    DeleteRecordsTopic,
     DeleteRecordsTopicResult,
 )
 from wire.messages.headers import RequestHeader
@@ -30,6 +36,16 @@ class _Deletion(NamedTuple):
     offset: int
 
 
+def _not_deleted(topic: DeleteRecordsTopic, refused: RefusedError) -> DeleteRecordsTopicResult:
+    partitions = [DeleteRecordsPartitionResult(one.partition_index, UNKNOWN, refused.code) for one in topic.partitions]
+    return DeleteRecordsTopicResult(topic.name, partitions)
+
+
+@kafka_api(
+    needs=for_topics(Operation.DELETE, _not_deleted),
+    changes=listed_partitions,
+    lists=AtMost(CHANGES_MAX, "topics.partitions"),
+)
 def handle(caller: Caller, _: RequestHeader, request: DeleteRecordsRequest) -> asyncio.Future[DeleteRecordsResponse]:
     return asyncio.ensure_future(_delete_all(caller, request))
 

@@ -10,7 +10,13 @@ from typing import Final
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, duplicates
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.flow.mutation_quota import MutationQuota
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import topics_by_name_or_id
+from api.kafka.rights.needs import Remainder, divide, without
+from api.kafka.rights.rights import Rights
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image, Topic
 from metadata.requests import DeleteTopicRequest
 from wire.errors import ErrorCode, RefusedError
@@ -27,6 +33,26 @@ QUOTA_SINCE: Final = 5
 IDS_SINCE: Final = 6
 
 
+def _needs(rights: Rights, version: int, request: DeleteTopicsRequest) -> Remainder | None:
+    """Require DELETE on the cluster or on each topic.
+
+    If a topic that is given by id is refused, the answer shows its name only if the client may describe it.
+    """
+    if rights.may_see(Operation.DELETE, ResourceType.CLUSTER):
+        return None
+    if version < IDS_SINCE:
+        names, refused_names = divide(
+            request.topic_names, lambda name: rights.refusal(Operation.DELETE, ResourceType.TOPIC, name)
+        )
+        refusals = [DeletableTopicResult(name, NO_UUID, error.code, error.message) for name, error in refused_names]
+        return without(request, "topic_names", names, "responses", refusals)
+    allowed, refused = divide(
+        request.topics, lambda topic: rights.topic_refusal(Operation.DELETE, topic.name, topic.topic_id)
+    )
+    return without(request, "topics", allowed, "responses", [_not_deleted(rights, *one) for one in refused])
+
+
+@kafka_api(needs=_needs, changes=topics_by_name_or_id, lists=AtMost(CHANGES_MAX, "topics", "topic_names"))
 def handle(caller: Caller, header: RequestHeader, request: DeleteTopicsRequest) -> asyncio.Future[DeleteTopicsResponse]:
     by_name = [DeleteTopicState(name) for name in request.topic_names]
     topics = request.topics if header.api_version >= IDS_SINCE else by_name
@@ -76,3 +102,10 @@ def _result(image: Image, topic: DeleteTopicState, result: Failure | None) -> De
     if result is None:
         return DeletableTopicResult(name, topic_id)
     return DeletableTopicResult(name, topic_id, result.code, result.message)
+
+
+def _not_deleted(rights: Rights, topic: DeleteTopicState, refused: RefusedError) -> DeletableTopicResult:
+    name = topic.name
+    if name is None and (known := rights.image.topics.get(topic.topic_id)) is not None:
+        name = known.name if rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, known.name) else None
+    return DeletableTopicResult(name, topic.topic_id, refused.code, refused.message)

@@ -7,9 +7,15 @@ on request.
 
 from collections.abc import Collection
 
+from msgspec import structs
+
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.metadata import controller_among, reachable_brokers
+from api.kafka.order.request_scope import all_topics
+from api.kafka.rights.needs import Remainder
 from api.kafka.rights.operations import ALL_CLUSTER_OPERATIONS
+from api.kafka.rights.rights import Rights
 from wire.errors import ErrorCode
 from wire.messages.describe_cluster import (
     BROKERS,
@@ -22,6 +28,20 @@ from wire.messages.headers import RequestHeader
 from wire.messages.metadata import OPERATIONS_NOT_REQUESTED
 
 
+def _needs(rights: Rights, _: int, request: DescribeClusterRequest) -> Remainder | None:
+    """Require no right. If the client asks for it, put the operations that it may do on the cluster into the answer."""
+    if not request.include_cluster_authorized_operations:
+        return None
+
+    def complete(answer: DescribeClusterResponse) -> DescribeClusterResponse:
+        if answer.error_code:
+            return answer
+        return structs.replace(answer, cluster_authorized_operations=rights.cluster_operations())
+
+    return Remainder(request, complete)
+
+
+@kafka_api(needs=_needs, reads=all_topics)
 def handle(caller: Caller, _: RequestHeader, request: DescribeClusterRequest) -> DescribeClusterResponse:
     asked = request.endpoint_type
     if asked != BROKERS:

@@ -6,9 +6,14 @@ cordoned, which is never the case.
 """
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import ListRule
+from api.kafka.order.request_scope import ALL_TOPICS, Scope, topic_scope
+from api.kafka.rights.needs import for_cluster
 from broker.disks.log_directories import DirectoryState
 from broker.now_or_later import NowOrLater
 from broker.steps import Pace, begin
+from metadata.access.acls import Operation
 from wire.errors import ErrorCode
 from wire.messages.describe_log_dirs import (
     DescribeLogDirsPartition,
@@ -20,6 +25,11 @@ from wire.messages.describe_log_dirs import (
 from wire.messages.headers import RequestHeader
 
 
+def _scope(_: Caller, request: DescribeLogDirsRequest) -> Scope:
+    return ALL_TOPICS if request.topics is None else topic_scope(topic.topic for topic in request.topics)
+
+
+@kafka_api(needs=for_cluster(Operation.DESCRIBE), reads=_scope, lists=ListRule(), one_at_a_time=True)
 def handle(caller: Caller, _: RequestHeader, request: DescribeLogDirsRequest) -> NowOrLater[DescribeLogDirsResponse]:
     return begin(_describe(caller, request))
 

@@ -7,8 +7,13 @@ import asyncio
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.leaders import code_by_name, topic_by_name
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import Scope, State
+from api.kafka.rights.needs import for_topics
 from broker.node import Node
+from metadata.access.acls import Operation
 from metadata.topic_names import check_name
 from wire.errors import RefusedError
 from wire.messages.describe_producers import (
@@ -16,6 +21,7 @@ from wire.messages.describe_producers import (
     DescribeProducersPartitionResult,
     DescribeProducersRequest,
     DescribeProducersResponse,
+    DescribeProducersTopic,
     DescribeProducersTopicResult,
 )
 from wire.messages.headers import RequestHeader
@@ -26,6 +32,23 @@ LISTED_MAX: Final = 10_000
 """How many of a partition's newest producers are listed, besides those with an open transaction."""
 
 
+def _no_producers(topic: DescribeProducersTopic, refused: RefusedError) -> DescribeProducersTopicResult:
+    partitions = [
+        DescribeProducersPartitionResult(index, refused.code, refused.message) for index in topic.partition_indexes
+    ]
+    return DescribeProducersTopicResult(topic.name, partitions)
+
+
+def _scope(_: Caller, request: DescribeProducersRequest) -> Scope:
+    names = ((topic.name, partition) for topic in request.topics for partition in topic.partition_indexes)
+    return Scope(State.RECORDS, frozenset(names))
+
+
+@kafka_api(
+    needs=for_topics(Operation.READ, _no_producers),
+    reads=_scope,
+    lists=InParts({"topics.partition_indexes": "topics.partitions"}, at_once=2, drops_repeats=True),
+)
 def handle(
     caller: Caller, _: RequestHeader, request: DescribeProducersRequest
 ) -> asyncio.Future[DescribeProducersResponse]:

@@ -10,10 +10,14 @@ import contextlib
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import FEW_MAX, AtMost
+from api.kafka.rights.needs import for_cluster
 from broker.now_or_later import NowOrLater
 from broker.replication.fetchers import replication_endpoint
 from broker.replication.leader_connection import open_connection
 from kraft.status import ObserverStatus, QuorumStatus, VoterStatus
+from metadata.access.acls import Operation
 from metadata.image import Broker
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
@@ -38,6 +42,7 @@ LEADER_TIMEOUT_S: Final = 1.0
 UNKNOWN: Final = -1
 
 
+@kafka_api(needs=for_cluster(Operation.DESCRIBE), lists=AtMost(FEW_MAX, "topics.partitions"))
 def handle(caller: Caller, header: RequestHeader, request: DescribeQuorumRequest) -> NowOrLater[DescribeQuorumResponse]:
     node = caller.listener.context.node
     leader_id = node.quorum.leader_id

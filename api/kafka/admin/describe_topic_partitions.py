@@ -11,13 +11,18 @@ from typing import Any, Final
 from msgspec import structs
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.leaders import reachable_leader
 from api.kafka.lists.list_rule import Handler, ListRule
 from api.kafka.metadata import reachable_brokers
+from api.kafka.order.request_scope import named_topics
+from api.kafka.rights.needs import Remainder, divide
 from api.kafka.rights.operations import ALL_TOPIC_OPERATIONS
+from api.kafka.rights.rights import Rights
 from broker.node import Node
 from broker.now_or_later import result_of
-from broker.steps import sort
+from broker.steps import collect, sort
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Endpoint, Image, Topic
 from metadata.topic_names import INTERNAL_TOPICS, check_name, is_internal
 from wire.errors import ErrorCode, RefusedError
@@ -36,18 +41,29 @@ PARTITIONS_MAX: Final = 2_000
 """The most partitions on one page. It equals the default of Kafka's max.request.partition.size.limit."""
 
 
-def handle(
-    caller: Caller, _: RequestHeader, request: DescribeTopicPartitionsRequest
-) -> DescribeTopicPartitionsResponse:
-    node = caller.listener.context.node
-    image = node.image
-    page = _Page(node, image, reachable_brokers(caller, image), request)
-    names = {topic.name for topic in request.topics} or image.topic_ids.keys()
-    start = request.cursor or Cursor()
-    for name in sorted(name for name in names if name >= start.topic_name):
-        if not page.add(name, from_partition=max(0, start.partition_index) if name == start.topic_name else 0):
-            break
-    return DescribeTopicPartitionsResponse(topics=page.topics, next_cursor=page.next_cursor)
+def _needs(
+    rights: Rights, _: int, request: DescribeTopicPartitionsRequest
+) -> Remainder | DescribeTopicPartitionsResponse:
+    """Require DESCRIBE on each topic, and put the operations that the client may do on it into the answer."""
+    if request.topics:
+        allowed, refused = divide(
+            request.topics, lambda topic: rights.refusal(Operation.DESCRIBE, ResourceType.TOPIC, topic.name)
+        )
+    else:
+        allowed, refused = [TopicRequest(name) for name in rights.described_topics()], []
+    start = "" if request.cursor is None else request.cursor.topic_name
+    refusals = [
+        DescribeTopicPartitionsResponseTopic(error.code, topic.name) for topic, error in refused if topic.name >= start
+    ]
+    if not allowed:  # the handler would take an empty list for all topics
+        return DescribeTopicPartitionsResponse(topics=refusals)
+
+    async def complete(answer: DescribeTopicPartitionsResponse) -> DescribeTopicPartitionsResponse:
+        return structs.replace(
+            answer, topics=[*await collect(_with_operations(rights, one) for one in answer.topics), *refusals]
+        )
+
+    return Remainder(structs.replace(request, topics=allowed), complete)
 
 
 class OnePage(ListRule):
@@ -67,6 +83,21 @@ class OnePage(ListRule):
         if page.next_cursor is None and len(names) > PARTITIONS_MAX:
             return structs.replace(page, next_cursor=Cursor(names[PARTITIONS_MAX], 0))
         return page
+
+
+@kafka_api(needs=_needs, reads=named_topics, lists=OnePage())
+def handle(
+    caller: Caller, _: RequestHeader, request: DescribeTopicPartitionsRequest
+) -> DescribeTopicPartitionsResponse:
+    node = caller.listener.context.node
+    image = node.image
+    page = _Page(node, image, reachable_brokers(caller, image), request)
+    names = {topic.name for topic in request.topics} or image.topic_ids.keys()
+    start = request.cursor or Cursor()
+    for name in sorted(name for name in names if name >= start.topic_name):
+        if not page.add(name, from_partition=max(0, start.partition_index) if name == start.topic_name else 0):
+            break
+    return DescribeTopicPartitionsResponse(topics=page.topics, next_cursor=page.next_cursor)
 
 
 class _Page:
@@ -130,3 +161,10 @@ def _missing_topic_code(name: str) -> ErrorCode:
     except RefusedError as refused:
         return refused.code
     return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+
+def _with_operations(
+    rights: Rights, topic: DescribeTopicPartitionsResponseTopic
+) -> DescribeTopicPartitionsResponseTopic:
+    assert topic.name is not None
+    return structs.replace(topic, topic_authorized_operations=rights.operations(ResourceType.TOPIC, topic.name))

@@ -14,13 +14,18 @@ from typing import Final, Literal
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt
 from api.kafka.admin.partition_outcomes import Name, Outcomes, outcomes_of
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import ALL_TOPICS, Scope, topic_scope
+from api.kafka.rights.needs import for_cluster
 from broker.controller.partition_admin import elect_all
 from broker.controller.unclean_elections import elect_uncleanly
 from broker.now_or_later import NowOrLater
+from metadata.access.acls import Operation
 from metadata.answers import AdminAnswer
 from metadata.requests import AdminRequest, PartitionName
 from metadata.requests import ElectLeadersRequest as LeadersRequest
-from wire.errors import ErrorCode
+from wire.errors import ErrorCode, RefusedError
 from wire.messages.elect_leaders import (
     PREFERRED,
     UNCLEAN,
@@ -44,6 +49,26 @@ class _UncleanCall(AdminCall):
         return (await elect_uncleanly(self.node, super().ask, request))[0]
 
 
+def _refuse_all(request: ElectLeadersRequest, refused: RefusedError) -> ElectLeadersResponse:
+    results = [
+        ReplicaElectionResult(
+            topic.topic, [PartitionResult(index, refused.code, refused.message) for index in topic.partitions]
+        )
+        for topic in request.topic_partitions or ()
+    ]
+    return ElectLeadersResponse(error_code=refused.code, replica_election_results=results)
+
+
+def _scope(_: Caller, request: ElectLeadersRequest) -> Scope:
+    asked = request.topic_partitions
+    return ALL_TOPICS if asked is None else topic_scope(one.topic for one in asked)
+
+
+@kafka_api(
+    needs=for_cluster(Operation.ALTER, _refuse_all),
+    changes=_scope,
+    lists=AtMost(CHANGES_MAX, "topic_partitions.partitions"),
+)
 def handle(caller: Caller, _: RequestHeader, request: ElectLeadersRequest) -> NowOrLater[ElectLeadersResponse]:
     election = _ELECTIONS.get(request.election_type)
     if election is None:

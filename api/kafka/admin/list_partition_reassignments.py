@@ -6,6 +6,11 @@ As in Kafka, the answer leaves out the partitions that are not moving or do not 
 from collections.abc import Iterable
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import named_topics
+from api.kafka.rights.needs import for_cluster
+from metadata.access.acls import Operation
 from metadata.image import Partition, Topic
 from wire.messages.headers import RequestHeader
 from wire.messages.list_partition_reassignments import (
@@ -16,6 +21,11 @@ from wire.messages.list_partition_reassignments import (
 )
 
 
+@kafka_api(
+    needs=for_cluster(Operation.DESCRIBE),
+    reads=named_topics,
+    lists=InParts({"topics.partition_indexes": "topics.partitions"}),
+)
 def handle(
     caller: Caller, _: RequestHeader, request: ListPartitionReassignmentsRequest
 ) -> ListPartitionReassignmentsResponse:

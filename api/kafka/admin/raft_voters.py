@@ -10,6 +10,11 @@ from uuid import UUID
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import FEW_MAX, AtMost
+from api.kafka.order.request_scope import all_topics
+from api.kafka.rights.needs import for_cluster
+from metadata.access.acls import Operation
 from metadata.requests import ChangeVoterRequest
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
@@ -21,6 +26,7 @@ from wire.messages.raft_voters import (
 )
 
 
+@kafka_api(needs=for_cluster(Operation.ALTER), changes=all_topics, lists=AtMost(FEW_MAX, "listeners"))
 def add(caller: Caller, _: RequestHeader, request: AddRaftVoterRequest) -> asyncio.Future[AddRaftVoterResponse]:
     async def answer() -> AddRaftVoterResponse:
         code, message = await _change(AdminCall(caller, timeout_ms=request.timeout_ms), request)
@@ -29,6 +35,7 @@ def add(caller: Caller, _: RequestHeader, request: AddRaftVoterRequest) -> async
     return asyncio.ensure_future(answer())
 
 
+@kafka_api(needs=for_cluster(Operation.ALTER), changes=all_topics)
 def remove(
     caller: Caller, _: RequestHeader, request: RemoveRaftVoterRequest
 ) -> asyncio.Future[RemoveRaftVoterResponse]:

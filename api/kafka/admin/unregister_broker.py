@@ -4,11 +4,16 @@ import asyncio
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.order.request_scope import all_topics
+from api.kafka.rights.needs import for_cluster
 from metadata import requests
+from metadata.access.acls import Operation
 from wire.messages.headers import RequestHeader
 from wire.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
 
 
+@kafka_api(needs=for_cluster(Operation.ALTER), changes=all_topics)
 def handle(
     caller: Caller, _: RequestHeader, request: UnregisterBrokerRequest
 ) -> asyncio.Future[UnregisterBrokerResponse]:

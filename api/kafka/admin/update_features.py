@@ -14,6 +14,10 @@ from typing import Final
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt
 from api.kafka.api_versions import FIXED_FEATURES, METADATA_FEATURE, SUPPORTED_FEATURES, TRANSACTION_FEATURE
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import FEW_MAX, AtMost
+from api.kafka.rights.needs import for_cluster
+from metadata.access.acls import Operation
 from metadata.image import OPERATIONS_METADATA_VERSION, TRANSACTIONS_METADATA_VERSION, Image
 from metadata.requests import AdminRequest, SetMetadataVersionRequest, SetTransactionVersionRequest
 from metadata.versions import check_transactions, decide_version
@@ -33,6 +37,7 @@ DOWNGRADES: Final = (2, 3)
 """The upgrade types that lower a feature: the safe and the unsafe downgrade."""
 
 
+@kafka_api(needs=for_cluster(Operation.ALTER), lists=AtMost(FEW_MAX, "feature_updates"))
 def handle(caller: Caller, _: RequestHeader, request: UpdateFeaturesRequest) -> asyncio.Future[UpdateFeaturesResponse]:
     return asyncio.ensure_future(_update(caller, request))
 

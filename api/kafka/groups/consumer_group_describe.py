@@ -6,13 +6,21 @@ to DescribeGroups if they get GROUP_ID_NOT_FOUND.
 
 from collections.abc import Iterable
 
+from msgspec import structs
+
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import groups_by_id
+from api.kafka.rights.needs import Remainder, divide
 from api.kafka.rights.operations import ALL_GROUP_OPERATIONS
+from api.kafka.rights.rights import Rights
 from broker.groups.assigning.subscriptions import Partition, by_topic
 from broker.groups.consumer import members
 from broker.groups.consumer.facts import ConsumerFacts
 from broker.now_or_later import NowOrLater
 from broker.steps import Pace, begin
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.consumer_group_describe import (
@@ -29,6 +37,34 @@ from wire.messages.headers import RequestHeader
 from wire.messages.metadata import OPERATIONS_NOT_REQUESTED
 
 
+def _needs(rights: Rights, _: int, request: ConsumerGroupDescribeRequest) -> Remainder:
+    """Require DESCRIBE on each group, and on every topic that is assigned to a member of that group."""
+    allowed, refused = divide(
+        request.group_ids, lambda group_id: rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, group_id)
+    )
+    refusals = [DescribedGroup(error.code, error.message, group_id) for group_id, error in refused]
+
+    def shown(group: DescribedGroup) -> DescribedGroup:
+        assignments = (one for member in group.members for one in (member.assignment, member.target_assignment))
+        names = {topic.topic_name for one in assignments for topic in one.topic_partitions}
+        if not all(rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, name) for name in names):
+            message = f"{rights.caller.identity.principal} needs DESCRIBE on all topics of the group"
+            return DescribedGroup(ErrorCode.TOPIC_AUTHORIZATION_FAILED, message, group.group_id)
+        if group.error_code or not request.include_authorized_operations:
+            return group
+        return structs.replace(group, authorized_operations=rights.operations(ResourceType.GROUP, group.group_id))
+
+    def complete(answer: ConsumerGroupDescribeResponse) -> ConsumerGroupDescribeResponse:
+        return structs.replace(answer, groups=[*map(shown, answer.groups), *refusals])
+
+    return Remainder(structs.replace(request, group_ids=allowed), complete)
+
+
+@kafka_api(
+    needs=_needs,
+    reads=groups_by_id,
+    lists=InParts({"group_ids": "groups"}, at_once=2, part_entries=10, drops_repeats=True),
+)
 def handle(
     caller: Caller, _: RequestHeader, request: ConsumerGroupDescribeRequest
 ) -> NowOrLater[ConsumerGroupDescribeResponse]:

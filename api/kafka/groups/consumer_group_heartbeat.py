@@ -9,13 +9,20 @@ missing API. The answer then says what the operator has to do.
 
 import asyncio
 import uuid
+from functools import partial
 from typing import Final
 
 from msgspec import structs
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import DECODED_AT_ONCE, ListRule
+from api.kafka.order.request_scope import one_group
+from api.kafka.rights.needs import LongCheck
+from api.kafka.rights.rights import Rights
 from broker.groups.consumer.heartbeats import Heartbeat, Matches, is_leave, refusal_of
 from broker.now_or_later import NowOrLater, result_of
+from metadata.access.acls import Operation, ResourceType
 from metadata.versions import check_groups
 from wire.errors import RefusedError
 from wire.messages.consumer_group_heartbeat import (
@@ -28,6 +35,21 @@ from wire.messages.headers import RequestHeader
 OWN_ID_SINCE: Final = 1
 
 
+def _needs(rights: Rights, _: int, request: ConsumerGroupHeartbeatRequest) -> LongCheck | None:
+    """Require READ on the group, and DESCRIBE on every topic that the member subscribes to by name.
+
+    A pattern needs no check here, because it matches only the topics that the client may describe.
+    """
+    rights.require(Operation.READ, ResourceType.GROUP, request.group_id)
+    names = request.subscribed_topic_names or ()
+    if len(names) > DECODED_AT_ONCE:
+        return LongCheck(map(partial(rights.require, Operation.DESCRIBE, ResourceType.TOPIC), names))
+    for name in names:
+        rights.require(Operation.DESCRIBE, ResourceType.TOPIC, name)
+    return None
+
+
+@kafka_api(needs=_needs, changes=one_group, lists=ListRule())
 def handle(
     caller: Caller, header: RequestHeader, request: ConsumerGroupHeartbeatRequest
 ) -> NowOrLater[ConsumerGroupHeartbeatResponse]:

@@ -9,8 +9,14 @@ from contextlib import suppress
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import Scope, State
+from api.kafka.rights.needs import Remainder, divide, without
+from api.kafka.rights.rights import Rights
 from broker.errors import OutcomeUnknownError
 from broker.now_or_later import result_of
+from metadata.access.acls import Operation, ResourceType
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 from wire.messages.headers import RequestHeader
@@ -21,6 +27,26 @@ MESSAGES: Final = {
 }
 
 
+def _needs(rights: Rights, _: int, request: DeleteGroupsRequest) -> Remainder | None:
+    """Require DELETE on each group. The groups without that right are refused, and the others are deleted."""
+    allowed, refused = divide(
+        request.groups_names, lambda group_id: rights.refusal(Operation.DELETE, ResourceType.GROUP, group_id)
+    )
+    if not refused:
+        return None
+    refusals = [DeletableGroupResult(group_id, error.code, error.message) for group_id, error in refused]
+    return without(request, "groups_names", allowed, "results", refusals)
+
+
+def _scope(_: Caller, request: DeleteGroupsRequest) -> Scope:
+    return Scope(State.GROUPS, frozenset(request.groups_names))
+
+
+@kafka_api(
+    needs=_needs,
+    changes=_scope,
+    lists=InParts({"groups_names": "results"}, at_once=100, part_entries=100, drops_repeats=True),
+)
 def handle(caller: Caller, _: RequestHeader, request: DeleteGroupsRequest) -> asyncio.Future[DeleteGroupsResponse]:
     return asyncio.ensure_future(_delete_all(caller, list(dict.fromkeys(request.groups_names))))
 

@@ -9,9 +9,17 @@ encoding (5). This handler reports all operations, and `rights/` reduces them to
 
 from typing import Final
 
+from msgspec import structs
+
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import Scope, State
+from api.kafka.rights.needs import Remainder, divide, without
 from api.kafka.rights.operations import ALL_GROUP_OPERATIONS
+from api.kafka.rights.rights import Rights
 from broker.groups.group import Group, GroupState, GroupType
+from metadata.access.acls import Operation, ResourceType
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.describe_groups import (
     DescribedGroup,
@@ -29,6 +37,28 @@ CLASSIC_STATES: Final = {
 }
 
 
+def _needs(rights: Rights, _: int, request: DescribeGroupsRequest) -> Remainder | None:
+    """Require DESCRIBE on each group. On request, put the operations that the client may do into the answer."""
+    allowed, refused = divide(
+        request.groups, lambda group_id: rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, group_id)
+    )
+    refusals = [DescribedGroup(error.code, error.message, group_id) for group_id, error in refused]
+    if not request.include_authorized_operations:
+        return without(request, "groups", allowed, "groups", refusals) if refusals else None
+
+    def complete(answer: DescribeGroupsResponse) -> DescribeGroupsResponse:
+        return structs.replace(answer, groups=[*(_with_operations(rights, one) for one in answer.groups), *refusals])
+
+    return Remainder(structs.replace(request, groups=allowed), complete)
+
+
+def _scope(_: Caller, request: DescribeGroupsRequest) -> Scope:
+    return Scope(State.GROUPS, frozenset(request.groups))
+
+
+@kafka_api(
+    needs=_needs, reads=_scope, lists=InParts({"groups": "groups"}, at_once=2, part_entries=10, drops_repeats=True)
+)
 def handle(caller: Caller, header: RequestHeader, request: DescribeGroupsRequest) -> DescribeGroupsResponse:
     operations = ALL_GROUP_OPERATIONS if request.include_authorized_operations else OPERATIONS_NOT_REQUESTED
     groups = [_describe(caller, header.api_version, group_id, operations) for group_id in request.groups]
@@ -67,3 +97,9 @@ def _description(group: Group, operations: int) -> DescribedGroup:
         members=members,
         authorized_operations=operations,
     )
+
+
+def _with_operations(rights: Rights, group: DescribedGroup) -> DescribedGroup:
+    if group.error_code:
+        return group
+    return structs.replace(group, authorized_operations=rights.operations(ResourceType.GROUP, group.group_id))

@@ -13,10 +13,15 @@ from functools import partial
 from typing import Final
 
 from api.kafka.context import Caller, is_librdkafka
+from api.kafka.declaration import kafka_api
 from api.kafka.leaders import after_failover
+from api.kafka.lists.in_parts import InParts
+from api.kafka.rights.needs import Verdict, divide, without
+from api.kafka.rights.rights import Rights
 from broker.groups.host import GroupHost
 from broker.now_or_later import NowOrLater
 from broker.transactions.host import TransactionHost
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Endpoint
 from metadata.versions import check_transactions
 from wire.errors import ErrorCode, RefusedError
@@ -33,8 +38,32 @@ MANY_SINCE: Final = 4
 NO_BROKER: Final = -1
 
 Host = GroupHost | TransactionHost
+COORDINATED: Final = {GROUP: ResourceType.GROUP, TRANSACTION: ResourceType.TRANSACTIONAL_ID}
 
 
+def _needs(rights: Rights, version: int, request: FindCoordinatorRequest) -> Verdict:
+    """Require DESCRIBE on each group or transactional id. Other keys, as for share groups, need CLUSTER_ACTION."""
+
+    def refusal(key: str) -> RefusedError | None:
+        if request.key_type in COORDINATED:
+            return rights.refusal(Operation.DESCRIBE, COORDINATED[request.key_type], key)
+        return rights.refusal(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
+
+    is_many = version >= MANY_SINCE
+    keys = request.coordinator_keys if is_many else [request.key]
+    allowed, refused = divide(keys, refusal)
+    if not refused:
+        return None
+    refusals = [_refusal(key, error) for key, error in refused]
+    if is_many and not allowed:
+        return FindCoordinatorResponse(coordinators=refusals)  # the handler would create the offsets topic
+    if is_many:
+        return without(request, "coordinator_keys", allowed, "coordinators", refusals)
+    (one,) = refusals
+    return FindCoordinatorResponse(0, one.error_code, one.error_message, one.node_id, one.host, one.port)
+
+
+@kafka_api(needs=_needs, lists=InParts({"coordinator_keys": "coordinators"}))
 def handle(
     caller: Caller, header: RequestHeader, request: FindCoordinatorRequest
 ) -> NowOrLater[FindCoordinatorResponse]:

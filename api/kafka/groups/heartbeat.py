@@ -4,13 +4,17 @@ Version 1 adds the throttle time, version 3 adds static members (KIP-345), and v
 """
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.rights.needs import for_group
 from broker.groups.shard import FINAL_CODES
 from broker.now_or_later import NowOrLater, then
+from metadata.access.acls import Operation
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 
 
+@kafka_api(needs=for_group(Operation.READ))
 def handle(caller: Caller, _: RequestHeader, request: HeartbeatRequest) -> NowOrLater[HeartbeatResponse]:
     groups = caller.listener.context.node.groups
     try:

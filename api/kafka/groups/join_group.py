@@ -12,8 +12,12 @@ import uuid
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import FEW_MAX, AtMost
+from api.kafka.rights.needs import for_group
 from broker.groups.classic.member import Joining
 from broker.now_or_later import NowOrLater
+from metadata.access.acls import Operation
 from wire.errors import ErrorCode
 from wire.messages.headers import RequestHeader
 from wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
@@ -24,6 +28,7 @@ NAME_LENGTH_MAX: Final = 249
 """The most characters of the instance id or client id that begins a member id. It is Kafka's limit for instance ids."""
 
 
+@kafka_api(needs=for_group(Operation.READ), lists=AtMost(FEW_MAX, "protocols"))
 def handle(caller: Caller, header: RequestHeader, request: JoinGroupRequest) -> NowOrLater[JoinGroupResponse]:
     instance_id = request.group_instance_id
     if instance_id is not None and not 0 < len(instance_id) <= NAME_LENGTH_MAX:

@@ -7,7 +7,11 @@ versions add the throttle time (1), the flexible encoding (4) and the reason for
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.rights.needs import for_group
 from broker.now_or_later import NowOrLater, then
+from metadata.access.acls import Operation
 from wire.errors import ErrorCode
 from wire.messages.headers import RequestHeader
 from wire.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberResponse
@@ -15,6 +19,7 @@ from wire.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, Mem
 MANY_SINCE: Final = 3
 
 
+@kafka_api(needs=for_group(Operation.READ), lists=AtMost(CHANGES_MAX, "members"))
 def handle(caller: Caller, header: RequestHeader, request: LeaveGroupRequest) -> NowOrLater[LeaveGroupResponse]:
     is_many = header.api_version >= MANY_SINCE
     leaving = (

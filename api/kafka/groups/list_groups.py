@@ -5,14 +5,37 @@ would mislead. Later versions add the throttle time (1), the flexible encoding (
 filter by type (5, KIP-848).
 """
 
+from msgspec import structs
+
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import FEW_MAX, AtMost
+from api.kafka.order.request_scope import all_groups
+from api.kafka.rights.needs import Remainder
+from api.kafka.rights.rights import Rights
 from broker.now_or_later import NowOrLater
-from broker.steps import begin, collect
+from broker.steps import begin, collect, keep
+from metadata.access.acls import Operation, ResourceType
 from wire.errors import RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
 
 
+def _needs(rights: Rights, _: int, request: ListGroupsRequest) -> Remainder | None:
+    """Remove the groups that the client may not describe from the answer, unless it has DESCRIBE on the cluster."""
+    if rights.may_see(Operation.DESCRIBE, ResourceType.CLUSTER):
+        return None
+
+    async def complete(answer: ListGroupsResponse) -> ListGroupsResponse:
+        seen = await keep(
+            lambda one: rights.may_see(Operation.DESCRIBE, ResourceType.GROUP, one.group_id), answer.groups
+        )
+        return structs.replace(answer, groups=seen)
+
+    return Remainder(request, complete)
+
+
+@kafka_api(needs=_needs, reads=all_groups, lists=AtMost(FEW_MAX, "states_filter", "types_filter"), one_at_a_time=True)
 def handle(caller: Caller, _: RequestHeader, request: ListGroupsRequest) -> NowOrLater[ListGroupsResponse]:
     return begin(_list(caller, request))
 

@@ -11,9 +11,15 @@ STALE_MEMBER_EPOCH are used where older versions get ILLEGAL_GENERATION (KIP-848
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.leaders import topic_by_id, topic_by_name
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import one_group
+from api.kafka.rights.needs import Verdict, divide, without
+from api.kafka.rights.rights import Rights
 from broker.groups.offsets import ChangeResult, CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.now_or_later import NowOrLater, then
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image, Topic
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
@@ -30,7 +36,20 @@ NOT_FOUND_SINCE: Final = 9
 IDS_SINCE: Final = 10
 
 
-def handle(caller: Caller, header: RequestHeader, request: OffsetCommitRequest) -> NowOrLater[OffsetCommitResponse]:
+def _needs(rights: Rights, _: int, request: OffsetCommitRequest) -> Verdict:
+    """Require READ on the group and on each topic. A refused topic does not prevent the commits of the others."""
+    group_refused = rights.refusal(Operation.READ, ResourceType.GROUP, request.group_id)
+    if group_refused is not None:
+        return OffsetCommitResponse(topics=[_not_committed(topic, group_refused) for topic in request.topics])
+    allowed, refused = divide(
+        request.topics, lambda topic: rights.topic_refusal(Operation.READ, topic.name, topic.topic_id)
+    )
+    if not refused:
+        return None
+    return without(request, "topics", allowed, "topics", [_not_committed(*one) for one in refused])
+
+
+def _commit(caller: Caller, header: RequestHeader, request: OffsetCommitRequest) -> NowOrLater[OffsetCommitResponse]:
     node = caller.listener.context.node
     commit_request = _Commit(node.image, header.api_version, request)
     if not commit_request.offsets:
@@ -51,10 +70,15 @@ def handle(caller: Caller, header: RequestHeader, request: OffsetCommitRequest) 
         answer = node.groups.commit(commit)
     if answer is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
         # The whole request is handled again, because its topics may be deleted while it waits (S17).
-        held = node.groups.hold_commit(commit, lambda: handle(caller, header, request))
+        held = node.groups.hold_commit(commit, lambda: _commit(caller, header, request))
         if held is not None:
             return held
     return then(answer, commit_request.response)
+
+
+handle: Final = kafka_api(
+    needs=_needs, appends=one_group, lists=InParts({"topics.partitions": "topics.partitions"}, part_entries=1_000)
+)(_commit)
 
 
 class _Commit:
@@ -101,3 +125,8 @@ class _Commit:
         if code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.STALE_MEMBER_EPOCH) and self._version < NOT_FOUND_SINCE:
             return ErrorCode.ILLEGAL_GENERATION
         return code
+
+
+def _not_committed(topic: OffsetCommitRequestTopic, refused: RefusedError) -> OffsetCommitResponseTopic:
+    partitions = [OffsetCommitResponsePartition(one.partition_index, refused.code) for one in topic.partitions]
+    return OffsetCommitResponseTopic(topic.name, topic.topic_id, partitions)

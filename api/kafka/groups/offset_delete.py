@@ -5,19 +5,35 @@ coordinator's log.
 """
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import one_group
+from api.kafka.rights.needs import for_topics
 from broker.groups.offsets import ChangeResult, TopicPartition
 from broker.now_or_later import NowOrLater, then
+from metadata.access.acls import Operation
 from metadata.image import Image
-from wire.errors import ErrorCode
+from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.offset_delete import (
     OffsetDeleteRequest,
+    OffsetDeleteRequestTopic,
     OffsetDeleteResponse,
     OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 )
 
 
+def _not_forgotten(topic: OffsetDeleteRequestTopic, refused: RefusedError) -> OffsetDeleteResponseTopic:
+    partitions = [OffsetDeleteResponsePartition(one.partition_index, refused.code) for one in topic.partitions]
+    return OffsetDeleteResponseTopic(topic.name, partitions)
+
+
+@kafka_api(
+    needs=for_topics(Operation.READ, _not_forgotten, group=Operation.DELETE),
+    changes=one_group,
+    lists=InParts({"topics.partitions": "topics.partitions"}, part_entries=1_000),
+)
 def handle(caller: Caller, _: RequestHeader, request: OffsetDeleteRequest) -> NowOrLater[OffsetDeleteResponse]:
     node = caller.listener.context.node
     partitions = [

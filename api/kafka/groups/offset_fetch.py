@@ -12,16 +12,23 @@ What the versions add:
 """
 
 import asyncio
-from collections.abc import Collection, Iterable, Mapping
-from typing import Final, NamedTuple
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
+from msgspec import structs
 from msgspec.structs import astuple
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import Scope, State
+from api.kafka.rights.needs import Remainder, Verdict, divide
+from api.kafka.rights.rights import Rights
 from broker.groups.offsets import CommittedOffset, GroupOffsets, TopicPartition
 from broker.groups.shard import GroupShard
 from broker.now_or_later import NowOrLater, result_of
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_OFFSET
@@ -29,6 +36,7 @@ from wire.messages.headers import RequestHeader
 from wire.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
+    OffsetFetchRequestTopic,
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
     OffsetFetchResponseGroup,
@@ -52,6 +60,40 @@ class _TopicQuery(NamedTuple):
     error: ErrorCode = ErrorCode.NONE
 
 
+def _needs(rights: Rights, version: int, request: OffsetFetchRequest) -> Verdict:
+    """Require DESCRIBE on each group and on each topic.
+
+    If the request asks for all topics of a group, the response leaves out the topics that the client may not describe.
+    """
+    if version < MANY_SINCE:
+        return _check_one_group(rights, version, request)
+    parts = [_check_group(rights, group) for group in request.groups]
+
+    def complete(answer: OffsetFetchResponse) -> OffsetFetchResponse:
+        answered = iter(answer.groups)  # in the order of the request
+        groups = [part.complete(next(answered)) if isinstance(part, Remainder) else part for part in parts]
+        return structs.replace(answer, groups=groups)
+
+    rest = [part.request for part in parts if isinstance(part, Remainder)]
+    return Remainder(structs.replace(request, groups=rest), complete)
+
+
+def _scope(_: Caller, request: OffsetFetchRequest) -> Scope:
+    return Scope(State.GROUPS, frozenset((request.group_id, *(group.group_id for group in request.groups))))
+
+
+@kafka_api(
+    needs=_needs,
+    reads=_scope,
+    lists=InParts(
+        {
+            "topics.partition_indexes": "topics.partitions",
+            "groups.topics.partition_indexes": "groups.topics.partitions",
+        },
+        at_once=4,
+        drops_repeats=True,
+    ),
+)
 def handle(caller: Caller, header: RequestHeader, request: OffsetFetchRequest) -> NowOrLater[OffsetFetchResponse]:
     version, stable = header.api_version, request.require_stable
     queries = request.groups if version >= MANY_SINCE else [_only_query(request)]
@@ -110,7 +152,7 @@ def _response(
     return OffsetFetchResponse(topics=older, error_code=found.error_code)
 
 
-def _refused_topic(query: OffsetFetchRequestTopics, code: int) -> OffsetFetchResponseTopic:
+def _refused_topic(query: OffsetFetchRequestTopic | OffsetFetchRequestTopics, code: int) -> OffsetFetchResponseTopic:
     partitions = [OffsetFetchResponsePartition(index, NO_OFFSET, error_code=code) for index in query.partition_indexes]
     return OffsetFetchResponseTopic(query.name, partitions)
 
@@ -167,3 +209,60 @@ def _partitions(
         else OffsetFetchResponsePartitions(index, one.offset, one.leader_epoch, one.metadata, query.error)
         for index, one in found
     ]
+
+
+def _check_group(rights: Rights, group: OffsetFetchRequestGroup) -> Remainder | OffsetFetchResponseGroup:
+    refused = rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, group.group_id)
+    if refused is not None:
+        return OffsetFetchResponseGroup(group.group_id, error_code=refused.code)
+    if group.topics is None:
+        return Remainder(group, _leaving_out(rights))
+    allowed, refusals = divide(
+        group.topics, lambda topic: rights.topic_refusal(Operation.DESCRIBE, topic.name, topic.topic_id)
+    )
+    return Remainder(structs.replace(group, topics=allowed), _adding([_no_offsets(*one) for one in refusals]))
+
+
+def _no_offsets(topic: OffsetFetchRequestTopics, refused: RefusedError) -> OffsetFetchResponseTopics:
+    partitions = [
+        OffsetFetchResponsePartitions(index, NO_OFFSET, error_code=refused.code) for index in topic.partition_indexes
+    ]
+    return OffsetFetchResponseTopics(topic.name, topic.topic_id, partitions)
+
+
+def _check_one_group(rights: Rights, version: int, request: OffsetFetchRequest) -> Verdict:
+    """Check a request of version 7 or older, which names a single group.
+
+    Version 1 has no error code for the whole request, so a refusal of the group is reported for each partition.
+    """
+    refused = rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, request.group_id)
+    if refused is not None:
+        if version >= ERROR_SINCE:
+            return OffsetFetchResponse(error_code=refused.code)
+        return OffsetFetchResponse(topics=[_refused_topic(topic, refused.code) for topic in request.topics or ()])
+    if request.topics is None:
+        return Remainder(request, _leaving_out(rights))
+    allowed, refusals = divide(
+        request.topics, lambda topic: rights.refusal(Operation.DESCRIBE, ResourceType.TOPIC, topic.name)
+    )
+    added = [_refused_topic(topic, error.code) for topic, error in refusals]
+    return Remainder(structs.replace(request, topics=allowed), _adding(added))
+
+
+def _leaving_out(rights: Rights) -> Callable[[Any], Any]:
+    """Return a function that removes the topics that the client may not describe from an answer, or a group in it."""
+
+    def complete(answer: Any) -> Any:
+        seen = [one for one in answer.topics if rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, one.name)]
+        return structs.replace(answer, topics=seen)
+
+    return complete
+
+
+def _adding(refusals: list[Any]) -> Callable[[Any], Any]:
+    """Return a function that adds the refused topics to an answer, or to a group in it, unless that has an error."""
+
+    def complete(answer: Any) -> Any:
+        return answer if answer.error_code else structs.replace(answer, topics=[*answer.topics, *refusals])
+
+    return complete

@@ -8,7 +8,11 @@ protocol's type and name, which must match the group's.
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.rights.needs import for_group
 from broker.now_or_later import NowOrLater
+from metadata.access.acls import Operation
 from wire.errors import ErrorCode
 from wire.messages.headers import RequestHeader
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
@@ -16,6 +20,7 @@ from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 PROTOCOL_SINCE: Final = 5
 
 
+@kafka_api(needs=for_group(Operation.READ), lists=AtMost(CHANGES_MAX, "assignments"))
 def handle(caller: Caller, header: RequestHeader, request: SyncGroupRequest) -> NowOrLater[SyncGroupResponse]:
     if header.api_version >= PROTOCOL_SINCE and (request.protocol_type is None or request.protocol_name is None):
         return SyncGroupResponse(error_code=ErrorCode.INCONSISTENT_GROUP_PROTOCOL)

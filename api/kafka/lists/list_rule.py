@@ -13,6 +13,10 @@ from wire.messages.headers import RequestHeader
 from wire.schema import Message, fields_in
 
 DECODED_AT_ONCE: Final = 1_000
+CHANGES_MAX: Final = 10_000
+"""The most entries that a request may have if it changes the cluster. The HTTP API has the same limit."""
+FEW_MAX: Final = 1_000
+"""The most entries in a list that normally has only a handful."""
 
 Answer = Message | asyncio.Future[Any] | None
 """What a handler returns: a message, a future of a message, or None if there is no answer (Produce with acks=0)."""
@@ -33,6 +37,10 @@ class ListRule:
         """Return the answer to a long request, which has more than `at_once` entries."""
         answer: Message | None = await result_of(handle(caller, header, request))
         return answer
+
+
+NO_LISTS: Final = ListRule()
+"""The rule of the APIs that declare none. Their requests have no list, and can be long only because of long strings."""
 
 
 class AtMost(ListRule):

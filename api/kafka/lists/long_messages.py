@@ -1,6 +1,6 @@
 """Decodes and encodes messages with long lists in steps. Nearly all messages are short, and do not come here.
 
-A request is long if it has more entries than its API decodes at once (`list_rules.py`). It is refused if it has more
+A request is long if it has more entries than its API decodes at once (`list_rule.py`). It is refused if it has more
 than `ENTRIES_MAX`. Each item of each list counts as an entry, and so does every 256 bytes of a string.
 """
 

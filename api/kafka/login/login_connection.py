@@ -157,7 +157,7 @@ class LoginConnection(asyncio.Protocol):
         is_for_login = request.header.api_key in LOGIN_APIS and request.has_known_version
         match request.short_request(DECODED_AT_ONCE) if is_for_login else None:
             case ApiVersionsRequest() as versions:
-                answer = api_versions.handle(self, request.header, versions)
+                answer = api_versions.list_versions(self, request.header, versions)
             case SaslHandshakeRequest(mechanism):
                 self._has_bare_tokens = request.header.api_version == 0
                 answer = self.login.handshake(mechanism)

@@ -6,10 +6,13 @@ The first login on a SASL listener does not come here, because `login_connection
 import asyncio
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.rights.needs import nothing
 from wire.messages.headers import RequestHeader
 from wire.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
 
 
+@kafka_api(needs=nothing)
 def handle(
     caller: Caller, _: RequestHeader, request: SaslAuthenticateRequest
 ) -> asyncio.Future[SaslAuthenticateResponse]:

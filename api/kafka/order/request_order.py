@@ -5,7 +5,7 @@ later requests. But Kafka handles one request of a connection at a time, and cli
 may commit an offset and fetch it without waiting for the first answer.
 
 So a request waits for those earlier requests that write the state which it reads or changes, and for no others.
-`registry.py` declares that state for each API. A request with long lists is handled as in Kafka: after all earlier
+Each API's handler declares that state. A request with long lists is handled as in Kafka: after all earlier
 writes, and before any later request.
 
 Invariants:

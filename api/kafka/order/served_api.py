@@ -1,12 +1,11 @@
 """Describes an API for the listeners: its handler, and the state that its requests read or change."""
 
-from collections.abc import Callable
 from enum import Enum, auto
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from api.kafka.context import Caller
-from api.kafka.lists.list_rule import Answer, Handler, ListRule
-from api.kafka.order.request_scope import Scope
+from api.kafka.lists.list_rule import NO_LISTS, Answer, Handler, ListRule
+from api.kafka.order.request_scope import ScopeOf
+from api.kafka.rights.needs import Needs
 
 __all__ = ["Access", "Answer", "Handler", "ServedApi"]
 
@@ -22,10 +21,12 @@ class Access(Enum):
 
 
 class ServedApi(NamedTuple):
-    """What a connection needs to serve one API: the handler, the versions, and the rules for order and long lists."""
+    """What a connection needs to serve one API. `@kafka_api` (`declaration.py`) builds it, and explains its fields."""
 
     handle: Handler
-    versions: range
+    """The handler behind its guard, which checks `needs` first."""
+    needs: Needs
     access: Access | None
-    scope: Callable[[Caller, Any], Scope]
-    lists: ListRule = ListRule()
+    scope: ScopeOf
+    lists: ListRule = NO_LISTS
+    one_at_a_time: bool = False

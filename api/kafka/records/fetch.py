@@ -24,7 +24,11 @@ from typing import Final
 from uuid import UUID
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.leaders import NO_LEADER, NOT_LEADING, code_by_name, current_leader, node_endpoints
+from api.kafka.lists.list_rule import ListRule
+from api.kafka.order.request_scope import Scope, State
+from api.kafka.rights.rights import Rights
 from broker.access.identity import UNPROVEN_FOLLOWER, node_principal
 from broker.access.quota_usage import quota_client
 from broker.fetches.fetch_sessions import FULL_EPOCH, NO_SESSION, FetchMetadata, FetchSession, has_changed, note_sent
@@ -34,8 +38,10 @@ from broker.fetches.partition_fetches import Answers
 from broker.replication.replica import Fetched
 from broker.steps import Pace, runs
 from logstore.log_answers import OffsetOutOfRangeError
+from metadata.access.acls import Operation, ResourceType
 from metadata.access.client_quotas import QuotaKey
 from wire.errors import ErrorCode, RefusedError
+from wire.identifiers import NO_OFFSET
 from wire.messages.fetch import (
     AbortedTransaction,
     EpochEndOffset,
@@ -60,6 +66,43 @@ One request can't name more either. Without this limit, each request could make 
 NO_DIVERGENCE: Final = EpochEndOffset()
 
 
+def _needs(rights: Rights, _: int, request: FetchRequest) -> FetchResponse | None:
+    """Require CLUSTER_ACTION of a follower. A consumer's READ on each topic is checked later, by `ReadRights`.
+
+    `ReadRights` checks at each read. Before metadata version 2 followers need no right, because the cluster has no
+    secret with which they could prove who they are.
+    """
+    if max(request.replica_id, request.replica_state.replica_id) < 0 or not rights.image.access.secret:
+        return None
+    refused = rights.refusal(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
+    if refused is None:
+        return None
+    topics = [
+        FetchableTopicResponse(
+            topic.topic,
+            topic.topic_id,
+            [PartitionData(one.partition, refused.code, high_watermark=NO_OFFSET) for one in topic.partitions],
+        )
+        for topic in request.topics
+    ]
+    return FetchResponse(error_code=refused.code, responses=topics)  # old versions have no top-level error code
+
+
+def _scope(caller: Caller, request: FetchRequest) -> Scope:
+    """Return the scope of a Fetch: the partitions that it names, and the partitions of its fetch session."""
+    context = caller.listener.context
+    topics = context.node.image.topics
+    asked = [(topic.topic or topic.topic_id, one.partition) for topic in request.topics for one in topic.partitions]
+    asked += [(one.topic, one.index) for one in context.sessions.partitions(request.session_id)]
+    names = (
+        (topic if isinstance(topic, str) else topics[topic].name, index)
+        for topic, index in asked
+        if isinstance(topic, str) or topic in topics
+    )
+    return Scope(State.RECORDS, frozenset(names))
+
+
+@kafka_api(needs=_needs, reads=_scope, lists=ListRule(at_once=4_000), one_at_a_time=True)
 def handle(
     caller: Caller, header: RequestHeader, request: FetchRequest
 ) -> FetchResponse | asyncio.Future[FetchResponse]:

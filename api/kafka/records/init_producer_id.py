@@ -9,10 +9,14 @@ import asyncio
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.order.request_scope import one_transaction
+from api.kafka.rights.rights import Rights
 from api.kafka.transactions.client_checks import check_usable, known_code
 from broker.now_or_later import NowOrLater
 from broker.producer import Producer
 from broker.transactions.calls import InitProducer
+from metadata.access.acls import Operation, ResourceType
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
@@ -21,6 +25,21 @@ NONE: Final = -1
 FENCED_SINCE: Final = 4
 
 
+def _needs(rights: Rights, _: int, request: InitProducerIdRequest) -> InitProducerIdResponse | None:
+    """Require WRITE on the transactional id.
+
+    A producer without a transactional id needs IDEMPOTENT_WRITE on the cluster, or WRITE on any topic (KIP-679).
+    """
+    if request.transactional_id is not None:
+        refused = rights.refusal(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.transactional_id)
+    elif rights.may_on_any(Operation.WRITE, ResourceType.TOPIC):
+        refused = None
+    else:
+        refused = rights.refusal(Operation.IDEMPOTENT_WRITE, ResourceType.CLUSTER)
+    return None if refused is None else InitProducerIdResponse(error_code=refused.code, producer_epoch=NONE)
+
+
+@kafka_api(needs=_needs, changes=one_transaction)
 def handle(caller: Caller, header: RequestHeader, request: InitProducerIdRequest) -> NowOrLater[InitProducerIdResponse]:
     if request.transactional_id == "" or (request.producer_id == NONE) != (request.producer_epoch == NONE):
         return InitProducerIdResponse(error_code=ErrorCode.INVALID_REQUEST, producer_epoch=NONE)

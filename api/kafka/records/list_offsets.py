@@ -14,13 +14,18 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.leaders import code_by_name, led_replica, topic_by_name
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import listed_partitions
 from api.kafka.records.fetch import READ_COMMITTED
+from api.kafka.rights.needs import for_topics
 from broker import steps
 from broker.now_or_later import NowOrLater
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
 from logstore.log_answers import NotCachedError, TimestampOffset
+from metadata.access.acls import Operation
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 from wire.messages.headers import RequestHeader
@@ -35,6 +40,7 @@ from wire.messages.list_offsets import (
     ListOffsetsPartitionResponse,
     ListOffsetsRequest,
     ListOffsetsResponse,
+    ListOffsetsTopic,
     ListOffsetsTopicResponse,
 )
 
@@ -60,6 +66,16 @@ class _FoundOffset(NamedTuple):
 NOTHING: Final = _FoundOffset(-1, -1, NO_EPOCH)
 
 
+def _no_offsets(topic: ListOffsetsTopic, refused: RefusedError) -> ListOffsetsTopicResponse:
+    partitions = [ListOffsetsPartitionResponse(one.partition_index, refused.code) for one in topic.partitions]
+    return ListOffsetsTopicResponse(topic.name, partitions)
+
+
+@kafka_api(
+    needs=for_topics(Operation.DESCRIBE, _no_offsets),
+    reads=listed_partitions,
+    lists=InParts({"topics.partitions": "topics.partitions"}, at_once=250, part_entries=100),
+)
 def handle(caller: Caller, header: RequestHeader, request: ListOffsetsRequest) -> NowOrLater[ListOffsetsResponse]:
     finder = _OffsetFinder(
         caller, header.api_version, request.replica_id, committed_only=request.isolation_level == READ_COMMITTED

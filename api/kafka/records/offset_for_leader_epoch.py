@@ -7,8 +7,13 @@ adds the client's current leader epoch, version 3 adds the replica id, and versi
 import asyncio
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.leaders import code_by_name, led_replica, topic_by_name
+from api.kafka.lists.in_parts import InParts
+from api.kafka.rights.needs import Verdict, for_topics
+from api.kafka.rights.rights import Rights
 from broker.now_or_later import NowOrLater, then
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
@@ -17,10 +22,19 @@ from wire.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochResponse,
     OffsetForLeaderPartition,
     OffsetForLeaderPartitionResult,
+    OffsetForLeaderTopic,
     OffsetForLeaderTopicResult,
 )
 
 
+def _needs(rights: Rights, version: int, request: OffsetForLeaderEpochRequest) -> Verdict:
+    """Require DESCRIBE on each topic, unless the client has CLUSTER_ACTION on the cluster, as followers do."""
+    if rights.may_see(Operation.CLUSTER_ACTION, ResourceType.CLUSTER):
+        return None
+    return for_topics(Operation.DESCRIBE, _no_epochs, name="topic")(rights, version, request)
+
+
+@kafka_api(needs=_needs, lists=InParts({"topics.partitions": "topics.partitions"}))
 def handle(
     caller: Caller, _: RequestHeader, request: OffsetForLeaderEpochRequest
 ) -> NowOrLater[OffsetForLeaderEpochResponse]:
@@ -70,3 +84,8 @@ def _end_offset(
     if asked.leader_epoch > replica.leader_epoch and (confirmation := replica.confirmation()) is not None:
         doubts[name, asked.partition] = confirmation
     return OffsetForLeaderPartitionResult(0, asked.partition, epoch, end_offset)
+
+
+def _no_epochs(topic: OffsetForLeaderTopic, refused: RefusedError) -> OffsetForLeaderTopicResult:
+    partitions = [OffsetForLeaderPartitionResult(refused.code, one.partition) for one in topic.partitions]
+    return OffsetForLeaderTopicResult(topic.topic, partitions)

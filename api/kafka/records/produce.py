@@ -11,6 +11,7 @@ From version 12 on, a request adds its partitions to its transaction by itself (
 """
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, NoReturn
@@ -18,11 +19,17 @@ from typing import Final, NoReturn
 from msgspec.structs import force_setattr
 
 from api.kafka.context import Caller, is_librdkafka
+from api.kafka.declaration import kafka_api
 from api.kafka.flow.record_checks import Steps
 from api.kafka.leaders import NO_LEADER, NOT_LEADING, code_by_name, current_leader, node_endpoints
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import Scope, State
 from api.kafka.records.produced_transaction import ProducedTransaction
 from api.kafka.records.returning_producers import invite_retry
+from api.kafka.rights.needs import Remainder, Verdict, divide, without
+from api.kafka.rights.rights import Rights
 from api.kafka.settings import KafkaSettings
+from broker.access.allowed_topics import TopicKey
 from broker.async_purgatory import AsyncPurgatory
 from broker.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES, check_in_thread, weight_of_batch
 from broker.errors import OutcomeUnknownError
@@ -32,8 +39,10 @@ from broker.replication.replica_context import rests_on_log_end
 from broker.schemas.validation import QUICK_WEIGHT_MAX, Validation, check_and_validate, passes_at_once
 from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import AppendResult
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
 from wire.errors import ErrorCode, InvalidRecordsError, RefusedError
+from wire.identifiers import NO_OFFSET
 from wire.messages import ApiKey
 from wire.messages.headers import RequestHeader
 from wire.messages.produce import (
@@ -42,6 +51,7 @@ from wire.messages.produce import (
     PartitionProduceResponse,
     ProduceRequest,
     ProduceResponse,
+    TopicProduceData,
     TopicProduceResponse,
 )
 from wire.record_batch import (
@@ -71,6 +81,43 @@ class NoAnswerError(Exception):
     """Raised when a Produce with acks=0 fails. It has no answer, so the connection is closed to report the failure."""
 
 
+def _needs(rights: Rights, _: int, request: ProduceRequest) -> Verdict:
+    """Require WRITE on each topic, and on the transactional id if the request has one."""
+    if request.transactional_id is not None:
+        refused = rights.refusal(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.transactional_id)
+        if refused is not None:
+            if request.acks == ACKS_NONE:
+                raise NoAnswerError(refused.message)
+            return ProduceResponse([_not_written(topic, refused) for topic in request.topic_data])
+    written = rights.caller.listener.context.written_topics.of(rights.caller.identity)
+    for topic in request.topic_data:
+        if (topic.name or topic.topic_id.int) not in written:
+            return _produce_asking(rights, request, written)
+    return None
+
+
+def _scope(caller: Caller, request: ProduceRequest) -> Scope:
+    """Return the partitions that a Produce writes.
+
+    With acks=0 the scope has no partitions, because there is no answer for which a later request could wait.
+    """
+    topics = caller.listener.context.node.image.topics
+    names: set[object] = set()
+    for topic in request.topic_data if request.acks else ():
+        known = None if topic.name else topics.get(topic.topic_id)
+        name = topic.name if known is None else known.name
+        for data in topic.partition_data:
+            names.add((name, data.index))
+    return Scope(State.RECORDS, frozenset(names), request.transactional_id)
+
+
+@kafka_api(
+    needs=_needs,
+    appends=_scope,
+    lists=InParts(
+        {"topic_data.partition_data": "responses.partition_responses"}, part_entries=100, waits_together=True
+    ),
+)
 def handle(
     caller: Caller, header: RequestHeader, request: ProduceRequest
 ) -> ProduceResponse | asyncio.Future[ProduceResponse] | None:
@@ -412,3 +459,32 @@ def _mutable_batch(records: Buffer | None, version: int) -> bytearray | memoryvi
 
 def _has_batch(rest: Buffer) -> bool:
     return len(rest) > MAGIC_AT and LENGTH_END + int.from_bytes(rest[LENGTH_AT:LENGTH_END], "big") <= len(rest)
+
+
+def _produce_asking(rights: Rights, request: ProduceRequest, written: set[TopicKey]) -> Remainder | None:
+    """Check the topics against the ACLs, and add the allowed topics to `written`, the cache that saves this check."""
+    allowed, refusals = divide(
+        request.topic_data, lambda topic: rights.topic_refusal(Operation.WRITE, topic.name, topic.topic_id)
+    )
+    written.update(topic.name or topic.topic_id.int for topic in allowed)
+    if not refusals:
+        return None
+    rest = without(request, "topic_data", allowed, "responses", [_not_written(*one) for one in refusals])
+    return rest if request.acks != ACKS_NONE else Remainder(rest.request, _closing(refusals[0][1]))
+
+
+def _closing(refused: RefusedError) -> Callable[[object], NoReturn]:
+    """Return a `complete` function that closes the connection, because acks=0 has no answer to carry the refusal."""
+
+    def complete(_: object) -> NoReturn:
+        raise NoAnswerError(refused.message)
+
+    return complete
+
+
+def _not_written(topic: TopicProduceData, refused: RefusedError) -> TopicProduceResponse:
+    partitions = [
+        PartitionProduceResponse(one.index, refused.code, base_offset=NO_OFFSET, error_message=refused.message)
+        for one in topic.partition_data
+    ]
+    return TopicProduceResponse(topic.name, topic.topic_id, partitions)

@@ -1,1 +1,1 @@
-"""Authorizes Kafka requests: `registry.py` declares the rights that each API needs, and `guard.py` checks them."""
+"""Authorizes Kafka requests: each handler declares the permissions that it needs, and `guard.py` checks them."""

@@ -51,34 +51,48 @@ def nothing(*_: object) -> None:
     """Require no right: every client may send this request."""
 
 
-def cluster(operation: Operation) -> Needs:
-    """Return a check that requires the operation on the cluster."""
+def for_cluster(operation: Operation, refuse: Callable[[Any, RefusedError], Message] | None = None) -> Needs:
+    """Return a check that requires the operation on the cluster.
 
-    def needs(rights: Rights, _: int, __: Any) -> None:
-        rights.require(operation, ResourceType.CLUSTER)
+    `refuse` builds the response to a refused request, for an API that reports an error for each part of its request.
+    """
+
+    def needs(rights: Rights, _: int, request: Any) -> Message | None:
+        if (refused := rights.refusal(operation, ResourceType.CLUSTER)) is None:
+            return None
+        if refuse is None:
+            raise refused
+        return refuse(request, refused)
 
     return needs
 
 
-def group(operation: Operation) -> Needs:
+def for_group(operation: Operation) -> Needs:
     """Return a check that requires the operation on the group that the request names."""
 
     def needs(rights: Rights, _: int, request: Any) -> None:
-        rights.require(operation, ResourceType.GROUP, request.group_id)
+        rights.require(operation, ResourceType.GROUP, request.group_id or "")
 
     return needs
 
 
-def topics(
-    operation: Operation, refuse: Callable[[Any, RefusedError], Message], *, name: str = "name", answers: str = "topics"
+def for_topics(
+    operation: Operation,
+    refuse: Callable[[Any, RefusedError], Message],
+    *,
+    name: str = "name",
+    answers: str = "topics",
+    group: Operation | None = None,
 ) -> Needs:
     """Return a check that requires the operation on each topic of the request, and lets the allowed topics through.
 
     `name` is the field that holds a topic's name. `refuse` builds the entry for a refused topic, which is added to the
-    answer's field `answers`.
+    answer's field `answers`. `group` is an operation that is required first, on the group that the request names.
     """
 
     def needs(rights: Rights, _: int, request: Any) -> Verdict:
+        if group is not None:
+            rights.require(group, ResourceType.GROUP, request.group_id)
         allowed, refused = divide(
             request.topics, lambda topic: rights.refusal(operation, ResourceType.TOPIC, getattr(topic, name))
         )

@@ -91,3 +91,17 @@ class Rights:
     def operations(self, resource_type: ResourceType, name: str = CLUSTER_NAME) -> int:
         """Return all operations that the client may do on the resource, as the bit field that answers use."""
         return bits_of(one for one in OPERATIONS[resource_type] if self.may_see(one, resource_type, name))
+
+    def cluster_operations(self) -> int:
+        """Return the operations that the client may do on the cluster, as bits. Return none if it lacks DESCRIBE."""
+        return self.operations(ResourceType.CLUSTER) if self.may_see(Operation.DESCRIBE, ResourceType.CLUSTER) else 0
+
+    def described_topics(self) -> list[str]:
+        """Return the names of all topics that the client may describe."""
+        return [name for name in self.image.topic_ids if self.may_see(Operation.DESCRIBE, ResourceType.TOPIC, name)]
+
+    def creation_refusal(self, name: str) -> RefusedError | None:
+        """Return None if the client has CREATE on the cluster or on this topic, or else the refusal."""
+        if self.may_see(Operation.CREATE, ResourceType.CLUSTER):
+            return None
+        return self.refusal(Operation.CREATE, ResourceType.TOPIC, name)

@@ -6,13 +6,19 @@ A group that does not exist is created with these offsets. An offset beyond eith
 import asyncio
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import one_group
+from api.kafka.rights.needs import for_topics
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import SharedPartition
+from metadata.access.acls import Operation
 from metadata.versions import check_groups
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.alter_share_group_offsets import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsResponse,
+    RequestTopic,
     ResponsePartition,
     ResponseTopic,
 )
@@ -20,6 +26,16 @@ from wire.messages.headers import RequestHeader
 from wire.schema import NO_UUID
 
 
+def _not_altered(topic: RequestTopic, refused: RefusedError) -> ResponseTopic:
+    partitions = [ResponsePartition(one.partition_index, refused.code, refused.message) for one in topic.partitions]
+    return ResponseTopic(topic.topic_name, partitions=partitions)
+
+
+@kafka_api(
+    needs=for_topics(Operation.READ, _not_altered, name="topic_name", answers="responses", group=Operation.READ),
+    changes=one_group,
+    lists=AtMost(CHANGES_MAX, "topics.partitions"),
+)
 def handle(
     caller: Caller, _: RequestHeader, request: AlterShareGroupOffsetsRequest
 ) -> asyncio.Future[AlterShareGroupOffsetsResponse]:

@@ -6,18 +6,33 @@ If the group reads such a topic again, it starts where a new group would start.
 import asyncio
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import one_group
+from api.kafka.rights.needs import for_topics
 from broker.errors import OutcomeUnknownError
+from metadata.access.acls import Operation
 from metadata.versions import check_groups
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.delete_share_group_offsets import (
     DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse,
+    RequestTopic,
     ResponseTopic,
 )
 from wire.messages.headers import RequestHeader
 from wire.schema import NO_UUID
 
 
+def _not_deleted(topic: RequestTopic, refused: RefusedError) -> ResponseTopic:
+    return ResponseTopic(topic.topic_name, error_code=refused.code, error_message=refused.message)
+
+
+@kafka_api(
+    needs=for_topics(Operation.READ, _not_deleted, name="topic_name", answers="responses", group=Operation.DELETE),
+    changes=one_group,
+    lists=AtMost(CHANGES_MAX, "topics"),
+)
 def handle(
     caller: Caller, _: RequestHeader, request: DeleteShareGroupOffsetsRequest
 ) -> asyncio.Future[DeleteShareGroupOffsetsResponse]:

@@ -7,7 +7,15 @@ the partition's leader does not answer.
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from msgspec import structs
+
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import all_groups
+from api.kafka.rights.needs import Remainder, divide
+from api.kafka.rights.rights import Rights
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image
 from metadata.versions import check_groups
 from wire.errors import ErrorCode, RefusedError
@@ -29,6 +37,42 @@ if TYPE_CHECKING:
 UNKNOWN: Final = -1
 
 
+def _needs(rights: Rights, _: int, request: DescribeShareGroupOffsetsRequest) -> Remainder:
+    """Require DESCRIBE on each group and on each topic.
+
+    A forbidden topic gets an error if the request names it, and is left out if the request asks for all topics.
+    """
+    allowed, refused = divide(
+        request.groups, lambda group: rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, group.group_id)
+    )
+    refusals = [ResponseGroup(group.group_id, [], error.code, error.message) for group, error in refused]
+
+    def named(topic: ResponseTopic) -> ResponseTopic:
+        if (error := rights.refusal(Operation.DESCRIBE, ResourceType.TOPIC, topic.topic_name)) is None:
+            return topic
+        failure = -1, -1, -1, error.code, error.message
+        partitions = [ResponsePartition(one.partition_index, *failure) for one in topic.partitions]
+        return ResponseTopic(topic.topic_name, partitions=partitions)
+
+    def checked(asked: RequestGroup, group: ResponseGroup) -> ResponseGroup:
+        if asked.topics is not None:
+            return structs.replace(group, topics=[named(one) for one in group.topics])
+        seen = [one for one in group.topics if rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, one.topic_name)]
+        return structs.replace(group, topics=seen)
+
+    def complete(answer: DescribeShareGroupOffsetsResponse) -> DescribeShareGroupOffsetsResponse:
+        return structs.replace(answer, groups=[*map(checked, allowed, answer.groups), *refusals])
+
+    return Remainder(structs.replace(request, groups=allowed), complete)
+
+
+@kafka_api(
+    needs=_needs,
+    reads=all_groups,
+    lists=InParts(
+        {"groups.topics.partitions": "groups.topics.partitions"}, at_once=4, part_entries=2_000, drops_repeats=True
+    ),
+)
 def handle(
     caller: Caller, _: RequestHeader, request: DescribeShareGroupOffsetsRequest
 ) -> asyncio.Future[DescribeShareGroupOffsetsResponse]:

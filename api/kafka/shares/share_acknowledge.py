@@ -8,7 +8,10 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.leaders import node_endpoints
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.rights.needs import for_group
 from api.kafka.shares.acknowledgements import (
     Outcomes,
     acknowledge,
@@ -21,6 +24,7 @@ from api.kafka.shares.acknowledgements import (
 from broker.groups.share.state import SharedPartition
 from broker.now_or_later import NowOrLater
 from broker.shares.sessions import CLOSE_EPOCH
+from metadata.access.acls import Operation
 from wire.errors import RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.share_acknowledge import (
@@ -34,6 +38,10 @@ if TYPE_CHECKING:
     from uuid import UUID
 
 
+@kafka_api(
+    needs=for_group(Operation.READ),  # the handler checks the topic of each partition
+    lists=AtMost(CHANGES_MAX, "topics.partitions.acknowledgement_batches"),
+)
 def handle(caller: Caller, _: RequestHeader, request: ShareAcknowledgeRequest) -> NowOrLater[ShareAcknowledgeResponse]:
     try:
         session = session_of(caller, request)

@@ -11,7 +11,10 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.leaders import NO_LEADER, NOT_LEADING, node_endpoints
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.rights.needs import for_group
 from api.kafka.shares.acknowledgements import (
     acknowledge,
     error_of,
@@ -29,6 +32,7 @@ from broker.now_or_later import NowOrLater
 from broker.shares.budget import Budget
 from broker.shares.queue import Queue, in_turn
 from broker.shares.sessions import CLOSE_EPOCH, ShareSession
+from metadata.access.acls import Operation
 from metadata.access.client_quotas import QuotaKey
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
@@ -54,6 +58,11 @@ _CODES: Final = {
 """Replacements for the error codes of partitions, because Java's consumer fails at a code that it does not expect."""
 
 
+@kafka_api(
+    needs=for_group(Operation.READ),  # the handler checks the topic of each partition
+    lists=AtMost(CHANGES_MAX, "topics.partitions.acknowledgement_batches", "forgotten_topics_data.partitions"),
+    one_at_a_time=True,
+)
 def handle(caller: Caller, header: RequestHeader, request: ShareFetchRequest) -> NowOrLater[ShareFetchResponse]:
     try:
         session = session_of(caller, request)

@@ -3,12 +3,20 @@
 This handler reports all operations as authorized, and `rights/` reduces them to what the client may do.
 """
 
+from msgspec import structs
+
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import groups_by_id
+from api.kafka.rights.needs import Remainder, divide
 from api.kafka.rights.operations import ALL_GROUP_OPERATIONS
+from api.kafka.rights.rights import Rights
 from broker.groups.share.group import ShareMember
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image
 from metadata.versions import check_groups
-from wire.errors import RefusedError
+from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.metadata import OPERATIONS_NOT_REQUESTED
 from wire.messages.share_group_describe import (
@@ -21,6 +29,33 @@ from wire.messages.share_group_describe import (
 )
 
 
+def _needs(rights: Rights, _: int, request: ShareGroupDescribeRequest) -> Remainder:
+    """Require DESCRIBE on each group, and on every topic that a member of that group subscribes to."""
+    allowed, refused = divide(
+        request.group_ids, lambda one: rights.refusal(Operation.DESCRIBE, ResourceType.GROUP, one)
+    )
+    refusals = [DescribedGroup(error.code, error.message, group_id) for group_id, error in refused]
+
+    def checked(group: DescribedGroup) -> DescribedGroup:
+        names = {name for member in group.members for name in member.subscribed_topic_names}
+        if not all(rights.may_see(Operation.DESCRIBE, ResourceType.TOPIC, name) for name in names):
+            reason = "the group has topics that the client may not describe"
+            return DescribedGroup(ErrorCode.TOPIC_AUTHORIZATION_FAILED, reason, group.group_id)
+        if group.error_code or not request.include_authorized_operations:
+            return group
+        return structs.replace(group, authorized_operations=rights.operations(ResourceType.GROUP, group.group_id))
+
+    def complete(answer: ShareGroupDescribeResponse) -> ShareGroupDescribeResponse:
+        return structs.replace(answer, groups=[*map(checked, answer.groups), *refusals])
+
+    return Remainder(structs.replace(request, group_ids=allowed), complete)
+
+
+@kafka_api(
+    needs=_needs,
+    reads=groups_by_id,
+    lists=InParts({"group_ids": "groups"}, at_once=2, part_entries=10, drops_repeats=True),
+)
 def handle(caller: Caller, _: RequestHeader, request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse:
     operations = ALL_GROUP_OPERATIONS if request.include_authorized_operations else OPERATIONS_NOT_REQUESTED
     return ShareGroupDescribeResponse(groups=[_describe(caller, one, operations) for one in request.group_ids])

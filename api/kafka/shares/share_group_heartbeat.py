@@ -4,14 +4,27 @@ The answer is sent only when the state of the group that it shows is committed i
 """
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import one_group
+from api.kafka.rights.rights import Rights
 from broker.groups.share.coordinator import LEAVE_EPOCH, Heartbeat
 from broker.now_or_later import NowOrLater
+from metadata.access.acls import Operation, ResourceType
 from metadata.versions import check_groups
 from wire.errors import RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 
 
+def _needs(rights: Rights, _: int, request: ShareGroupHeartbeatRequest) -> None:
+    """Require READ on the group, and DESCRIBE on every topic that the member subscribes to."""
+    rights.require(Operation.READ, ResourceType.GROUP, request.group_id)
+    for name in request.subscribed_topic_names or ():
+        rights.require(Operation.DESCRIBE, ResourceType.TOPIC, name)
+
+
+@kafka_api(needs=_needs, changes=one_group, lists=AtMost(CHANGES_MAX, "subscribed_topic_names"))
 def handle(
     caller: Caller, header: RequestHeader, request: ShareGroupHeartbeatRequest
 ) -> NowOrLater[ShareGroupHeartbeatResponse]:

@@ -8,12 +8,16 @@ import asyncio
 from typing import Final
 
 from api.kafka.context import Caller, is_librdkafka
+from api.kafka.declaration import kafka_api
+from api.kafka.order.request_scope import one_transaction
+from api.kafka.rights.rights import Rights
 from api.kafka.transactions.client_checks import check_usable, known_code
 from broker.groups.host import OFFSETS_TOPIC
 from broker.node import Node
 from broker.producer import Producer
 from broker.transactions.calls import AddPartitions
 from broker.transactions.transaction import TransactionPartition
+from metadata.access.acls import Operation, ResourceType
 from wire.errors import RefusedError
 from wire.messages.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
 from wire.messages.headers import RequestHeader
@@ -21,6 +25,13 @@ from wire.messages.headers import RequestHeader
 FENCED_SINCE: Final = 2
 
 
+def _needs(rights: Rights, _: int, request: AddOffsetsToTxnRequest) -> None:
+    """Require WRITE on the transactional id, and READ on the group."""
+    rights.require(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.transactional_id)
+    rights.require(Operation.READ, ResourceType.GROUP, request.group_id)
+
+
+@kafka_api(needs=_needs, changes=one_transaction)
 def handle(
     caller: Caller, header: RequestHeader, request: AddOffsetsToTxnRequest
 ) -> asyncio.Future[AddOffsetsToTxnResponse]:

@@ -10,11 +10,17 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import Scope, State
+from api.kafka.rights.needs import Verdict, divide
+from api.kafka.rights.rights import Rights
 from api.kafka.transactions.client_checks import check_usable, known_code, partition_error
 from broker.producer import Producer
 from broker.steps import Pace
 from broker.transactions.calls import AddPartitions
 from broker.transactions.transaction import TransactionPartition
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image
 from metadata.topic_names import INTERNAL_TOPICS, is_internal
 from wire.errors import ErrorCode, RefusedError
@@ -35,6 +41,33 @@ BROKERS_SINCE: Final = 4
 Results = list[AddPartitionsToTxnTopicResult]
 
 
+def _needs(rights: Rights, version: int, request: AddPartitionsToTxnRequest) -> Verdict:
+    """Require WRITE on the transactional id and on every topic. If one right is missing, no partition is added.
+
+    The versions that are meant for brokers require CLUSTER_ACTION on the cluster instead.
+    """
+    if version >= BROKERS_SINCE:
+        rights.require(Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
+        return None
+    of_id = rights.refusal(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.v3_and_below_transactional_id)
+    _, refused = divide(
+        request.v3_and_below_topics, lambda topic: of_id or rights.topic_refusal(Operation.WRITE, topic.name)
+    )
+    if of_id is None and not refused:
+        return None
+    return refuse_topics(rights.image, request, {topic.name: error.code for topic, error in refused})
+
+
+def _scope(_: Caller, request: AddPartitionsToTxnRequest) -> Scope:
+    names = (request.v3_and_below_transactional_id, *(one.transactional_id for one in request.transactions))
+    return Scope(State.TRANSACTIONS, frozenset(filter(None, names)))
+
+
+@kafka_api(
+    needs=_needs,
+    changes=_scope,
+    lists=AtMost(CHANGES_MAX, "v3_and_below_topics.partitions", "transactions.topics.partitions"),
+)
 def handle(
     caller: Caller, header: RequestHeader, request: AddPartitionsToTxnRequest
 ) -> asyncio.Future[AddPartitionsToTxnResponse]:

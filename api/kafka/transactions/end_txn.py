@@ -9,9 +9,13 @@ import asyncio
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.order.request_scope import one_transaction
+from api.kafka.rights.rights import Rights
 from api.kafka.transactions.client_checks import check_usable, known_code
 from broker.producer import Producer
 from broker.transactions.calls import EndTransaction
+from metadata.access.acls import Operation, ResourceType
 from wire.errors import RefusedError
 from wire.messages.end_txn import EndTxnRequest, EndTxnResponse
 from wire.messages.headers import RequestHeader
@@ -20,6 +24,12 @@ FENCED_SINCE: Final = 2
 NEW_EPOCH_SINCE: Final = 5
 
 
+def _needs(rights: Rights, _: int, request: EndTxnRequest) -> None:
+    """Require WRITE on the transactional id."""
+    rights.require(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.transactional_id)
+
+
+@kafka_api(needs=_needs, changes=one_transaction)
 def handle(caller: Caller, header: RequestHeader, request: EndTxnRequest) -> asyncio.Future[EndTxnResponse]:
     return asyncio.ensure_future(_end(caller, header.api_version, request))
 

@@ -8,11 +8,19 @@ is COORDINATOR_LOAD_IN_PROGRESS, because an incomplete list would mislead.
 import asyncio
 from typing import Final
 
+from msgspec import structs
+
 from api.kafka.context import Caller, KafkaContext
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import all_transactions
 from api.kafka.patterns import matching_names
+from api.kafka.rights.needs import Remainder
+from api.kafka.rights.rights import Rights
 from broker.node import Node
 from broker.steps import collect, keep
 from broker.transactions.transaction import State, Transaction
+from metadata.access.acls import Operation, ResourceType
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
 from wire.messages.list_transactions import ListedTransaction, ListTransactionsRequest, ListTransactionsResponse
@@ -22,6 +30,25 @@ KNOWN_STATES: Final = frozenset({*LABELS.values(), "PrepareEpochFence"})
 """The states that a filter may name. PrepareEpochFence exists only in Kafka, on the way to PrepareAbort."""
 
 
+def _needs(rights: Rights, _: int, request: ListTransactionsRequest) -> Remainder:
+    """Remove the transactional ids that the client may not describe from the answer."""
+
+    async def complete(answer: ListTransactionsResponse) -> ListTransactionsResponse:
+        visible = await keep(
+            lambda one: rights.may_see(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, one.transactional_id),
+            answer.transaction_states,
+        )
+        return structs.replace(answer, transaction_states=visible)
+
+    return Remainder(request, complete)
+
+
+@kafka_api(
+    needs=_needs,
+    reads=all_transactions,
+    lists=AtMost(CHANGES_MAX, "state_filters", "producer_id_filters"),
+    one_at_a_time=True,
+)
 def handle(
     caller: Caller, _: RequestHeader, request: ListTransactionsRequest
 ) -> asyncio.Future[ListTransactionsResponse]:

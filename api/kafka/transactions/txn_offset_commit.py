@@ -12,9 +12,15 @@ from collections.abc import Mapping
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.in_parts import InParts
+from api.kafka.order.request_scope import Scope, State
+from api.kafka.rights.needs import Verdict, divide, without
+from api.kafka.rights.rights import Rights
 from api.kafka.transactions.client_checks import check_usable, has_partition
 from broker.groups.offsets import Codes, CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.producer import Producer
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
@@ -33,6 +39,26 @@ ADDS_SINCE: Final = 5
 IDS_SINCE: Final = 6
 
 
+def _needs(rights: Rights, _: int, request: TxnOffsetCommitRequest) -> Verdict:
+    """Require WRITE on the transactional id, and READ on the group and on each topic."""
+    try:
+        rights.require(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.transactional_id)
+        rights.require(Operation.READ, ResourceType.GROUP, request.group_id)
+    except RefusedError as refused:
+        return TxnOffsetCommitResponse(topics=[_not_committed(topic, refused) for topic in request.topics])
+    allowed, refused_topics = divide(
+        request.topics, lambda topic: rights.topic_refusal(Operation.READ, topic.name, topic.topic_id)
+    )
+    if not refused_topics:
+        return None
+    return without(request, "topics", allowed, "topics", [_not_committed(*one) for one in refused_topics])
+
+
+def _scope(_: Caller, request: TxnOffsetCommitRequest) -> Scope:
+    return Scope(State.GROUPS, frozenset((request.group_id,)), request.transactional_id)
+
+
+@kafka_api(needs=_needs, changes=_scope, lists=InParts({"topics.partitions": "topics.partitions"}, part_entries=1_000))
 def handle(
     caller: Caller, header: RequestHeader, request: TxnOffsetCommitRequest
 ) -> asyncio.Future[TxnOffsetCommitResponse]:
@@ -114,3 +140,8 @@ def _known_code(code: ErrorCode, version: int) -> ErrorCode:
         case ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if version < LOADING_SINCE:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
     return code
+
+
+def _not_committed(topic: TxnOffsetCommitRequestTopic, refused: RefusedError) -> TxnOffsetCommitResponseTopic:
+    partitions = [TxnOffsetCommitResponsePartition(one.partition_index, refused.code) for one in topic.partitions]
+    return TxnOffsetCommitResponseTopic(topic.name, topic.topic_id, partitions)

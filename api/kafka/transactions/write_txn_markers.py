@@ -9,7 +9,11 @@ import asyncio
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
 from api.kafka.leaders import code_by_name
+from api.kafka.lists.list_rule import FEW_MAX, AtMost
+from api.kafka.order.request_scope import Scope, State
+from api.kafka.rights.rights import Rights
 from api.kafka.transactions.client_checks import partition_error
 from broker.access.audit import REQUESTER
 from broker.access.changes import LISTED_MAX, log_change
@@ -17,6 +21,7 @@ from broker.node import Node
 from broker.steps import Pace
 from broker.transactions.calls import MarkedPartition, WriteMarkers
 from broker.transactions.host import RETRIABLE
+from metadata.access.acls import Operation, ResourceType
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 from wire.markers import Marker
@@ -25,6 +30,7 @@ from wire.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerPartitionResult,
     WritableTxnMarkerResult,
+    WritableTxnMarkerTopic,
     WritableTxnMarkerTopicResult,
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
@@ -33,6 +39,27 @@ from wire.messages.write_txn_markers import (
 NEW_EPOCH_TRANSACTION_VERSION: Final = 2
 
 
+def _needs(rights: Rights, _: int, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse | None:
+    """Require either ALTER or CLUSTER_ACTION on the cluster."""
+    if rights.may_see(Operation.CLUSTER_ACTION, ResourceType.CLUSTER):
+        return None
+    refused = rights.refusal(Operation.ALTER, ResourceType.CLUSTER)
+    if refused is None:
+        return None
+    return WriteTxnMarkersResponse(
+        [
+            WritableTxnMarkerResult(marker.producer_id, [_not_marked(topic, refused) for topic in marker.topics])
+            for marker in request.markers
+        ]
+    )
+
+
+def _scope(_: Caller, request: WriteTxnMarkersRequest) -> Scope:
+    topics = (topic for marker in request.markers for topic in marker.topics)
+    return Scope(State.RECORDS, frozenset((topic.name, index) for topic in topics for index in topic.partition_indexes))
+
+
+@kafka_api(needs=_needs, changes=_scope, lists=AtMost(FEW_MAX, "markers.topics.partition_indexes"))
 def handle(
     caller: Caller, _: RequestHeader, request: WriteTxnMarkersRequest
 ) -> asyncio.Future[WriteTxnMarkersResponse]:
@@ -95,3 +122,8 @@ def _audit(marker: WritableTxnMarker, codes: dict[tuple[str, int], ErrorCode]) -
             "count": len(partitions),
         }
         log_change(change, outcome.name if outcome else "done")
+
+
+def _not_marked(topic: WritableTxnMarkerTopic, refused: RefusedError) -> WritableTxnMarkerTopicResult:
+    partitions = [WritableTxnMarkerPartitionResult(index, refused.code) for index in topic.partition_indexes]
+    return WritableTxnMarkerTopicResult(topic.name, partitions)

@@ -9,10 +9,9 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
-from api.kafka.list_rules import LIST_RULES
 from api.kafka.lists.list_rule import AtMost
 from api.kafka.lists.long_messages import ENTRIES_MAX
-from api.kafka.registry import VERSIONS
+from api.kafka.registry import VERSIONS, load_api
 from wire.messages import API, ApiKey
 from wire.record_batch import build_batch
 from wire.schema import Array, Field, Fixed, Kind, Message, Nested, Text, fields_in
@@ -68,7 +67,7 @@ def kafka_cases() -> Iterator[KafkaCase]:
         api, last = API[key], BY_NAME_UNTIL.get(key, versions[-1])
         paths = {path: version for version in range(versions[0], last + 1) for path in list_paths(api.request, version)}
         for path, version in paths.items():
-            for count in sorted({max(1, LIST_RULES[key].at_once - len(path) + 1), _allowed_count(key, path)}):
+            for count in sorted({max(1, load_api(key).lists.at_once - len(path) + 1), _allowed_count(key, path)}):
                 make = partial(build, api.request, version, path, count)
                 yield KafkaCase(f"{api.name}: {count:,} {'.'.join(path)}", key, version, make)
         if paths:
@@ -86,7 +85,7 @@ def kafka_cases() -> Iterator[KafkaCase]:
 
 
 def _allowed_count(key: ApiKey, path: tuple[str, ...]) -> int:
-    rule = LIST_RULES[key]
+    rule = load_api(key).lists
     if isinstance(rule, AtMost) and any(f"{limited}.".startswith(".".join(path) + ".") for limited in rule.paths):
         return rule.count
     return ENTRIES_MAX - len(path)

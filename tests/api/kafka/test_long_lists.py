@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from api.kafka.list_rules import LIST_RULES
 from api.kafka.lists import long_messages
+from api.kafka.registry import load_api
 from api.kafka.settings import KafkaSettings
 from tests.api.kafka.messages import batch
 from tests.api.kafka.raw_client import RawClient
@@ -75,8 +75,8 @@ async def test_the_loop_turns_while_a_long_request_is_answered_and_repeats_are_a
 async def test_a_long_request_creates_only_some_topics_and_the_next_one_goes_on(client, monkeypatch):
     monkeypatch.setattr("api.kafka.metadata.CREATING_S", 0.0)
     names = [MetadataRequestTopic(name=f"n{number}") for number in range(3)]
-    monkeypatch.setattr(LIST_RULES[ApiKey.METADATA], "at_once", 1)
-    monkeypatch.setattr(LIST_RULES[ApiKey.METADATA], "_part_entries", 1)
+    monkeypatch.setattr(load_api(ApiKey.METADATA).lists, "at_once", 1)
+    monkeypatch.setattr(load_api(ApiKey.METADATA).lists, "_part_entries", 1)
     for created in range(1, 4):
         answer = await client.ask(ApiKey.METADATA, MetadataRequest(names, allow_auto_topic_creation=True))
         assert [0] * created + [UNKNOWN] * (3 - created) == [topic.error_code for topic in answer.topics]

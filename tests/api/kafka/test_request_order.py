@@ -9,12 +9,13 @@ from api.kafka.flow.record_checks import RecordChecks
 from api.kafka.order.request_order import RequestOrder
 from api.kafka.order.request_scope import Scope, State
 from api.kafka.order.served_api import Access, ServedApi
-from api.kafka.registry import SERVED
+from api.kafka.registry import HANDLERS, load_api
+from api.kafka.rights.needs import nothing
 from broker.access.identity import ANONYMOUS, Identity
 from tests.api.kafka.messages import fetch, fetched, produce, produced, values
 from tests.api.kafka.raw_client import RawClient
 from wire.errors import ErrorCode
-from wire.messages import API, ApiKey, incremental_alter_configs
+from wire.messages import ApiKey, incremental_alter_configs
 from wire.messages.config_resources import TOPIC
 from wire.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from wire.messages.create_topics import CreatableTopic, CreateTopicsRequest
@@ -188,7 +189,7 @@ async def test_only_what_was_written_is_waited_for(cluster, client, monkeypatch)
     pending = []
 
     def waits(key: ApiKey, request, version: int) -> bool:
-        answer = order.answer(caller, SERVED[key], RequestHeader(key, version), request)
+        answer = order.answer(caller, load_api(key), RequestHeader(key, version), request)
         pending.extend([answer] * isinstance(answer, asyncio.Future))
         return answer in pending
 
@@ -224,7 +225,7 @@ class Handled:
             self.scopes_count += 1
             return Scope(State.GROUPS, frozenset(names) if names else None)
 
-        served = ServedApi(handle, range(1), access, scope)
+        served = ServedApi(handle, nothing, access, scope)
         self.requests.append(OffsetCommitRequest())  # a handler keeps its request
         return self.order.answer(SimpleNamespace(record_checks=RecordChecks()), served, None, self.requests[-1])
 
@@ -318,5 +319,4 @@ def test_every_api_that_writes_names_what():
         ApiKey.SHARE_FETCH,  # the epoch of their session orders these two
         ApiKey.SHARE_ACKNOWLEDGE,
     }
-    assert {key.value for key in without} == {key for key, served in SERVED.items() if served.access is None}
-    assert all(served.versions == API[key].versions for key, served in SERVED.items())
+    assert without == {key for key in HANDLERS if load_api(key).access is None}

@@ -7,8 +7,13 @@ import asyncio
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt, failure_of, slices
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import all_access
+from api.kafka.rights.needs import for_cluster
 from broker.steps import Pace
 from metadata import requests
+from metadata.access.acls import Operation
 from metadata.access.client_quotas import QuotaChanges, QuotaEntity
 from metadata.access.quota_changes import checked_changes, checked_entity
 from metadata.bounds import MAX_ACLS_PER_COMMAND
@@ -22,6 +27,14 @@ from wire.messages.alter_client_quotas import (
 from wire.messages.headers import RequestHeader
 
 
+def _refuse_all(request: AlterClientQuotasRequest, refused: RefusedError) -> AlterClientQuotasResponse:
+    results = [QuotaAlterationResult(refused.code, refused.message, entry.entity) for entry in request.entries]
+    return AlterClientQuotasResponse(entries=results)
+
+
+@kafka_api(
+    needs=for_cluster(Operation.ALTER_CONFIGS, _refuse_all), changes=all_access, lists=AtMost(CHANGES_MAX, "entries")
+)
 def handle(
     caller: Caller, _: RequestHeader, request: AlterClientQuotasRequest
 ) -> asyncio.Future[AlterClientQuotasResponse]:

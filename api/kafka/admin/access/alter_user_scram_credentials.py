@@ -10,6 +10,11 @@ from typing import Final
 from api.kafka.admin.access.describe_user_scram_credentials import MECHANISMS
 from api.kafka.admin.admin_calls import AdminCall, Failure
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import all_access
+from api.kafka.rights.needs import for_cluster
+from metadata.access.acls import Operation
 from metadata.access.credentials import MAX_ITERATIONS, MIN_ITERATIONS, ScramCredential, ScramMechanism
 from metadata.access.scram import credential_of_salted
 from metadata.access.user_names import check_user_name
@@ -29,6 +34,18 @@ SALT_BYTES_MAX: Final = 256
 Change = ScramCredentialDeletion | ScramCredentialUpsertion
 
 
+def _refuse_all(request: AlterUserScramCredentialsRequest, refused: RefusedError) -> AlterUserScramCredentialsResponse:
+    names = dict.fromkeys([*(one.name for one in request.deletions), *(one.name for one in request.upsertions)])
+    return AlterUserScramCredentialsResponse(
+        results=[AlterUserScramCredentialsResult(name, refused.code, refused.message) for name in names]
+    )
+
+
+@kafka_api(
+    needs=for_cluster(Operation.ALTER, _refuse_all),
+    changes=all_access,
+    lists=AtMost(CHANGES_MAX, "deletions", "upsertions"),
+)
 def handle(
     caller: Caller, _: RequestHeader, request: AlterUserScramCredentialsRequest
 ) -> asyncio.Future[AlterUserScramCredentialsResponse]:

@@ -9,15 +9,24 @@ import asyncio
 from api.kafka.admin.access.describe_acls import check_enabled
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt, failure_of
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import all_access
+from api.kafka.rights.needs import for_cluster
 from broker.access.acl_changes import add_acls
 from broker.steps import collect
 from metadata.access.acl_filter import acl_of_codes
-from metadata.access.acls import Acl
+from metadata.access.acls import Acl, Operation
 from wire.errors import RefusedError
 from wire.messages.create_acls import AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse
 from wire.messages.headers import RequestHeader
 
 
+def _refuse_all(request: CreateAclsRequest, refused: RefusedError) -> CreateAclsResponse:
+    return CreateAclsResponse(results=[AclCreationResult(refused.code, refused.message)] * len(request.creations))
+
+
+@kafka_api(needs=for_cluster(Operation.ALTER, _refuse_all), changes=all_access, lists=AtMost(CHANGES_MAX, "creations"))
 def handle(caller: Caller, _: RequestHeader, request: CreateAclsRequest) -> asyncio.Future[CreateAclsResponse]:
     return asyncio.ensure_future(_create(caller, request.creations))
 

@@ -8,10 +8,14 @@ import asyncio
 from api.kafka.admin.access.describe_acls import check_enabled
 from api.kafka.admin.admin_calls import AdminCall, Failure, attempt, failure_of
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import all_access
+from api.kafka.rights.needs import for_cluster
 from broker.access.acl_changes import remove_acls
 from broker.steps import collect
 from metadata.access.acl_filter import AclFilter
-from metadata.access.acls import Acl
+from metadata.access.acls import Acl, Operation
 from wire.errors import RefusedError
 from wire.messages.delete_acls import (
     DeleteAclsFilter,
@@ -23,6 +27,12 @@ from wire.messages.delete_acls import (
 from wire.messages.headers import RequestHeader
 
 
+def _refuse_all(request: DeleteAclsRequest, refused: RefusedError) -> DeleteAclsResponse:
+    result = DeleteAclsFilterResult(refused.code, refused.message)
+    return DeleteAclsResponse(filter_results=[result] * len(request.filters))
+
+
+@kafka_api(needs=for_cluster(Operation.ALTER, _refuse_all), changes=all_access, lists=AtMost(CHANGES_MAX, "filters"))
 def handle(caller: Caller, _: RequestHeader, request: DeleteAclsRequest) -> asyncio.Future[DeleteAclsResponse]:
     return asyncio.ensure_future(_delete(caller, request.filters))
 

@@ -8,12 +8,15 @@ from itertools import groupby
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.order.request_scope import all_access
+from api.kafka.rights.needs import for_cluster
 from broker.access.acl_changes import select_acls
 from broker.now_or_later import NowOrLater
 from broker.steps import begin, collect
 from metadata.access.access_state import AccessControl
 from metadata.access.acl_filter import AclFilter
-from metadata.access.acls import Acl
+from metadata.access.acls import Acl, Operation
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.describe_acls import (
     AclDescription,
@@ -35,6 +38,7 @@ def check_enabled(caller: Caller) -> None:
         raise SECURITY_DISABLED.with_traceback(None)  # the shared error would otherwise collect every traceback
 
 
+@kafka_api(needs=for_cluster(Operation.DESCRIBE), reads=all_access, one_at_a_time=True)
 def handle(caller: Caller, _: RequestHeader, request: DescribeAclsRequest) -> NowOrLater[DescribeAclsResponse]:
     return begin(_describe(caller, request))
 

@@ -9,8 +9,13 @@ from collections.abc import Callable
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import FEW_MAX, AtMost
+from api.kafka.order.request_scope import all_access
+from api.kafka.rights.needs import for_cluster
 from broker.now_or_later import NowOrLater
 from broker.steps import begin, collect, keep, sort
+from metadata.access.acls import Operation
 from metadata.access.client_quotas import QuotaEntity
 from metadata.access.quota_changes import FIELDS
 from metadata.access.quota_rules import ANY, list_position
@@ -31,6 +36,12 @@ from wire.messages.headers import RequestHeader
 NAMES: Final = tuple(FIELDS.items())
 
 
+@kafka_api(
+    needs=for_cluster(Operation.DESCRIBE_CONFIGS),
+    reads=all_access,
+    lists=AtMost(FEW_MAX, "components"),
+    one_at_a_time=True,
+)
 def handle(
     caller: Caller, _: RequestHeader, request: DescribeClientQuotasRequest
 ) -> NowOrLater[DescribeClientQuotasResponse]:

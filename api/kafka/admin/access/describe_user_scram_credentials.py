@@ -4,8 +4,13 @@ from collections import Counter
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from api.kafka.order.request_scope import all_access
+from api.kafka.rights.needs import for_cluster
 from broker.now_or_later import NowOrLater
 from broker.steps import begin, collect
+from metadata.access.acls import Operation
 from metadata.access.credentials import ScramMechanism, Users
 from wire.errors import ErrorCode
 from wire.messages.describe_user_scram_credentials import (
@@ -22,6 +27,9 @@ MECHANISMS: Final = {SCRAM_SHA_256: ScramMechanism.SHA_256, SCRAM_SHA_512: Scram
 """The SCRAM mechanisms, by the numbers that Kafka's protocol uses for them."""
 
 
+@kafka_api(
+    needs=for_cluster(Operation.DESCRIBE), reads=all_access, lists=AtMost(CHANGES_MAX, "users"), one_at_a_time=True
+)
 def handle(
     caller: Caller, _: RequestHeader, request: DescribeUserScramCredentialsRequest
 ) -> NowOrLater[DescribeUserScramCredentialsResponse]:

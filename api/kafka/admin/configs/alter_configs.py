@@ -7,8 +7,11 @@ throttle time, and version 2 is flexible.
 import asyncio
 
 from api.kafka.admin.admin_calls import AdminCall
-from api.kafka.admin.configs.config_resources import alter_each
+from api.kafka.admin.configs.config_resources import alter_each, configured_topics, for_configs
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from metadata.access.acls import Operation
 from metadata.requests import ConfigChange
 from wire.messages.alter_configs import (
     AlterConfigsRequest,
@@ -19,6 +22,11 @@ from wire.messages.alter_configs import (
 from wire.messages.headers import RequestHeader
 
 
+@kafka_api(
+    needs=for_configs(Operation.ALTER_CONFIGS, "responses", AlterConfigsResourceResponse),
+    changes=configured_topics,
+    lists=AtMost(CHANGES_MAX, "resources"),
+)
 def handle(caller: Caller, _: RequestHeader, request: AlterConfigsRequest) -> asyncio.Future[AlterConfigsResponse]:
     return asyncio.ensure_future(_alter(caller, request))
 

@@ -1,16 +1,34 @@
-"""What the APIs for configs share: parsing the names of brokers, and changing the configs of each named resource."""
+"""What the APIs for configs share: permissions, scope, the names of brokers, and changing each named resource.
+
+The configs of a topic or a group need permissions on that topic or group. All others need permissions on the cluster.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, duplicates
+from api.kafka.context import Caller
+from api.kafka.order.request_scope import ALL_TOPICS, Scope, topic_scope
+from api.kafka.rights.needs import Needs, Remainder, divide, without
+from api.kafka.rights.rights import Rights
 from broker.configuration.restart_settings import without_settled
+from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.broker_settings import CLUSTER_WIDE
+from metadata.group_configs import topic_to_write
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, AlterGroupConfigsRequest, ConfigChange
 from wire.errors import ErrorCode, RefusedError
-from wire.messages.config_resources import BROKER, GROUP, TOPIC
+from wire.messages.config_resources import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
+from wire.messages.incremental_alter_configs import DELETE, AlterableConfig
+from wire.schema import Message
 
 NUMBER_MAX: Final = 2**31 - 1
+CONFIGURED: Final = {
+    TOPIC: ResourceType.TOPIC,
+    GROUP: ResourceType.GROUP,
+    BROKER: ResourceType.CLUSTER,
+    BROKER_LOGGER: ResourceType.CLUSTER,
+    CLIENT_METRICS: ResourceType.CLUSTER,
+}
 Resource = tuple[int, str]
 
 
@@ -108,3 +126,51 @@ def _alteration(
         ErrorCode.INVALID_REQUEST,
         f"settings of resource_type {kind} can't be changed here: topics (2), brokers (4) and groups (32) can",
     )
+
+
+def for_configs(operation: Operation, answers: str, answer: Callable[[int, str | None, int, str], Message]) -> Needs:
+    """Return the check for an API of configs, which requires the operation on each resource of the request.
+
+    `answer` builds the entry for a refused resource from the error code, the message, and the resource's type and name.
+    These entries are added to the response's field `answers`.
+    """
+
+    def refusal(rights: Rights, resource: Any) -> RefusedError | None:
+        resource_type = CONFIGURED.get(resource.resource_type)
+        if resource_type is None:
+            return None  # the handler refuses unknown types
+        name = CLUSTER_NAME if resource_type is ResourceType.CLUSTER else resource.resource_name
+        refused = rights.refusal(operation, resource_type, name)
+        if refused is None and (operation, resource_type) == (Operation.ALTER_CONFIGS, ResourceType.GROUP):
+            return _dead_letters_refusal(rights, name, resource.configs)
+        return refused
+
+    def needs(rights: Rights, _: int, request: Any) -> Remainder | None:
+        allowed, refused = divide(request.resources, lambda resource: refusal(rights, resource))
+        if not refused:
+            return None
+        refusals = [answer(error.code, error.message, one.resource_type, one.resource_name) for one, error in refused]
+        return without(request, "resources", allowed, answers, refusals)
+
+    return needs
+
+
+def _dead_letters_refusal(rights: Rights, group_id: str, changes: Iterable[Any]) -> RefusedError | None:
+    """Return a refusal if the changes give the group a topic for dead letters that the client may not write to."""
+    own = rights.image.group_configs.get(group_id, {})
+    for change in changes:
+        is_deleted = isinstance(change, AlterableConfig) and change.config_operation == DELETE
+        topic = topic_to_write(group_id, own, change.name, None if is_deleted else change.value)
+        if topic is not None and (refused := rights.refusal(Operation.WRITE, ResourceType.TOPIC, topic)) is not None:
+            return refused
+    return None
+
+
+def configured_topics(_: Caller, request: Any) -> Scope:
+    """Return a scope with the topics whose configs the request names.
+
+    A resource that is not a topic makes it all topics, because the configs of brokers are the defaults of every topic.
+    """
+    if any(one.resource_type != TOPIC for one in request.resources):
+        return ALL_TOPICS
+    return topic_scope(one.resource_name for one in request.resources)

@@ -13,12 +13,15 @@ from collections.abc import Iterable, Mapping
 
 from api.kafka.admin.admin_calls import AdminCall, Failure, failure_of, topic_by_name
 from api.kafka.admin.configs.config_answers import broker_config, logger_config, topic_config
-from api.kafka.admin.configs.config_resources import own_broker_id
+from api.kafka.admin.configs.config_resources import configured_topics, for_configs, own_broker_id
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.in_parts import InParts
 from broker.configuration.broker_configs import describe_broker, describe_cluster_wide
 from broker.configuration.config_warnings import warning_of
 from broker.configuration.group_configs import describe_group
 from broker.now_or_later import NowOrLater
+from metadata.access.acls import Operation
 from metadata.broker_settings import CLUSTER_WIDE, dynamic_topic_defaults
 from metadata.topic_configs import describe
 from wire.errors import ErrorCode, RefusedError
@@ -35,6 +38,11 @@ from wire.messages.headers import RequestHeader
 Results = Iterable[DescribeConfigsResourceResult]
 
 
+@kafka_api(
+    needs=for_configs(Operation.DESCRIBE_CONFIGS, "results", DescribeConfigsResult),
+    reads=configured_topics,
+    lists=InParts({"resources": "results"}, at_once=20, part_entries=20, drops_repeats=True),
+)
 def handle(caller: Caller, _: RequestHeader, request: DescribeConfigsRequest) -> NowOrLater[DescribeConfigsResponse]:
     call = AdminCall(caller)
     if any(resource.resource_type == config_resources.GROUP for resource in request.resources):

@@ -8,8 +8,11 @@ import asyncio
 from typing import Final, Literal
 
 from api.kafka.admin.admin_calls import AdminCall
-from api.kafka.admin.configs.config_resources import alter_each
+from api.kafka.admin.configs.config_resources import alter_each, configured_topics, for_configs
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
+from metadata.access.acls import Operation
 from metadata.requests import ConfigChange
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.headers import RequestHeader
@@ -33,6 +36,11 @@ _OPERATIONS: Final[dict[int, Literal["SET", "DELETE", "APPEND", "SUBTRACT"]]] = 
 }
 
 
+@kafka_api(
+    needs=for_configs(Operation.ALTER_CONFIGS, "responses", AlterConfigsResourceResponse),
+    changes=configured_topics,
+    lists=AtMost(CHANGES_MAX, "resources"),
+)
 def handle(
     caller: Caller, _: RequestHeader, request: IncrementalAlterConfigsRequest
 ) -> asyncio.Future[IncrementalAlterConfigsResponse]:

@@ -8,6 +8,11 @@ from collections.abc import Iterable
 from typing import Final
 
 from api.kafka.context import Caller
+from api.kafka.declaration import kafka_api
+from api.kafka.lists.list_rule import ListRule
+from api.kafka.order.request_scope import all_topics
+from api.kafka.rights.needs import for_cluster
+from metadata.access.acls import Operation
 from metadata.image import Image
 from wire.errors import ErrorCode
 from wire.messages.config_resources import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
@@ -17,6 +22,7 @@ from wire.messages.list_config_resources import ConfigResource, ListConfigResour
 TYPES: Final = (TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP)
 
 
+@kafka_api(needs=for_cluster(Operation.DESCRIBE_CONFIGS), reads=all_topics, lists=ListRule())
 def handle(caller: Caller, header: RequestHeader, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse:
     asked = dict.fromkeys(request.resource_types or TYPES) if header.api_version else (CLIENT_METRICS,)
     if any(kind not in TYPES for kind in asked):
